@@ -55,7 +55,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 
 use crate::output::Format;
 use crate::runtime::on_runtime;
@@ -228,7 +228,7 @@ pub fn main() -> ExitCode {
 fn run(cli: Cli) -> Outcome {
     let global = cli.global;
     if global.output == Format::Csv && !matches!(cli.command, Command::Query(_)) {
-        return Err(Failure::new(Exit::Usage, "only `headwater query` prints CSV").help("use --output json"));
+        return Err(CommandError::new(Exit::Usage, "only `headwater query` prints CSV").help("use --output json"));
     }
     // These commands write backups and keys, which only their owner may read. Files of other commands get the user's usual
     // permissions.
@@ -329,5 +329,5 @@ fn completions(shell: clap_complete::Shell) -> Outcome {
     }
     let mut out = std::io::stdout().lock();
     out.write_all(&script)
-        .map_err(|e| Failure::new(Exit::Failed, format!("cannot write the script: {e}")))
+        .map_err(|e| CommandError::new(Exit::Failed, format!("cannot write the script: {e}")))
 }

@@ -3,7 +3,7 @@
 use std::io::{BufRead, IsTerminal, Write};
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 
 /// Asks the user to type the name, unless `yes`. `about` is the sentence that says what will happen.
 pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {
@@ -29,7 +29,7 @@ fn decide(
         return Ok(());
     }
     if !terminal {
-        let failure = Failure::new(
+        let failure = CommandError::new(
             Exit::Usage,
             format!("{about} This needs a confirmation, and there is no terminal."),
         );
@@ -39,11 +39,11 @@ fn decide(
     let asked = write!(output, "{about}\nType {name} to continue: ").and_then(|()| output.flush());
     asked
         .and_then(|()| input.read_line(&mut answer))
-        .map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+        .map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
     if answer.trim() == name {
         Ok(())
     } else {
-        Err(Failure::new(Exit::Interrupted, "not confirmed; nothing was done"))
+        Err(CommandError::new(Exit::Interrupted, "not confirmed; nothing was done"))
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::real::read_text;
 use headwater_model::limits::KEY_MAX_BYTES;
 use headwater_model::written;
@@ -64,7 +64,7 @@ pub fn keep_of_cluster(dir: &Path, key: &str) -> Outcome {
     Ok(())
 }
 
-fn without_cluster_key(kept: &Path) -> impl Fn(Failure) -> Failure {
+fn without_cluster_key(kept: &Path) -> impl Fn(CommandError) -> CommandError {
     move |failure| {
         failure.help(format!(
             "pass the cluster's key with --cluster-key, or copy cluster.key from the directory of a node of the \
@@ -76,7 +76,7 @@ fn without_cluster_key(kept: &Path) -> impl Fn(Failure) -> Failure {
 
 /// Reads the keys in a node's folder, and creates those that are missing.
 pub fn of_node(dir: &Path) -> Outcome<Keys> {
-    std::fs::create_dir_all(dir).map_err(|e| file_fault("create the directory", dir, &e))?;
+    std::fs::create_dir_all(dir).map_err(|e| file_error("create the directory", dir, &e))?;
     Ok(Keys {
         admin: read_or_make(&admin_file(dir))?,
         agent: read_or_make(&agent_file(dir))?,
@@ -91,7 +91,7 @@ fn read_or_make(path: &Path) -> Outcome<String> {
     match access::key_id(&key) {
         Some(_) => Ok(key),
         None => {
-            let failure = Failure::new(Exit::Auth, format!("{} contains no API key", path.display()));
+            let failure = CommandError::new(Exit::Auth, format!("{} contains no API key", path.display()));
             Err(failure.help("remove the file: the daemon creates a new one, and the former key stops working"))
         }
     }
@@ -120,10 +120,10 @@ impl NewFile {
     /// Fails if the file exists or cannot be written, so that no key is created in vain.
     pub fn prepare(path: &Path) -> Outcome<NewFile> {
         if path.symlink_metadata().is_ok() {
-            let failure = Failure::new(Exit::Conflict, format!("{} already exists", path.display()));
+            let failure = CommandError::new(Exit::Conflict, format!("{} already exists", path.display()));
             return Err(failure.help("choose another name: it may hold the only copy of a key"));
         }
-        let aside = NamedTempFile::new_in(directory_of(path)).map_err(|e| file_fault("write", path, &e))?;
+        let aside = NamedTempFile::new_in(directory_of(path)).map_err(|e| file_error("write", path, &e))?;
         Ok(NewFile {
             path: path.to_owned(),
             aside,
@@ -139,7 +139,7 @@ impl NewFile {
             aside.persist_noclobber(&path)?;
             std::fs::File::open(directory_of(&path))?.sync_all()
         };
-        write().map_err(|e| file_fault("write", &path, &e))?;
+        write().map_err(|e| file_error("write", &path, &e))?;
         Ok(format!("The key is in {}.", path.display()))
     }
 }
@@ -151,9 +151,9 @@ fn directory_of(file: &Path) -> &Path {
 
 /// Reads a key file.
 pub fn read(path: &Path) -> Outcome<String> {
-    let text = read_text(path).map_err(|e| file_fault("read the key file", path, &e))?;
+    let text = read_text(path).map_err(|e| file_error("read the key file", path, &e))?;
     key_in(&text).map(str::to_owned).map_err(|fault| {
-        let failure = Failure::new(
+        let failure = CommandError::new(
             Exit::Auth,
             format!("{} does not contain a key: {fault}", path.display()),
         );
@@ -229,7 +229,7 @@ fn random_hex(len: usize) -> String {
 /// Writes a file that only its owner can read. After a crash it is complete or absent.
 pub fn write_private(path: &Path, text: &str) -> Outcome {
     use std::os::unix::fs::OpenOptionsExt;
-    let fault = |e| file_fault("write", path, &e);
+    let fault = |e| file_error("write", path, &e);
     let aside = path.with_extension(format!("new-{}", std::process::id()));
     let write = || {
         let mut file = std::fs::OpenOptions::new()

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use headwater_client::ca_certificates;
 use headwater_client::client::Access;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_model::written;
 use serde::{Deserialize, Serialize};
 
@@ -41,9 +41,9 @@ fn folder(env: &dyn Fn(&str) -> Option<String>, variable: &str, in_home: &str) -
 /// Writes `local.json`.
 pub fn leave(path: &Path, local: &Local) -> Outcome {
     if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(|e| file_fault("create the directory", folder, &e))?;
+        std::fs::create_dir_all(folder).map_err(|e| file_error("create the directory", folder, &e))?;
     }
-    let text = serde_json::to_string_pretty(local).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+    let text = serde_json::to_string_pretty(local).map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
     keys::write_private(path, &format!("{text}\n"))
 }
 
@@ -77,7 +77,7 @@ pub fn access(
             ca_pem: ca_certificates::read(ca_file)?,
         }),
         None => {
-            let failure = Failure::new(Exit::Auth, "no API key was found for this service");
+            let failure = CommandError::new(Exit::Auth, "no API key was found for this service");
             Err(failure
                 .help("pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory"))
         }
@@ -100,7 +100,7 @@ fn checked_url(text: &str) -> Outcome<String> {
     match address {
         Some((scheme, host)) => Ok(format!("{scheme}://{host}")),
         None => {
-            let failure = Failure::new(Exit::Usage, format!("{text:?} is not the address of a service"));
+            let failure = CommandError::new(Exit::Usage, format!("{text:?} is not the address of a service"));
             Err(failure.help("write http://HOST:PORT, or https://HOST:PORT for a service with TLS"))
         }
     }

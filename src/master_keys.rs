@@ -12,7 +12,7 @@ use headwater_config::MasterKeySource;
 use headwater_host::Host;
 use headwater_host::real::read_text;
 use headwater_model::{MasterKeyId, written};
-use headwater_store::sealed::{KeyFault, Keyring, MasterKey, MasterKeys, Secret, key_file};
+use headwater_store::sealed::{KeyError, Keyring, MasterKey, MasterKeys, Secret, key_file};
 
 /// How long the command may take.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
@@ -33,7 +33,7 @@ pub fn keyring(source: Option<&MasterKeySource>, host: &Host) -> Keyring {
 }
 
 /// The name of the current master key, after the key itself was fetched.
-pub async fn current(source: &MasterKeySource, host: &Host) -> Result<MasterKeyId, KeyFault> {
+pub async fn current(source: &MasterKeySource, host: &Host) -> Result<MasterKeyId, KeyError> {
     match source.clone() {
         MasterKeySource::File(path) => {
             KeyFile {
@@ -57,10 +57,10 @@ struct KeyFile {
 }
 
 impl KeyFile {
-    async fn read(&self) -> Result<Vec<MasterKey>, KeyFault> {
+    async fn read(&self) -> Result<Vec<MasterKey>, KeyError> {
         let path = self.path.clone();
         let read = self.host.blocking(move || read(&path)).await;
-        read.map_err(|fault| KeyFault(format!("the file {} cannot be used: {fault}", self.path.display())))
+        read.map_err(|fault| KeyError(format!("the file {} cannot be used: {fault}", self.path.display())))
     }
 }
 
@@ -79,17 +79,17 @@ fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
 
 #[async_trait]
 impl MasterKeys for KeyFile {
-    async fn current(&self) -> Result<MasterKeyId, KeyFault> {
+    async fn current(&self) -> Result<MasterKeyId, KeyError> {
         let first = self.read().await?.into_iter().next();
         first
             .map(|key| key.id)
-            .ok_or_else(|| KeyFault(format!("the file {} contains no key", self.path.display())))
+            .ok_or_else(|| KeyError(format!("the file {} contains no key", self.path.display())))
     }
 
-    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault> {
+    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError> {
         let found = self.read().await?.into_iter().find(|key| key.id == *id);
         let none = || {
-            KeyFault(format!(
+            KeyError(format!(
                 "it is not in the file {}; add its line there, no restart is needed",
                 self.path.display()
             ))
@@ -106,13 +106,13 @@ struct KeyCommand {
 
 #[async_trait]
 impl MasterKeys for KeyCommand {
-    async fn current(&self) -> Result<MasterKeyId, KeyFault> {
+    async fn current(&self) -> Result<MasterKeyId, KeyError> {
         Ok(self.current.clone())
     }
 
-    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault> {
+    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError> {
         let fault = |what: &str| {
-            KeyFault(format!(
+            KeyError(format!(
                 "the command {:?} {what}; try it manually with HEADWATER_MASTER_KEY_NAME={id}",
                 // An argument or a variable may be a token, and this text reaches logs and support bundles.
                 self.command

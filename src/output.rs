@@ -7,7 +7,7 @@ use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -28,13 +28,13 @@ impl Format {
             Format::Table | Format::Csv => print(text(result).trim_end()),
             Format::Json => {
                 let json = serde_json::to_string_pretty(result);
-                print(&json.map_err(|e| Failure::new(Exit::Failed, e.to_string()))?)
+                print(&json.map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?)
             }
         }
     }
 
     /// Prints a failure to standard error in this form.
-    pub fn print_failure(self, failure: &Failure) {
+    pub fn print_failure(self, failure: &CommandError) {
         match self {
             Format::Table | Format::Csv => eprintln!("{failure}"),
             Format::Json => eprintln!("{}", failure.json()),
@@ -51,7 +51,7 @@ pub fn print(text: &str) -> Outcome {
 /// Whether a write to standard output found that its reader has gone. Any other error is a failure.
 pub fn is_pipe_closed(written: std::io::Result<()>) -> Outcome<bool> {
     match written {
-        Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(Failure::new(
+        Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(CommandError::new(
             Exit::Failed,
             format!("cannot write to standard output: {e}"),
         )),

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::Settings;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
@@ -45,7 +45,7 @@ fn require(dir: &Path, written: &Path) -> Outcome {
         (Ok(daemon), Ok(own)) if daemon != own && daemon != 0 => {
             let dir = dir.display();
             let message = format!("{dir} belongs to user {daemon}, who could not read what user {own} writes there");
-            Err(Failure::new(Exit::Conflict, message).help(format!(
+            Err(CommandError::new(Exit::Conflict, message).help(format!(
                 "run the command as that user: sudo -u '#{daemon}' headwater …; if the daemon runs as user {own}, run chown -R {own} {dir}"
             )))
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_cluster::{Control, Identity};
 use headwater_config::Settings;
 use headwater_host::Host;
@@ -32,15 +32,15 @@ pub struct Recovery {
 impl Recovery {
     /// Opens the stores that the settings name, and reads what they hold of all deployments, or `only` of one.
     pub async fn open(settings: &Settings, access: Access, only: Option<&DeploymentName>) -> Outcome<Recovery> {
-        let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+        let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
         let opened = open::open(&places(settings), access, &host)
             .await
-            .map_err(store_fault)?;
-        opened.require_in_use(&places(settings)).await.map_err(store_fault)?;
+            .map_err(store_error)?;
+        opened.require_in_use(&places(settings)).await.map_err(store_error)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
         let found = scan_store(&host, &opened.objects, &keyring, only)
             .await
-            .map_err(store_fault)?;
+            .map_err(store_error)?;
         Ok(Recovery {
             host,
             opened,
@@ -52,7 +52,7 @@ impl Recovery {
     /// Finds out which blocks and segments are missing.
     pub async fn check(&mut self) -> Outcome {
         let checked = check_store(&self.host, &self.opened.objects, &self.keyring, &mut self.found).await;
-        checked.map_err(store_fault)
+        checked.map_err(store_error)
     }
 
     /// What a recovery would do.
@@ -69,21 +69,22 @@ impl Recovery {
             patience,
         )
         .await
-        .map_err(store_fault)
+        .map_err(store_error)
     }
 
     /// The parts of a node that reads what the plan names, and takes nothing over.
     pub async fn into_reader(self, plan: RecoveryPlan) -> Outcome<(Host, Control, Arc<dyn Objects>, Keyring)> {
         let control = control_to_read(&self.host, &self.found, plan).await;
         let control =
-            control.map_err(|e| Failure::new(Exit::Failed, format!("the store's catalog cannot be used: {e}")))?;
+            control.map_err(|e| CommandError::new(Exit::Failed, format!("the store's catalog cannot be used: {e}")))?;
         Ok((self.host, control, self.opened.objects, self.keyring))
     }
 
     /// Carries out the plan, in the folder of the settings.
     pub async fn begin(&self, settings: &Settings, plan: &RecoveryPlan) -> Outcome<RecoveredCluster> {
         let opened = open_disk(&self.host, &settings.dir).await;
-        let kv = opened.map_err(|e| Failure::new(Exit::Failed, format!("cannot create the control state: {e}")))?;
+        let kv =
+            opened.map_err(|e| CommandError::new(Exit::Failed, format!("cannot create the control state: {e}")))?;
         let apart: Vec<_> = self.opened.separate_stores().cloned().collect();
         begin(
             &self.host,
@@ -96,7 +97,7 @@ impl Recovery {
         )
         .await
         .map_err(|e| {
-            let failure = Failure::new(Exit::Failed, format!("the recovery was not completed: {e}"));
+            let failure = CommandError::new(Exit::Failed, format!("the recovery was not completed: {e}"));
             failure.help("empty the directory and run the same command again")
         })
     }
@@ -107,7 +108,7 @@ pub async fn require_fresh(dir: &Path) -> Outcome {
     let folder = control_folder(dir);
     let there = folder
         .try_exists()
-        .map_err(|e| file_fault("read the directory", dir, &e))?;
+        .map_err(|e| file_error("read the directory", dir, &e))?;
     let has_no_number = async {
         let disk = open_disk(&Host::real()?, dir).await?;
         anyhow::Ok(Identity::load(&disk)?.is_none_or(|identity| identity.node.is_none()))
@@ -115,21 +116,21 @@ pub async fn require_fresh(dir: &Path) -> Outcome {
     // The disk of a running daemon cannot be opened.
     if there && !has_no_number.await.unwrap_or(false) {
         let message = format!("cannot recover into {}: it already contains node data", dir.display());
-        return Err(Failure::new(Exit::Conflict, message)
+        return Err(CommandError::new(Exit::Conflict, message)
             .help("use an empty directory with --dir; if the daemon of this one is only waiting to join, stop it"));
     }
     Ok(())
 }
 
 /// The failure for a store that cannot be used.
-pub fn store_fault(error: StoreError) -> Failure {
+pub fn store_error(error: StoreError) -> CommandError {
     if matches!(error, StoreError::Locked { .. }) {
         let help = "pass the master key of the daemons: --master-key-file FILE, or the same settings file";
-        return Failure::new(Exit::Failed, error.to_string()).help(help);
+        return CommandError::new(Exit::Failed, error.to_string()).help(help);
     }
     let exit = match error {
         StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_) => Exit::Retry,
         _ => Exit::Failed,
     };
-    Failure::new(exit, format!("cannot use the store: {error}"))
+    CommandError::new(exit, format!("cannot use the store: {error}"))
 }

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 
 /// Runs a command to its end. The remaining tasks are then dropped, which removes their temporary files.
 pub fn on_runtime(work: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| Failure::new(Exit::Failed, format!("cannot start threads: {e}")))?;
+    let runtime = runtime.map_err(|e| CommandError::new(Exit::Failed, format!("cannot start threads: {e}")))?;
     // The engine's actors run only inside an actix system.
     let system = actix_rt::System::with_tokio_rt(|| runtime);
     let outcome = system.block_on(work);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_api::Api;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_model::KeyRole;
@@ -81,7 +81,7 @@ impl SuppliedKeys {
         match purpose {
             Purpose::Api(_) if !is_whole_key(&key) => {
                 let message = "it contains no API key; `headwater key new --kind api` creates one";
-                return Err(Failure::new(Exit::Auth, message));
+                return Err(CommandError::new(Exit::Auth, message));
             }
             Purpose::Api(role) => api.access.admit(&key, *role, &format!("supplied-{role}")).await?,
             Purpose::Cluster(shared, dir) => {

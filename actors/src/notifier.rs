@@ -291,7 +291,7 @@ mod tests {
             state,
             &Command::BeginAlert {
                 id: id.clone(),
-                kind,
+                kind: kind.into(),
                 subject,
                 text,
                 begun_ms,

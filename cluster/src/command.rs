@@ -27,7 +27,7 @@ use crate::records::levels::Level;
 use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::ImageRef;
-pub use crate::records::response::{RefusalKind, Response};
+pub use crate::records::response::{RejectionKind, Response};
 pub use crate::records::restores::{PinnedImage, RestoreProgress};
 use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;

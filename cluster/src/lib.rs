@@ -52,7 +52,7 @@ pub use records::levels::{Level, Program};
 pub use records::locks::StoreLocks;
 pub use records::nodes::{NodeId, NodeRecord};
 pub use records::replica_sets::{Coverage, ImageRef, ReplicaSet};
-pub use records::response::{RefusalKind, Response};
+pub use records::response::{RejectionKind, Response};
 pub use records::restores::{Restore, RestoreState};
 pub use records::retention::Retention;
 pub use records::schedules::Schedule;

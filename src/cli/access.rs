@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Subcommand, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
 use serde_json::json;
@@ -134,7 +134,7 @@ impl Access {
             Access::Revoke { name, dry_run: true } => {
                 let views: Vec<KeyView> = client.get("/api/v1/access/keys").await?;
                 let Some(view) = views.iter().find(|view| view.name == name) else {
-                    let failure = Failure::new(Exit::NotFound, format!("there is no key {name}"));
+                    let failure = CommandError::new(Exit::NotFound, format!("there is no key {name}"));
                     return Err(failure.help("`headwater access list` lists the keys"));
                 };
                 preview::print(format, json!({ "key": view }), &revocation(view, &views))

@@ -7,7 +7,7 @@ use headwater_agent::AgentSettings;
 use headwater_agent::settings::{SCANS_AT_ONCE, SCANS_AT_ONCE_MAX};
 use headwater_client::ca_certificates;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::{agent_read_rate, keys as settings_keys};
 use headwater_host::Host;
 use headwater_host::real::Watched;
@@ -57,18 +57,18 @@ impl Agent {
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(self.log_format, false);
         let Some(key_file) = global.key_file else {
-            let failure = Failure::new(Exit::Usage, "no API key is given");
+            let failure = CommandError::new(Exit::Usage, "no API key is given");
             return Err(failure.help("pass --key-file; the key is in agent.key in the daemon's directory"));
         };
         if global.service.is_empty() {
-            let failure = Failure::new(Exit::Usage, "no backup server address is set");
+            let failure = CommandError::new(Exit::Usage, "no backup server address is set");
             return Err(failure.help("pass --service http://HOST:PORT"));
         }
         let flags = [(settings_keys::AGENT_READ_RATE, "--limit-rate", self.limit_rate)];
         let read_rate = daemon::resolved(flags, self.config.as_deref(), agent_read_rate)?;
         let services = local::checked_urls(&global.service)?;
         let status = format!("agent of {}", services.join(", "));
-        let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+        let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
         let file = key_file.clone();
         let key = Watched::open(vec![key_file.clone()], host.blocking.clone(), move || {
             keys::read(&file).map(Into::into)
@@ -99,5 +99,5 @@ impl Agent {
 pub async fn run(settings: AgentSettings, stop: watch::Receiver<bool>) -> Outcome {
     node::run_agent(settings, stop)
         .await
-        .map_err(|e| Failure::new(Exit::Failed, format!("the agent ended: {e:#}")))
+        .map_err(|e| CommandError::new(Exit::Failed, format!("the agent ended: {e:#}")))
 }

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::integrity::{Acknowledge, AlertView, ChannelTest};
 
 use crate::output::{Format, table};
@@ -93,12 +93,12 @@ fn verdict(tests: &[ChannelTest]) -> Outcome {
     let failed = tests.iter().filter(|test| test.error.is_some()).count();
     match (tests.len(), failed) {
         (0, _) => Err(
-            Failure::new(Exit::Failed, "no channel is configured, so no alert is sent").help(
+            CommandError::new(Exit::Failed, "no channel is configured, so no alert is sent").help(
                 "set alerts.webhook, alerts.slack, alerts.teams, alerts.pagerDutyKey or alerts.email for every daemon, and restart them",
             ),
         ),
         (_, 0) => Ok(()),
-        (all, failed) => Err(Failure::new(
+        (all, failed) => Err(CommandError::new(
             Exit::Failed,
             format!("the test notification failed on {failed} of {all} channels"),
         )),

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::real::read_text;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, SourceChanged};
@@ -74,7 +74,7 @@ impl Apply {
                 let sent = send(client, entry).await;
                 entry.applied = sent.is_ok();
                 entry.errors.extend(sent.clone().err().map(|failure| failure.message));
-                outcome = outcome.and(sent.map_err(|failure| Failure {
+                outcome = outcome.and(sent.map_err(|failure| CommandError {
                     message: format!("cannot apply {}: {}", entry.name, failure.message),
                     ..failure
                 }));
@@ -94,7 +94,7 @@ impl Apply {
         } else {
             &self.file
         };
-        let text = read_text(path).map_err(|e| file_fault("read", path, &e))?;
+        let text = read_text(path).map_err(|e| file_error("read", path, &e))?;
         let fetch = |origin: Origin<'_>, part: Part| match origin {
             Origin::File(name) => {
                 let read = if part == Part::Uri {
@@ -114,7 +114,7 @@ impl Apply {
             }
         };
         let invalid = |fault: String| {
-            Failure::new(Exit::Usage, format!("{}: {fault}", path.display()))
+            CommandError::new(Exit::Usage, format!("{}: {fault}", path.display()))
                 .help("nothing was changed; docs/guides/apply.md describes the file")
         };
         let wanted = file::parse(&text, &fetch).map_err(invalid)?;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{PENDING_INDEXES, SEARCH_INDEXES};
 use headwater_restore::dbpath::pending_indexes;
-use headwater_restore::load::{LoadFault, Target, build_indexes, create_search_index};
+use headwater_restore::load::{LoadError, Target, build_indexes, create_search_index};
 use headwater_restore::search::SearchIndex;
 use serde_json::json;
 
@@ -67,7 +67,7 @@ impl BuildIndexes {
         match left_out.len() {
             0 => Ok(()),
             count => {
-                let failure = Failure::new(
+                let failure = CommandError::new(
                     Exit::Incomplete,
                     format!("the server has rejected {count} of the indexes"),
                 );
@@ -83,13 +83,13 @@ fn listed(directory: &Path, file: &str) -> Outcome<Vec<u8>> {
     match std::fs::read(&path) {
         Err(e) if e.kind() == ErrorKind::NotFound && directory.join("WiredTiger").exists() => Ok(Vec::new()),
         read => read.map_err(|e| {
-            file_fault("read", &path, &e).help("specify a directory that `restore --to-dbpath` has written")
+            file_error("read", &path, &e).help("specify a directory that `restore --to-dbpath` has written")
         }),
     }
 }
 
-fn malformed(directory: &Path, file: &str, error: &dyn std::error::Error) -> Failure {
-    Failure::new(Exit::Failed, format!("{}: {error}", directory.join(file).display()))
+fn malformed(directory: &Path, file: &str, error: &dyn std::error::Error) -> CommandError {
+    CommandError::new(Exit::Failed, format!("{}: {error}", directory.join(file).display()))
 }
 
 /// Builds the indexes that a directory lists, and returns those that the server has rejected. `set` is the replica set of a
@@ -104,11 +104,11 @@ pub async fn build_pending(directory: &Path, target: &Target, set: &str) -> Outc
 }
 
 /// The failure of work on a server.
-pub fn server_failure(fault: LoadFault) -> Failure {
+pub fn server_failure(fault: LoadError) -> CommandError {
     let exit = match fault {
-        LoadFault::Uri { .. } => Exit::Usage,
-        LoadFault::Unfit { .. } => Exit::Conflict,
+        LoadError::Uri { .. } => Exit::Usage,
+        LoadError::Unfit { .. } => Exit::Conflict,
         _ => Exit::Failed,
     };
-    Failure::new(exit, fault.to_string())
+    CommandError::new(exit, fault.to_string())
 }

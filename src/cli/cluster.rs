@@ -5,7 +5,7 @@ pub mod recover;
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::actors::{ActorView, NodeActors};
 use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
@@ -95,7 +95,7 @@ impl Cluster {
                 let about = match view.nodes.iter().find(|known| known.id == *node) {
                     Some(leaving) => after_removal(&view, leaving),
                     None if *dry_run => {
-                        let failure = Failure::new(Exit::NotFound, format!("there is no node {node}"));
+                        let failure = CommandError::new(Exit::NotFound, format!("there is no node {node}"));
                         return Err(failure.help("`headwater cluster status` lists the nodes"));
                     }
                     // The service itself refuses an unknown node, with the error that it has always had.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_config::keys::{self as settings_keys, Key};
 use headwater_config::{Settings, SettingsError, Sources};
 use headwater_host::real::read_text;
@@ -107,7 +107,7 @@ impl Daemon {
             settings.join.clear();
         }
         if self.bootstrap && settings.join.is_empty() {
-            let failure = Failure::new(Exit::Usage, "--bootstrap needs the addresses of the nodes");
+            let failure = CommandError::new(Exit::Usage, "--bootstrap needs the addresses of the nodes");
             return Err(failure.help("pass the --advertise address of every node with --join"));
         }
         let keys = keys::of_node(&settings.dir)?;
@@ -175,8 +175,8 @@ pub fn resolved<T, const N: usize>(
     resolve: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
 ) -> Outcome<T> {
     let read = |path: &Path| {
-        let text = read_text(path).map_err(|e| file_fault("read the settings file", path, &e))?;
-        Ok::<_, Failure>((path.display().to_string(), text))
+        let text = read_text(path).map_err(|e| file_error("read the settings file", path, &e))?;
+        Ok::<_, CommandError>((path.display().to_string(), text))
     };
     let file = config.map(read).transpose()?;
     let flags = flags
@@ -202,8 +202,8 @@ pub async fn start(settings: &Settings, keys: keys::Keys, bootstrap: bool) -> Ou
     Ok(node)
 }
 
-fn cannot_start(error: anyhow::Error) -> Failure {
-    Failure::new(Exit::Failed, format!("the node cannot start: {error:#}"))
+fn cannot_start(error: anyhow::Error) -> CommandError {
+    CommandError::new(Exit::Failed, format!("the node cannot start: {error:#}"))
 }
 
 async fn cluster_key(settings: &Settings) -> Outcome<String> {
@@ -235,7 +235,7 @@ pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = (
     )
     .await
     .map_err(|e| {
-        let failure = Failure::new(Exit::Failed, format!("cannot listen on {listen}: {e}"));
+        let failure = CommandError::new(Exit::Failed, format!("cannot listen on {listen}: {e}"));
         failure.help("another daemon may already be running; choose another address with --listen")
     })
 }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::DeploymentView;
 
@@ -49,13 +49,13 @@ fn only(mut names: Vec<DeploymentName>) -> Outcome<DeploymentName> {
     match (names.pop(), names.as_slice()) {
         (Some(only), []) => Ok(only),
         (None, _) => {
-            let failure = Failure::new(Exit::NotFound, "no deployment is protected yet");
+            let failure = CommandError::new(Exit::NotFound, "no deployment is protected yet");
             Err(failure.help("add one with `headwater deployment add NAME --uri URI`"))
         }
         (Some(last), others) => {
             let names: Vec<&str> = others.iter().chain([&last]).map(DeploymentName::as_str).collect();
             let message = format!("there are {} deployments: {}", names.len(), names.join(", "));
-            Err(Failure::new(Exit::Usage, message).help("specify one of them"))
+            Err(CommandError::new(Exit::Usage, message).help("specify one of them"))
         }
     }
 }

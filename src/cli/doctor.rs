@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_host::Host;
 use headwater_protocol::diagnosis::{Diagnosis, Severity};
 
@@ -51,7 +51,7 @@ impl Doctor {
         };
         match count(&found, Severity::Failed) + warnings {
             0 => Ok(()),
-            failed => Err(Failure::new(
+            failed => Err(CommandError::new(
                 Exit::Alert,
                 format!("{} did not succeed", counted(failed, "test")),
             )),
@@ -59,7 +59,7 @@ impl Doctor {
     }
 }
 
-fn with_local_test(mut failure: Failure) -> Failure {
+fn with_local_test(mut failure: CommandError) -> CommandError {
     if let (Exit::Unreachable, Some(help)) = (failure.exit, &mut failure.help) {
         help.push_str(". If the daemon does not start, run `headwater doctor --config FILE` on its machine");
     }
@@ -68,7 +68,7 @@ fn with_local_test(mut failure: Failure) -> Failure {
 
 /// Tests a settings file on this machine.
 pub async fn of_settings(file: &Path) -> Outcome<Vec<Diagnosis>> {
-    let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+    let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
     Ok(match daemon::settings([], Some(file)) {
         Ok(settings) => {
             let valid = Diagnosis::new("settings", HERE, format!("{} is valid", file.display()));

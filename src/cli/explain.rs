@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::keys::{FORMER, KEYS, variable};
 use headwater_config::settings::EXAMPLE;
 use serde_json::json;
@@ -95,7 +95,7 @@ fn settings(format: Format) -> Outcome {
 fn exit(code: u8, format: Format) -> Outcome {
     let Some(exit) = Exit::ALL.into_iter().find(|exit| exit.code() == code) else {
         let known = Exit::ALL.map(|exit| exit.code().to_string()).join(", ");
-        let failure = Failure::new(Exit::Usage, format!("headwater never exits with {code}"));
+        let failure = CommandError::new(Exit::Usage, format!("headwater never exits with {code}"));
         return Err(failure.help(format!("the exit codes are {known}")));
     };
     let (meaning, cure) = exit.explanation();

@@ -12,7 +12,7 @@ use clap::{ArgGroup, Args};
 use headwater_api::Api;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_model::{DeploymentName, KeyRole, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::settings::Tuning;
@@ -71,14 +71,15 @@ impl Wanted {
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
         let scratch = scratch.map_err(|e| {
-            file_fault("create a directory in", &std::env::temp_dir(), &e)
+            file_error("create a directory in", &std::env::temp_dir(), &e)
                 .help("set TMPDIR to a writable directory for temporary files")
         })?;
         let (api, server) = Api::reading(self.open(format, scratch.path()).await?);
         let key = keys::new_api_key();
         api.access.admit(&key, KeyRole::Admin, "command").await?;
-        let cannot_serve =
-            |e: std::io::Error| Failure::new(Exit::Failed, format!("cannot listen on the loopback interface: {e}"));
+        let cannot_serve = |e: std::io::Error| {
+            CommandError::new(Exit::Failed, format!("cannot listen on the loopback interface: {e}"))
+        };
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(cannot_serve)?;
         let at = socket.local_addr().map_err(cannot_serve)?;
         // No other daemon has this key.
@@ -119,7 +120,7 @@ impl Wanted {
             recovery.check().await?;
         }
         let plan = recovery.plan().map_err(|_| {
-            let failure = Failure::new(Exit::NotFound, format!("{} contains no backup", settings.store));
+            let failure = CommandError::new(Exit::NotFound, format!("{} contains no backup", settings.store));
             failure.help("pass the same --store or settings file that the daemons use")
         })?;
         if format == Format::Table {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::retention::{GroomDone, GroomRequest, GroomView};
 
@@ -62,7 +62,7 @@ impl Groom {
                     let error = view.last.as_ref()?.error.as_ref()?;
                     Some(format!("the groom of {} failed: {error}", view.replica_set))
                 });
-                failed.map_or(Ok(()), |failed| Err(Failure::new(Exit::Failed, failed)))
+                failed.map_or(Ok(()), |failed| Err(CommandError::new(Exit::Failed, failed)))
             }
         }
     }

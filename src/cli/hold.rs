@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{At, DeploymentView};
 use headwater_protocol::retention::{ExpectedPurges, HoldRequest, HoldView, HoldsView};
@@ -88,7 +88,7 @@ impl Hold {
             Hold::Release { name, number, yes } => {
                 let view: HoldsView = client.get(&place(&name)).await?;
                 let Some(hold) = view.holds.iter().find(|hold| hold.number == number) else {
-                    let failure = Failure::new(Exit::NotFound, format!("{name} has no hold {number}"));
+                    let failure = CommandError::new(Exit::NotFound, format!("{name} has no hold {number}"));
                     return Err(failure.help(format!("`headwater hold list {name}` lists them")));
                 };
                 let about = format!(

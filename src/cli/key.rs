@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_host::Entropy;
 use headwater_host::real::OsEntropy;
 use headwater_model::{DeploymentName, MasterKeyId};
@@ -88,9 +88,12 @@ impl New {
             (Kind::Master, Some(name)) => key_file::new_line(&name, entropy),
             (Kind::Master, None) => {
                 let name = MasterKeyId::new(&format!("k-{:08x}", entropy.number() >> 32));
-                key_file::new_line(&name.map_err(|e| Failure::new(Exit::Failed, e.to_string()))?, entropy)
+                key_file::new_line(
+                    &name.map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?,
+                    entropy,
+                )
             }
-            (_, Some(_)) => return Err(Failure::new(Exit::Usage, "only a master key has a name").help("omit it")),
+            (_, Some(_)) => return Err(CommandError::new(Exit::Usage, "only a master key has a name").help("omit it")),
             (Kind::Cluster, None) => keys::new_cluster_key(),
             (Kind::Api, None) => keys::new_api_key(),
         };
@@ -148,7 +151,10 @@ impl Key {
                     });
                 }
                 if let (Some(name), true) = (&name, rotated.is_empty()) {
-                    return Err(Failure::new(Exit::NotFound, format!("there is no deployment {name}")));
+                    return Err(CommandError::new(
+                        Exit::NotFound,
+                        format!("there is no deployment {name}"),
+                    ));
                 }
                 format.print(&rotated, |rotated| done(rotated))
             }

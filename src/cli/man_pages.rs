@@ -7,13 +7,13 @@ use std::path::Path;
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
-use headwater_client::failure::{Outcome, file_fault};
+use headwater_client::failure::{Outcome, file_error};
 
 /// Writes the pages of the program and all its commands to a folder.
 pub fn write(program: Command, dir: &Path) -> Outcome {
     let mut program = program.disable_help_subcommand(true);
     program.build();
-    pages(&program, dir).map_err(|e| file_fault("write to", dir, &e))
+    pages(&program, dir).map_err(|e| file_error("write to", dir, &e))
 }
 
 fn pages(command: &Command, dir: &Path) -> io::Result<()> {

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::Subdirectories;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Pid, Signal, kill_process};
@@ -43,7 +43,7 @@ impl Mongod {
             program.to_owned()
         };
         let unusable = |why: &str| {
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Usage,
                 format!("cannot run {} as mongod: {why}", program.display()),
             );
@@ -62,7 +62,7 @@ impl Mongod {
             .prefix("headwater-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
-        let directory = directory.map_err(|e| file_fault("create a directory in", &std::env::temp_dir(), &e))?;
+        let directory = directory.map_err(|e| file_error("create a directory in", &std::env::temp_dir(), &e))?;
         let cleaner = Command::new("sh")
             .args(["-c", CLEANER])
             .arg(directory.path())
@@ -73,7 +73,7 @@ impl Mongod {
             .stderr(Stdio::null())
             .spawn();
         Ok(Mongod {
-            cleaner: cleaner.map_err(|e| file_fault("run", Path::new("sh"), &e))?,
+            cleaner: cleaner.map_err(|e| file_error("run", Path::new("sh"), &e))?,
             release: version.split('.').take(2).collect::<Vec<_>>().join("."),
             program,
             server: None,
@@ -94,12 +94,12 @@ impl Mongod {
     pub fn empty(&self) -> Outcome {
         // If it cannot be removed, it cannot be created either.
         _ = fs::remove_dir_all(self.data());
-        fs::create_dir(self.data()).map_err(|e| file_fault("make", &self.data(), &e))
+        fs::create_dir(self.data()).map_err(|e| file_error("make", &self.data(), &e))
     }
 
     /// Makes a restored directory its data directory. [`Mongod::leave`] ends that.
     pub fn enter(&self, restored: &Path) -> Outcome {
-        symlink(restored, self.data()).map_err(|e| file_fault("create", &self.data(), &e))
+        symlink(restored, self.data()).map_err(|e| file_error("create", &self.data(), &e))
     }
 
     /// Shuts the server down cleanly, and leaves nothing in a restored directory that its owner cannot open.
@@ -152,7 +152,7 @@ impl Mongod {
                 .stderr(log)
                 .spawn()
         };
-        self.server = Some(spawn().map_err(|e| file_fault("run", &self.program, &e))?);
+        self.server = Some(spawn().map_err(|e| file_error("run", &self.program, &e))?);
         while !self.logged().contains(READY) {
             if let Ok(failure) = tokio::time::timeout(LOOK_EVERY, self.ended()).await {
                 return Err(failure);
@@ -166,7 +166,7 @@ impl Mongod {
     }
 
     /// Waits until the server ends, and tells why it did.
-    pub async fn ended(&mut self) -> Failure {
+    pub async fn ended(&mut self) -> CommandError {
         if let Some(server) = &mut self.server {
             _ = server.wait().await;
         }
@@ -174,7 +174,7 @@ impl Mongod {
         let is_error =
             |line: &&str| !line.starts_with('{') || line.contains(r#""s":"F""#) || line.contains(r#""s":"E""#);
         let why = log.lines().find(is_error).unwrap_or("its log has no error");
-        Failure::new(Exit::Failed, format!("mongod exited: {why:.1000}"))
+        CommandError::new(Exit::Failed, format!("mongod exited: {why:.1000}"))
     }
 
     /// Ends the server at once.

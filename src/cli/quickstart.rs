@@ -8,7 +8,7 @@ use headwater_agent::AgentSettings;
 use headwater_client::client::Access;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::keys as settings_keys;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
@@ -72,7 +72,7 @@ impl Quickstart {
         ];
         let settings = daemon::settings(flags, None)?;
         if settings.tls.is_some() {
-            let failure = Failure::new(Exit::Usage, "a quickstart does not support TLS, but net.tls is set");
+            let failure = CommandError::new(Exit::Usage, "a quickstart does not support TLS, but net.tls is set");
             return Err(failure.help("run `headwater daemon` and `headwater agent` for TLS, or remove net.tls"));
         }
         let dir = settings.dir.clone();
@@ -159,7 +159,7 @@ impl Quickstart {
             stop_balancer: false,
             filter: None,
         };
-        let failure: Failure = match client.post("/api/v1/deployments", &request).await {
+        let failure: CommandError = match client.post("/api/v1/deployments", &request).await {
             Err(failure) if failure.exit == Exit::Conflict => failure,
             outcome => return outcome,
         };
@@ -260,7 +260,7 @@ async fn ready(client: &Client) -> Outcome {
         }
     };
     let late = |_| {
-        Failure::new(
+        CommandError::new(
             Exit::Failed,
             format!("the service was not ready within {} s", READY_WITHIN.as_secs()),
         )
@@ -380,7 +380,7 @@ mod tests {
     #[actix_rt::test]
     async fn a_part_that_fails_ends_the_whole_and_a_stop_request_ends_it_well() {
         use std::future::{pending, ready};
-        let fault = || Failure::new(Exit::Failed, "x");
+        let fault = || CommandError::new(Exit::Failed, "x");
         let failed = together(pending(), pending(), ready(Err(fault())), pending()).await;
         assert_eq!(failed, Err(fault()));
         let failed = together(pending(), ready(Err(fault())), pending(), pending()).await;

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::limits;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreRules, RestoreView};
@@ -244,13 +244,13 @@ impl Restore {
         self.complete_uris()?;
         // Data would be lost if a restore with --drop guessed the wrong deployment.
         if self.drop && self.source.is_none() {
-            let failure = Failure::new(Exit::Usage, "--drop needs the name of the deployment");
+            let failure = CommandError::new(Exit::Usage, "--drop needs the name of the deployment");
             return Err(failure.help("write `headwater restore NAME … --drop`"));
         }
         let source = Named::or_only(client, self.source.take()).await?;
         self.at.at = snapshot_id::of_instant(client, &source.deployment, self.at.at).await?;
         let request = self.request(source.member.clone(), rules);
-        headwater_restore::rules::check(&request).map_err(|why| Failure::new(Exit::Usage, why))?;
+        headwater_restore::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
         let plan = plan(client, &source, &request).await?;
         if let Some(directories) = &directories {
             directories.check(&plan)?;
@@ -261,7 +261,7 @@ impl Restore {
         }
         if self.dry_run {
             if let Some(why) = &plan.unreachable {
-                return Err(Failure::new(Exit::Conflict, why.clone()));
+                return Err(CommandError::new(Exit::Conflict, why.clone()));
             }
             return format.print(&plan, |plan| self.plan_text(plan));
         }
@@ -457,7 +457,7 @@ pub fn complete(done: &RestoreView) -> Outcome {
         0 => Ok(()),
         parts => {
             let what = format!("restored all but {parts} of its parts");
-            let failure = Failure::new(Exit::Incomplete, format!("restore {} {what}", done.id));
+            let failure = CommandError::new(Exit::Incomplete, format!("restore {} {what}", done.id));
             Err(failure.help("the missing parts are listed above; everything else was restored and can be used"))
         }
     }

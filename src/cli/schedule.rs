@@ -4,7 +4,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::{days, duration_text, hours, milliseconds, months, weeks, years};
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::SnapshotView;
@@ -131,7 +131,7 @@ impl Change {
             None => (None, None),
         };
         if zone.is_some() && self.zone.is_some() {
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Usage,
                 "there are two time zones: one in the reference time, and one in --zone",
             );
@@ -188,7 +188,7 @@ pub(super) async fn set(client: &Client, place: &str, change: &ScheduleChange) -
 /// The schedule as a change would make it. The request is a GET, so that an old service, which ignores the change, does not
 /// carry it out.
 pub(super) async fn tried(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
-    let json = serde_json::to_string(change).map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+    let json = serde_json::to_string(change).map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
     let json = utf8_percent_encode(&json, NON_ALPHANUMERIC);
     let view: ScheduleView = client.get(&format!("{place}?change={json}")).await?;
     let lack = match change.yearly_snapshot_retention_years {
@@ -197,7 +197,7 @@ pub(super) async fn tried(client: &Client, place: &str, change: &ScheduleChange)
         _ => return Ok(view),
     };
     let message = format!("the backup server runs an older version, which cannot {lack}");
-    Err(Failure::new(Exit::Conflict, message).help("upgrade it; nothing was changed"))
+    Err(CommandError::new(Exit::Conflict, message).help("upgrade it; nothing was changed"))
 }
 
 fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {

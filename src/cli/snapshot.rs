@@ -5,7 +5,7 @@ mod delete;
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::milliseconds;
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
@@ -120,7 +120,7 @@ impl Snapshot {
                 format.print(&view, taken_text)?;
                 view.missing.filter(|_| wait).map_or(Ok(()), |missing| {
                     let message = format!("snapshot {} is incomplete: it lacks {missing}", view.id);
-                    Err(Failure::new(Exit::Incomplete, message)
+                    Err(CommandError::new(Exit::Incomplete, message)
                         .help("take another one when `headwater status` no longer names missing collections"))
                 })
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::{At, SnapshotView};
 
@@ -60,7 +60,7 @@ fn only<'a>(
         [one] => Ok((*one).clone()),
         several => {
             let ids: Vec<String> = several.iter().map(ToString::to_string).collect();
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Usage,
                 format!("several snapshots end in {wanted}: {}", ids.join(", ")),
             );

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::readable::some_of;
 use headwater_model::server_version::Support;
 use headwater_model::{DeploymentName, NamespaceFilter};
@@ -46,8 +46,8 @@ fn expect_no_alerts(status: &StatusView, passes_acknowledged: bool) -> Outcome {
     let counts = |alert: &&AlertView| !(passes_acknowledged && alert.acknowledged.is_some());
     match status.open_alerts.iter().filter(counts).count() + unalerted_problems(status).count() {
         0 => Ok(()),
-        1 => Err(Failure::new(Exit::Alert, "1 open alert")),
-        count => Err(Failure::new(Exit::Alert, format!("{count} open alerts"))),
+        1 => Err(CommandError::new(Exit::Alert, "1 open alert")),
+        count => Err(CommandError::new(Exit::Alert, format!("{count} open alerts"))),
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, exit_of};
+use headwater_client::failure::{CommandError, Outcome, exit_of};
 use headwater_config::keys as settings_keys;
 use headwater_host::Host;
 use headwater_model::StoreUri;
@@ -19,7 +19,7 @@ use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::node::places;
 use crate::output::Format;
-use crate::recover::store_fault;
+use crate::recover::store_error;
 use crate::{confirm, logging};
 
 /// Move backups to another storage, or get back what a versioned bucket had.
@@ -43,7 +43,7 @@ impl Store {
     /// Runs the command.
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(logging::LogFormat::Text, true);
-        let host = Host::real().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
         match self {
             Store::Move(moving) => moving.run(&host, global).await,
             Store::History(history) => history.run(&host, global.output).await,
@@ -196,12 +196,12 @@ fn next(report: &MoveReport) -> String {
     lines.join("\n")
 }
 
-fn failure_of(error: MoveError) -> Failure {
+fn failure_of(error: MoveError) -> CommandError {
     match error {
-        MoveError::Store(error) => store_fault(error),
-        MoveError::Rejected(kind, message, help) => Failure {
+        MoveError::Store(error) => store_error(error),
+        MoveError::Rejected(kind, message, help) => CommandError {
             help: help.map(str::to_owned),
-            ..Failure::new(exit_of(kind), message)
+            ..CommandError::new(exit_of(kind), message)
         },
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::WallClock;
 use headwater_host::real::SystemClock;
 use headwater_model::limits::SUPPORT_LOG_FILE_MAX_BYTES;
@@ -83,7 +83,7 @@ impl Bundle {
     pub async fn run(self, global: Global) -> Outcome {
         let file = &self.to_file;
         if !self.dry_run && file.exists() {
-            let failure = Failure::new(Exit::Conflict, format!("{} already exists", file.display()));
+            let failure = CommandError::new(Exit::Conflict, format!("{} already exists", file.display()));
             return Err(failure.help("choose another name with --to-file, or remove it"));
         }
         let sections = self.collect(&global).await?;
@@ -98,7 +98,7 @@ impl Bundle {
             self.yes,
         )?;
         let written = File::create_new(file).and_then(|mut new| new.write_all(text.as_bytes()));
-        written.map_err(|e| file_fault("write", file, &e))?;
+        written.map_err(|e| file_error("write", file, &e))?;
         let result = json!({ "file": file.to_string_lossy(), "bytes": text.len() });
         global.output.print(&result, |_| {
             format!("Wrote {} ({}).", file.display(), output::bytes(text.len() as u64))
@@ -109,7 +109,7 @@ impl Bundle {
     async fn collect(&self, global: &Global) -> Outcome<Vec<Section>> {
         let mut sections = Vec::new();
         for file in &self.log_file {
-            let lines = end_of(file).map_err(|e| file_fault("read", file, &e))?;
+            let lines = end_of(file).map_err(|e| file_error("read", file, &e))?;
             sections.push(Section {
                 name: format!("log {}", file.display()),
                 about: "the end of this file",

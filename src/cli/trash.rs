@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, readable};
 use headwater_protocol::internal::ClusterKey;
 use headwater_protocol::trash::{TrashEntryView, TrashPurge, TrashRestore, TrashView};
@@ -63,7 +63,7 @@ impl Trash {
                 let key = ClusterKey::new(&keys::read(&cluster_key)?);
                 let entry = read(client).await?.entries.into_iter().find(|entry| entry.id == id);
                 let entry = entry.ok_or_else(|| {
-                    Failure::new(Exit::NotFound, format!("there is no trash entry {id}"))
+                    CommandError::new(Exit::NotFound, format!("there is no trash entry {id}"))
                         .help("`headwater trash list` lists them")
                 })?;
                 let about = format!(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_model::written;
 use headwater_protocol::redact;
 
@@ -59,7 +59,7 @@ impl Source {
         let is_of_environment = typed::variable(NAMES.variable) == self.uri;
         let uri = match (&self.uri, &self.uri_file) {
             (Some(_), Some(_)) if !is_of_environment => {
-                return Err(Failure::new(
+                return Err(CommandError::new(
                     Exit::Usage,
                     "--uri and --uri-file cannot be used together",
                 ));
@@ -71,14 +71,16 @@ impl Source {
         let password = self.password_file.as_deref().map(secret_in_file).transpose()?;
         let password = password.or_else(|| secret_in_variable("HEADWATER_SOURCE_PASSWORD"));
         let whole = headwater_mongo::with_login(&uri, user.as_deref().or(self.user.as_deref()), password.as_deref());
-        NAMES.with_password(whole.map_err(|fault| Failure::new(Exit::Usage, format!("cannot add the login: {fault}")))?)
+        NAMES.with_password(
+            whole.map_err(|fault| CommandError::new(Exit::Usage, format!("cannot add the login: {fault}")))?,
+        )
     }
 }
 
 /// A user or a password in a file, without its line end; `-` is standard input.
 pub fn secret_in_file(path: &Path) -> Outcome<String> {
     let secret = written::secret(&text_of(path, "read")?).map(str::to_owned);
-    secret.ok_or_else(|| Failure::new(Exit::Usage, format!("{} is empty", path.display())))
+    secret.ok_or_else(|| CommandError::new(Exit::Usage, format!("{} is empty", path.display())))
 }
 
 /// The same in a variable; `None` if it is unset or empty.
@@ -113,9 +115,9 @@ impl Names {
         // The prompt names the hosts: the servers of a sharded cluster may have users of the same name.
         let hosts = redact::hosts(&uri);
         let typed = rpassword::prompt_password(format!("Password of the MongoDB user {user} at {hosts}: "));
-        let typed = typed.map_err(|e| Failure::new(Exit::Failed, format!("cannot read the password: {e}")))?;
+        let typed = typed.map_err(|e| CommandError::new(Exit::Failed, format!("cannot read the password: {e}")))?;
         match typed.is_empty() {
-            true => Err(Failure::new(
+            true => Err(CommandError::new(
                 Exit::Interrupted,
                 "no password was entered; nothing was done",
             )),
@@ -123,11 +125,11 @@ impl Names {
         }
     }
 
-    fn no_password(&self, user: &str) -> Failure {
+    fn no_password(&self, user: &str) -> CommandError {
         let message = format!(
             "the connection string has the user {user} and no password, and there is no terminal to ask for it"
         );
-        Failure::new(Exit::Usage, message).help(format!(
+        CommandError::new(Exit::Usage, message).help(format!(
             "pass the whole connection string in the variable {}, in a file with {} FILE, or on standard input with \
              {} -",
             self.variable, self.file_flag, self.file_flag
@@ -144,7 +146,8 @@ pub fn from_file(path: &Path) -> Outcome<String> {
         // The error does not quote the file, which may hold a secret.
         false => {
             let message = format!("{} does not contain a connection string", path.display());
-            Err(Failure::new(Exit::Usage, message).help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
+            Err(CommandError::new(Exit::Usage, message)
+                .help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
         }
     }
 }
@@ -182,7 +185,7 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
             // The error does not quote the file, which may hold a secret.
             let found = target(pair).map_err(|_| {
                 let message = format!("line {} of {} is not MEMBER=mongodb://…", line + 1, path.display());
-                Failure::new(Exit::Usage, message).help(HELP)
+                CommandError::new(Exit::Usage, message).help(HELP)
             })?;
             targets.extend(found);
         }
@@ -190,7 +193,7 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
     match targets.is_empty() {
         true => {
             let message = format!("{} does not contain connection strings", path.display());
-            Err(Failure::new(Exit::Usage, message).help(HELP))
+            Err(CommandError::new(Exit::Usage, message).help(HELP))
         }
         false => Ok(targets),
     }
@@ -204,7 +207,7 @@ fn text_of(path: &Path, action: &str) -> Outcome<String> {
         false => std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes)),
     }
     .and_then(|_| written::text(&bytes).map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e)))
-    .map_err(|e| file_fault(action, path, &e))
+    .map_err(|e| file_error(action, path, &e))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use futures::stream;
 use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_check::{CheckActor, Reach};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_protocol::comparison::CompareReport;
 use tokio::sync::oneshot;
 
@@ -31,7 +31,7 @@ impl Supervised for CheckActor {
     /// The running step waits there for the agent.
     type Shared = Option<Arc<SourceReads>>;
 
-    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         let source = Arc::new(SourceReads::new(owned.set.live_status.compare_order.clone()));
         let head = owned.head();
         Ok(CheckActor::new(owned.set.clone(), Reach { head, source }))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_backup::tasks::groom::GroomActor;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{Place, Role, Supervised};
@@ -14,7 +14,7 @@ impl Supervised for GroomActor {
     type Given = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(GroomActor::new(owned.set.clone(), owned.head(), place.has_trouble()))
     }
 }

@@ -6,7 +6,7 @@ use actix::{Context, Handler, Message};
 use async_trait::async_trait;
 use headwater_backup::replica_set::head_requests::{HeadOwner, ImageRequest, ReadRequest, RepairRequest};
 use headwater_backup::tasks::oplog_apply::OplogApplyActor;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{Link, Place, Role, Runner, Supervised};
@@ -32,7 +32,7 @@ impl Supervised for OplogApplyActor {
     type Given = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
         OplogApplyActor::open(owned.set.clone(), place.has_trouble()).await
     }
 }

@@ -18,8 +18,9 @@ use headwater_cluster::ReplicaSet;
 use headwater_host::Lane;
 use headwater_model::{Epoch, ReplicaSetId};
 use headwater_node::context::NodeContext;
-use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+use headwater_protocol::agent::Accepted;
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareReport};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restorer::runner::RestoreActor;
 use headwater_store::objects::StoreError;
 use parking_lot::Mutex;
@@ -72,7 +73,7 @@ impl Owned {
     }
 
     /// Hands documents to the actor that asked for them. An answer to no open request is dropped.
-    pub async fn documents_fetched(&self, fetched: FetchedDocuments) -> Result<Accepted, Refusal> {
+    pub async fn documents_fetched(&self, fetched: FetchedDocuments) -> Result<Accepted, RequestError> {
         let is_taken = if self
             .compare_order()
             .is_some_and(|order| order.number == fetched.request)
@@ -96,7 +97,7 @@ impl Owned {
         let message = "the head is still applying the previous batch of documents: retry in a moment";
         match is_taken {
             Some(true) => Ok(Accepted {}),
-            _ => Err(Refusal::new(RefusalKind::Unavailable, message)),
+            _ => Err(RequestError::new(RequestErrorKind::Unavailable, message)),
         }
     }
 
@@ -166,28 +167,28 @@ impl Ownership {
     }
 
     /// The replica set, opened. Fails if another node owns it.
-    pub async fn owned(&self, id: &ReplicaSetId) -> Result<Arc<Owned>, Refusal> {
+    pub async fn owned(&self, id: &ReplicaSetId) -> Result<Arc<Owned>, RequestError> {
         let state = self.member.ctx.control.state();
         let Some(record) = state.replica_sets.get(id) else {
             let message = format!("replica set {id} is not known here");
-            return Err(Refusal::new(RefusalKind::NotFound, message));
+            return Err(RequestError::new(RequestErrorKind::NotFound, message));
         };
         if !self.owns(record) {
             let message = format!("{id} is owned by node {} now, or it is being taken over", record.node);
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         Ok(self.opened(id, record.epoch).await?)
     }
 
     /// The same without its actors.
-    pub async fn set(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, Refusal> {
+    pub async fn set(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, RequestError> {
         Ok(self.owned(id).await?.set.clone())
     }
 
     /// A replica set to read from: the opened one if this node owns it, otherwise its stores as they are now.
-    pub async fn to_read(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, Refusal> {
+    pub async fn to_read(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, RequestError> {
         match self.set(id).await {
-            Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
+            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => {
                 Ok(ReplicaSetContext::open_to_read(self.member.ctx.clone(), id.clone()).await?)
             }
             answer => answer,

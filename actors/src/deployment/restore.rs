@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_restorer::runner::RestoreActor;
 
 use crate::tree::{Place, Role, Supervised};
@@ -14,7 +14,7 @@ impl Supervised for RestoreActor {
     type Given = Arc<ReplicaSetContext>;
     type Shared = ();
 
-    async fn build(set: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(set: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(RestoreActor::new(set))
     }
 }

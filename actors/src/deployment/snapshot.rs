@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_backup::tasks::snapshot::SnapshotActor;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
 use crate::tree::{Place, Role, Supervised};
@@ -14,7 +14,7 @@ impl Supervised for SnapshotActor {
     type Given = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(SnapshotActor::new(owned.set.clone(), owned.head()))
     }
 }

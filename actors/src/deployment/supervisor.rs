@@ -13,7 +13,7 @@ use headwater_backup::tasks::retention::RetentionActor;
 use headwater_cluster::ReplicaSet;
 use headwater_host::{ExitReason, TaskEnded};
 use headwater_model::{DeploymentName, Epoch, Incarnation, ReplicaSetId};
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_store::objects::StoreError;
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ impl Supervised for DeploymentSupervisor {
     type Given = (DeploymentName, Arc<Ownership>);
     type Shared = ();
 
-    async fn build((name, ownership): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((name, ownership): Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(DeploymentSupervisor {
             name,
             ownership,
@@ -178,7 +178,7 @@ impl DeploymentSupervisor {
         if let Ok(Err(error @ StoreError::Fenced { .. })) = &opened {
             self.end_if_owner(&id, epoch, &error.to_string()).await;
         }
-        if let Err(error) = opened.map_err(Fault::from).and_then(|opened| Ok(opened?)) {
+        if let Err(error) = opened.map_err(WorkError::from).and_then(|opened| Ok(opened?)) {
             let text = format!("cannot open replica set {id}; trying again: {error}");
             self.failures.insert(id, (Instant::now(), text));
         }
@@ -205,7 +205,7 @@ impl DeploymentSupervisor {
 }
 
 impl Work for DeploymentSupervisor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.reconcile();
         let is_doubtful = |child: &Child| {
             child

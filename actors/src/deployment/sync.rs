@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix::{Context, Handler, Message};
 use headwater_backup::replica_set::fetches::FetchedDocuments;
 use headwater_backup::tasks::initial_sync::SyncActor;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use tokio::sync::oneshot;
 
 use crate::deployment::ownership::Owned;
@@ -22,7 +22,7 @@ impl Supervised for SyncActor {
     type Given = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         SyncActor::open(owned.set.clone()).await
     }
 }

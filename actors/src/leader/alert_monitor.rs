@@ -10,7 +10,7 @@ use headwater_cluster::Command;
 use headwater_cluster::alerts::{self, AlertInputs};
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::node::Upcall;
@@ -41,7 +41,7 @@ impl Supervised for AlertMonitor {
     type Given = (NodeContext, Upcall<AlertInputs>);
     type Shared = ();
 
-    async fn build((ctx, survey): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((ctx, survey): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(AlertMonitor {
             notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
             next_heartbeat: Instant::now(),
@@ -68,7 +68,7 @@ impl AlertMonitor {
 }
 
 impl Work for AlertMonitor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let sights = (self.survey)().await;
         let (state, now_ms) = (self.ctx.control.state(), self.ctx.now_ms());
         let problems = alerts::evaluate(&state, &sights, &self.ctx.tuning.thresholds, now_ms);

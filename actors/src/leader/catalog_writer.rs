@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_node::context::NodeContext;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_recovery::catalog::writer::WrittenCatalog;
 
 use crate::tree::{Place, Role, Supervised};
@@ -26,14 +26,14 @@ impl Supervised for CatalogWriter {
     type Given = NodeContext;
     type Shared = ();
 
-    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         let written = WrittenCatalog::default();
         Ok(CatalogWriter { ctx, written })
     }
 }
 
 impl Work for CatalogWriter {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(match self.written.update(&self.ctx).await {
             Ok(()) => NextStep::After(CHECK_EVERY * self.ctx.upkeep_intervals()),
             Err(error) => NextStep::Retry(

@@ -10,7 +10,7 @@ use headwater_cluster::Command;
 use headwater_cluster::checkpoints::{self, Stage};
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_node::context::NodeContext;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::leader::{Leadership, submit_plan};
@@ -32,7 +32,7 @@ impl Supervised for CheckpointCoordinator {
     type Given = (NodeContext, Arc<Leadership>);
     type Shared = ();
 
-    async fn build((ctx, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((ctx, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         let open = BTreeMap::new();
         Ok(CheckpointCoordinator { ctx, leadership, open })
     }
@@ -60,7 +60,7 @@ impl CheckpointCoordinator {
 }
 
 impl Work for CheckpointCoordinator {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         if self.leadership.leads_for().is_none() {
             return Ok(NextStep::After(PLAN_EVERY));
         }

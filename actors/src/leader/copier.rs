@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_copy::Copier;
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 
 use crate::tree::{Place, Role, Supervised};
 
@@ -15,7 +15,7 @@ impl Supervised for Copier {
     type Given = (NodeContext, Option<CopyTarget>);
     type Shared = ();
 
-    async fn build((ctx, target): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((ctx, target): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(Copier::new(ctx, target))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use headwater_cluster::levels;
 use headwater_node::context::NodeContext;
 use headwater_node::needs::needs;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_store::release;
 
 use crate::leader::{Leadership, submit_plan};
@@ -29,7 +29,7 @@ impl Supervised for FeatureLevel {
     type Given = (NodeContext, Arc<Peers>, Arc<Leadership>);
     type Shared = ();
 
-    async fn build((ctx, peers, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((ctx, peers, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(FeatureLevel { ctx, peers, leadership })
     }
 }
@@ -60,7 +60,7 @@ impl FeatureLevel {
 }
 
 impl Work for FeatureLevel {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(match self.raise().await {
             Ok(()) => NextStep::After(CHECK_EVERY),
             Err(error) => NextStep::Retry(CHECK_EVERY, error),

@@ -10,8 +10,8 @@ use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, NextStep, Work};
-use headwater_protocol::agent::Refusal;
+use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_protocol::error::RequestError;
 use headwater_store::backend::bucket::{Extension, LockRule, S3Bucket};
 use headwater_store::backend::open::StoreUris;
 use headwater_store::objects::StoreError;
@@ -145,7 +145,7 @@ impl LockKeeper {
         }
     }
 
-    async fn tend(&mut self) -> Result<(), Refusal> {
+    async fn tend(&mut self) -> Result<(), RequestError> {
         let mut outcome = Ok(());
         for store in &mut self.stores {
             let began = Instant::now();
@@ -171,13 +171,13 @@ impl Supervised for LockKeeper {
     type Given = NodeContext;
     type Shared = ();
 
-    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(LockKeeper::new(ctx))
     }
 }
 
 impl Work for LockKeeper {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(match self.tend().await {
             Ok(())
                 if self

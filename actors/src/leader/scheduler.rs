@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, fut};
 use headwater_cluster::{Command, NodeId, leases, placement};
 use headwater_model::limits;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::sync::oneshot;
 
 use crate::leader::submit_plan;
@@ -55,7 +55,7 @@ impl Supervised for Scheduler {
     /// The agents that wait for the next round of grants; `None` while no round runs.
     type Shared = Option<Vec<oneshot::Sender<()>>>;
 
-    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(Scheduler { node })
     }
 }
@@ -133,7 +133,7 @@ impl Scheduler {
 }
 
 impl Work for Scheduler {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let Some(leading) = self.node.leadership.leads_for() else {
             return Ok(NextStep::After(BRIEFLY));
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_cluster::alerts::AlertInputs;
 use headwater_copy::Copier;
 use headwater_host::Lane;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
@@ -25,7 +25,7 @@ impl Supervised for LeaderSupervisor {
     type Given = (Node, Upcall<AlertInputs>);
     type Shared = ();
 
-    async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
         let Node { ctx, leadership, .. } = &node;
         let mut children = vec![
             place.supervise(
@@ -58,7 +58,7 @@ impl Supervised for LeaderSupervisor {
 
 impl Work for LeaderSupervisor {
     /// The children never change. The step shows that the supervisor runs.
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(NextStep::Idle)
     }
 }

@@ -13,8 +13,8 @@ use headwater_node::eraser::Eraser;
 use headwater_node::history;
 use headwater_node::needs::needs;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, NextStep, Work};
-use headwater_protocol::agent::Refusal;
+use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_protocol::error::RequestError;
 use headwater_store::objects::StoreError;
 use headwater_store::release;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// Gives a new cluster its delay, and the feature level that this needs, before it serves a request. A cluster is new until
 /// its first node has reported a start, so a founder that crashes here does it again, and an upgraded cluster never does.
-pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), Refusal> {
+pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> {
     let (state, level) = (ctx.control.state(), ctx.tuning.program.level);
     let is_new = state
         .nodes
@@ -84,7 +84,7 @@ impl TrashKeeper {
         Span { elapsed_ms, ..span }
     }
 
-    async fn tend(&mut self) -> Result<Duration, Refusal> {
+    async fn tend(&mut self) -> Result<Duration, RequestError> {
         let state = self.ctx.control.state();
         if let Some(command) = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.span(&state)) {
             submit(&self.ctx.control, Command::Trash(command)).await?;
@@ -116,13 +116,13 @@ impl Supervised for TrashKeeper {
     type Given = NodeContext;
     type Shared = ();
 
-    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(TrashKeeper::new(ctx))
     }
 }
 
 impl Work for TrashKeeper {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(match self.tend().await {
             Ok(pause) => NextStep::After(pause),
             Err(refusal) => NextStep::Retry(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix::{Context, Handler, Message};
 use headwater_cluster::alerts::Problem;
 use headwater_model::DeploymentName;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::agents::KnownAgents;
 use headwater_protocol::agent::{OrdersRequest, SourceTrial, SourceTried};
 use tokio::sync::{oneshot, watch};
@@ -91,7 +91,7 @@ impl Supervised for AgentRegistry {
     type Given = Arc<Agents>;
     type Shared = ();
 
-    async fn build(agents: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(agents: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         let trials = Vec::new();
         Ok(AgentRegistry { agents, trials })
     }
@@ -144,7 +144,7 @@ impl AgentRegistry {
 }
 
 impl Work for AgentRegistry {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.publish_trials();
         Ok(if self.trials.is_empty() {
             NextStep::Idle

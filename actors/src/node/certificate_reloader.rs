@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_host::Host;
 use headwater_host::real::TlsAcceptor;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::tree::{Place, Role, Supervised};
 
@@ -24,13 +24,13 @@ impl Supervised for CertificateReloader {
     type Given = (Host, TlsAcceptor);
     type Shared = ();
 
-    async fn build((host, tls): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((host, tls): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(CertificateReloader { host, tls })
     }
 }
 
 impl Work for CertificateReloader {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         // In a blocking task, since a file system on the network may take long.
         let tls = self.tls.clone();
         Ok(match self.host.blocking(move || tls.reload_if_changed()).await {

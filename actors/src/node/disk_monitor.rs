@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::node::failure_detector::Peers;
 use crate::tree::{Place, Role, Supervised};
@@ -19,13 +19,13 @@ impl Supervised for DiskMonitor {
     type Given = Arc<Peers>;
     type Shared = ();
 
-    async fn build(peers: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(peers: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(DiskMonitor(peers))
     }
 }
 
 impl Work for DiskMonitor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let ctx = &self.0.member.ctx;
         if let Some(measure) = ctx.tuning.directories.0.clone() {
             // In a blocking task, since a file system on the network may take long.

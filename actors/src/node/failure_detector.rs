@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt};
 use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
 use headwater_cluster::{Addresses, NodeId, Program};
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::rpc;
 use headwater_peers::rpc::{PeerRequest, Pinged, Pong};
 use headwater_peers::sightings::Sightings;
@@ -164,7 +164,7 @@ impl Supervised for FailureDetector {
     type Given = (Arc<Peers>, Arc<Leadership>, Addresses);
     type Shared = ();
 
-    async fn build((peers, leadership, addresses): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((peers, leadership, addresses): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(FailureDetector {
             peers,
             leadership,
@@ -263,7 +263,7 @@ impl FailureDetector {
 
 impl Work for FailureDetector {
     /// Pings every node, and takes the answers that arrive until the next round.
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let ctx = &self.peers.member.ctx;
         let (state, own) = (ctx.control.state(), ctx.node);
         self.peers

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_cluster::alerts::Problem;
 use headwater_cluster::{Command, Level, State, alerts, apply};
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::leader::AlertMonitor;
@@ -33,7 +33,7 @@ impl Supervised for LeaderAlarm {
     type Given = Node;
     type Shared = ();
 
-    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         let (ctx, alerts) = (&node.ctx, node.own_alerts.lock().clone());
         Ok(LeaderAlarm {
             led: Instant::now(),
@@ -68,7 +68,7 @@ impl LeaderAlarm {
 }
 
 impl Work for LeaderAlarm {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.watch_alert_monitor();
         let (ctx, id) = (&self.node.ctx, NO_LEADER.to_owned());
         if ctx.control.leader().is_some() {

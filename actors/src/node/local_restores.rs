@@ -10,7 +10,7 @@ use headwater_cluster::{NodeId, RestoreState, State};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_node::context::NodeContext;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restorer::is_to_archive;
 use headwater_restorer::runner::RestoreActor;
 use parking_lot::{Mutex, MutexGuard};
@@ -65,19 +65,19 @@ impl LocalRestores {
     }
 
     /// A context for one new restore, with a copy of this node's control state.
-    pub async fn fork(&self) -> Result<NodeContext, Refusal> {
+    pub async fn fork(&self) -> Result<NodeContext, RequestError> {
         let ctx = &self.ctx;
         let before = ctx.node.0 * NUMBERS_PER_NODE + ctx.host.entropy.number() % (NUMBERS_PER_NODE - 1);
         let forked = ctx.control.fork(&ctx.host, |state| {
             (state.restores, state.last_restore) = (Default::default(), before)
         });
-        let control = forked.await.map_err(Refusal::internal)?;
+        let control = forked.await.map_err(RequestError::internal)?;
         Ok(NodeContext { control, ..ctx.clone() })
     }
 
     /// Keeps a restore that was created in the control state of `set`, and carries it out. Returns its number, or that of a
     /// request with the same token that was faster.
-    pub fn adopt(&self, id: u64, token: Option<u64>, set: Arc<ReplicaSetContext>) -> Result<u64, Refusal> {
+    pub fn adopt(&self, id: u64, token: Option<u64>, set: Arc<ReplicaSetContext>) -> Result<u64, RequestError> {
         let (mut all, name) = (self.current(), set.id.deployment());
         if let Some(first) = all.iter().find(|local| local.has_token(name, token)) {
             return Ok(first.id);
@@ -144,10 +144,10 @@ impl LocalRestores {
 }
 
 /// Which of the `known` restores, each with its deployment and whether it runs, makes room for a new one.
-fn room_for(name: &DeploymentName, known: &[(&DeploymentName, bool)]) -> Result<Option<usize>, Refusal> {
+fn room_for(name: &DeploymentName, known: &[(&DeploymentName, bool)]) -> Result<Option<usize>, RequestError> {
     let busy = || {
         let message = "this daemon runs too many restores by itself; wait for one of them, or cancel one";
-        Refusal::new(RefusalKind::Conflict, message)
+        RequestError::new(RequestErrorKind::Conflict, message)
     };
     if known.iter().filter(|one| **one == (name, true)).count() >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
         return Err(busy());

@@ -14,9 +14,10 @@ use headwater_cluster::{Command, NodeId, ReplicaSet, Response};
 use headwater_model::Epoch;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::rpc::{PeerRequest, ask};
-use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+use headwater_protocol::agent::Accepted;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::leader::trash_keeper::protect_new_cluster;
 use crate::node::Duties;
@@ -99,7 +100,7 @@ impl Member {
 
     /// Registers this process and its API keys, unless that is done. The keys are registered only once, so that one that a
     /// user has revoked stays so.
-    pub async fn join(&self, duties: &Duties) -> Result<(), Refusal> {
+    pub async fn join(&self, duties: &Duties) -> Result<(), RequestError> {
         if !self.is_registered() {
             self.begin().await?;
             tracing::info!(node = %self.ctx.node, "this node is part of the cluster");
@@ -112,7 +113,7 @@ impl Member {
     }
 
     /// Registers this process with the leader. Afterwards the control state of this node is at least as new as the leader's was.
-    async fn begin(&self) -> Result<(), Refusal> {
+    async fn begin(&self) -> Result<(), RequestError> {
         let control = &self.ctx.control;
         let state = control.state();
         if state.cluster.is_empty() && control.is_leader() {
@@ -145,7 +146,7 @@ impl Member {
     }
 
     /// Reports the start of this process, as in [`Member::begin`]. Called again, it only brings the control state of this node up to date.
-    pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
+    pub(crate) async fn confirm(&self) -> Result<(), RequestError> {
         let state = self.ctx.control.state();
         let known = state.nodes.get(&self.ctx.node).map(|known| known.address.clone());
         let address = self.ctx.tuning.address.clone().or(known.clone()).unwrap_or_default();
@@ -167,18 +168,18 @@ impl Member {
                 }
                 Ok(())
             }
-            other => Err(Refusal::new(
-                RefusalKind::Internal,
+            other => Err(RequestError::new(
+                RequestErrorKind::Internal,
                 format!("unexpected answer {other:?}"),
             )),
         }
     }
 
     /// Asks every known node for a vote, since a node that has just joined does not know the leader.
-    async fn rejoin(&self) -> Result<(), Refusal> {
+    async fn rejoin(&self) -> Result<(), RequestError> {
         let state = self.ctx.control.state();
         let known = state.nodes.keys().copied().chain(self.ctx.tuning.seeds.iter().copied());
-        let mut last = Refusal::new(RefusalKind::Unavailable, "no other node is known");
+        let mut last = RequestError::new(RequestErrorKind::Unavailable, "no other node is known");
         for peer in known.filter(|peer| *peer != self.ctx.node) {
             let question = PeerRequest::Enter(self.ctx.node);
             let transport = self.ctx.control.transport();
@@ -202,7 +203,7 @@ impl Supervised for Membership {
     type Given = (Arc<Member>, Duties);
     type Shared = ();
 
-    async fn build((member, duties): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((member, duties): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         duties.addresses.follow(&member.ctx.control);
         Ok(Membership { member, duties })
     }
@@ -223,7 +224,7 @@ impl Handler<ControlChanged> for Runner<Membership> {
 }
 
 impl Work for Membership {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(match self.member.join(&self.duties).await {
             Ok(()) => NextStep::Idle,
             Err(refusal) => NextStep::Retry(

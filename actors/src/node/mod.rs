@@ -20,7 +20,7 @@ use headwater_cluster::persistent_map::PersistentMap;
 use headwater_host::Lane;
 use headwater_host::real::TlsAcceptor;
 use headwater_node::context::NodeContext;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_store::objects::Objects;
 use parking_lot::Mutex;
 
@@ -70,7 +70,7 @@ pub struct Duties {
     /// The certificate to reload.
     pub tls: Option<TlsAcceptor>,
     /// Registers the API keys of this node.
-    pub admit_keys: Upcall<Result<(), Refusal>>,
+    pub admit_keys: Upcall<Result<(), RequestError>>,
     /// Collects the state of all backups of the cluster.
     pub survey: Upcall<AlertInputs>,
 }

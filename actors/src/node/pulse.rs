@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use headwater_host::Host;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::tree::{Place, Role, Supervised};
 
@@ -16,13 +16,13 @@ impl Supervised for Pulse {
     type Given = Host;
     type Shared = ();
 
-    async fn build(host: Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(host: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(Pulse(host))
     }
 }
 
 impl Work for Pulse {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         // This fails only while the process ends.
         let _ = self.0.spawn(async {}).await;
         Ok(NextStep::Idle)

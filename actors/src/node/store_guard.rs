@@ -12,7 +12,7 @@ use headwater_cluster::integrity::CheckKind;
 use headwater_host::ExitReason;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::ask_checks;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_node::{history, store_problems};
 use headwater_store::health::StoreTrouble;
 use headwater_store::objects::{Objects, StoreError};
@@ -69,7 +69,7 @@ impl Supervised for StoreGuard {
     type Given = (Arc<StoreStatus>, Vec<Arc<dyn Objects>>);
     type Shared = ();
 
-    async fn build((status, separate): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((status, separate): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         let renewed = Instant::now();
         Ok(StoreGuard {
             status,
@@ -138,7 +138,7 @@ impl StoreGuard {
 }
 
 impl Work for StoreGuard {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let own = self.status.ctx.control.state().cluster.clone();
         if own.is_empty() {
             return Ok(NextStep::After(CHECK_EVERY));

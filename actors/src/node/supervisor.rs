@@ -10,7 +10,7 @@ use futures::stream;
 use headwater_cluster::State;
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, Epoch};
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::deployment::supervisor::DeploymentSupervisor;
@@ -46,7 +46,7 @@ impl Supervised for NodeSupervisor {
     type Given = (Node, Duties);
     type Shared = ();
 
-    async fn build((node, duties): Self::Given, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build((node, duties): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(NodeSupervisor::start(node, duties))
     }
 
@@ -150,7 +150,7 @@ impl NodeSupervisor {
 }
 
 impl Work for NodeSupervisor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let state = self.node.ctx.control.state();
         self.follow_leadership();
         self.follow_ownership(&state);

@@ -9,7 +9,7 @@ use headwater_cluster::times::rfc3339;
 use headwater_host::Host;
 use headwater_model::{DeploymentName, ReplicaSetId, readable, redact};
 use headwater_node::metrics::{ActorMetrics, Metrics};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_protocol::actors::{ActorState, ActorView};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -57,7 +57,7 @@ pub struct Place {
     pub(super) role: Role,
     standing: Mutex<Standing>,
     /// Why the last step failed, until the actor has ended.
-    pub(super) fault: Mutex<Option<Fault>>,
+    pub(super) fault: Mutex<Option<WorkError>>,
     children: Mutex<Vec<Weak<Place>>>,
 }
 
@@ -129,7 +129,7 @@ impl Place {
     }
 
     /// Records a failure, with the fault if it ends the actor. Returns whether it is another one than the present trouble.
-    pub(super) fn failed(&self, error: &str, fault: Option<&Fault>) -> bool {
+    pub(super) fn failed(&self, error: &str, fault: Option<&WorkError>) -> bool {
         self.metrics.failures.inc();
         let mut standing = self.standing.lock();
         let before = standing.trouble.take();
@@ -139,7 +139,7 @@ impl Place {
         standing.stalled.take_if(|_| fault.is_none());
         standing.trouble = Some(Trouble {
             since: before.as_ref().map_or_else(Instant::now, |trouble| trouble.since),
-            is_blocked: matches!(fault, Some(Fault::Blocked(_))),
+            is_blocked: matches!(fault, Some(WorkError::Blocked(_))),
             restarts: fault.map_or(0, |_| 1 + before.as_ref().map_or(0, |trouble| trouble.restarts)),
         });
         before.is_none() || former.is_none_or(|(_, former)| former != error)

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use headwater_host::Backoff;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use tokio::time::Instant;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ impl Failures {
     }
 
     /// Decides about another failure. `has_succeeded`: the actor has succeeded since the one before.
-    pub fn decide(&mut self, fault: &Fault, has_succeeded: bool, now: Instant) -> Verdict {
+    pub fn decide(&mut self, fault: &WorkError, has_succeeded: bool, now: Instant) -> Verdict {
         self.recent.retain(|at| now - *at < STEADY);
         if has_succeeded && self.recent.is_empty() {
             self.backoff.reset();
@@ -102,9 +102,9 @@ impl Failures {
             _ if matches!(self.role, Role::Vital | Role::Patient) && self.recent.len() >= FAILURES_MAX => {
                 Verdict::EndProcess
             }
-            Fault::Fenced(_) if self.role == Role::OfDeployment => Verdict::Leave,
-            Fault::Blocked(_) => Verdict::Rebuild(BLOCKED_PAUSE),
-            Fault::Retry(_) | Fault::Fenced(_) => Verdict::Rebuild(pause),
+            WorkError::Fenced(_) if self.role == Role::OfDeployment => Verdict::Leave,
+            WorkError::Blocked(_) => Verdict::Rebuild(BLOCKED_PAUSE),
+            WorkError::Retry(_) | WorkError::Fenced(_) => Verdict::Rebuild(pause),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, fut};
 use headwater_model::limits;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ pub(crate) trait Supervised: Work + Sized {
     /// What its handlers keep beside the state, which a step may have for minutes.
     type Shared: Default + Unpin;
 
-    fn build(given: Self::Given, place: &Arc<Place>) -> impl Future<Output = Result<Self, Fault>>;
+    fn build(given: Self::Given, place: &Arc<Place>) -> impl Future<Output = Result<Self, WorkError>>;
 
     /// Starts streams and timers beside the steps.
     fn started(&self, _: &mut Self::Shared, _: &mut Context<Runner<Self>>) {}

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use headwater_host::spawn::panic_text;
 use headwater_host::{ExitReason, Lane, Task};
 use headwater_model::limits;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -76,7 +76,7 @@ async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::G
         });
         let ended = AssertUnwindSafe(polled).catch_unwind().await;
         drop(life);
-        let fault = ended.unwrap_or_else(|panic| Fault::Retry(format!("panicked: {}", panic_text(&*panic))));
+        let fault = ended.unwrap_or_else(|panic| WorkError::Retry(format!("panicked: {}", panic_text(&*panic))));
         let verdict = failures.decide(&fault, !place.has_trouble(), Instant::now());
         place.failed(&fault.to_string(), Some(&fault));
         match verdict {
@@ -102,7 +102,7 @@ async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::G
 
 /// One life of an actor. Messages that arrive while it is built wait in its mailbox.
 #[expect(clippy::disallowed_methods, reason = "this is the way that the others must take")]
-async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given) -> Fault {
+async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given) -> WorkError {
     let mut ctx = Context::new();
     ctx.set_mailbox_capacity(limits::MAILBOX_CAPACITY);
     link.connect(ctx.address());
@@ -117,5 +117,5 @@ async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given)
         resume_unwind(panic);
     }
     let fault = place.fault.lock().take();
-    fault.unwrap_or_else(|| Fault::Retry("ended".to_owned()))
+    fault.unwrap_or_else(|| WorkError::Retry("ended".to_owned()))
 }

@@ -9,7 +9,7 @@ use actix::{Context, Handler};
 use headwater_host::{Exit, ExitReason, Host, Lane};
 use headwater_model::limits;
 use headwater_node::metrics::Metrics;
-use headwater_node::work::{Fault, Gauge, NextStep, Progress, StoreAnswers, Work};
+use headwater_node::work::{Gauge, NextStep, Progress, StoreAnswers, Work, WorkError};
 use headwater_protocol::actors::ActorState;
 use parking_lot::Mutex;
 use tokio::task::LocalSet;
@@ -55,18 +55,18 @@ impl Exit for Script {
 struct Scripted<const KIND: u8>(Arc<Script>);
 
 impl<const KIND: u8> Work for Scripted<KIND> {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.0.steps.fetch_add(1, Ordering::Relaxed);
         let act = self.0.acts.lock().pop_front();
         match act {
             None => Ok(NextStep::Idle),
             Some(Act::Panic) => panic!("injected"),
-            Some(Act::Fail) => Err(Fault::Retry("failed".into())),
-            Some(Act::Block) => Err(Fault::Blocked("blocked".into())),
-            Some(Act::Fence) => Err(Fault::Fenced("stale".into())),
+            Some(Act::Fail) => Err(WorkError::Retry("failed".into())),
+            Some(Act::Block) => Err(WorkError::Blocked("blocked".into())),
+            Some(Act::Fence) => Err(WorkError::Fenced("stale".into())),
             Some(Act::TimeOut) => {
                 pass(120).await;
-                Err(Fault::Retry("timed out".into()))
+                Err(WorkError::Retry("timed out".into()))
             }
             Some(Act::Hang) => std::future::pending().await,
             Some(Act::Spin) => loop {
@@ -97,7 +97,7 @@ impl<const KIND: u8> Supervised for Scripted<KIND> {
     type Given = Arc<Script>;
     type Shared = ();
 
-    async fn build(script: Arc<Script>, _: &Arc<Place>) -> Result<Self, Fault> {
+    async fn build(script: Arc<Script>, _: &Arc<Place>) -> Result<Self, WorkError> {
         Ok(Scripted(script))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use headwater_model::readable;
-use headwater_node::work::{Fault, Gauge, Progress, StoreAnswers};
+use headwater_node::work::{Gauge, Progress, StoreAnswers, WorkError};
 
 use super::{Place, Role};
 
@@ -23,7 +23,11 @@ impl Watcher {
     ///
     /// Progress is a change of its gauge, or an answer of the store, however late. For work without a gauge, it is the end of
     /// any wait. A vital actor has no excuse.
-    pub async fn watch<T>(&mut self, place: &Place, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+    pub async fn watch<T>(
+        &mut self,
+        place: &Place,
+        work: impl Future<Output = Result<T, WorkError>>,
+    ) -> Result<T, WorkError> {
         let (answers, wakes) = (StoreAnswers::default(), Cell::new(0_u64));
         let mut work = pin!(answers.counting(work));
         let counted = poll_fn(|cx| {
@@ -48,7 +52,7 @@ impl Watcher {
         }
         let text = format!("it made no progress for {}", readable::seconds(still.as_secs()));
         place.stalled(still);
-        Err(Fault::Retry(text))
+        Err(WorkError::Retry(text))
     }
 
     /// Returns whether the gauge shows any activity since the last look.

@@ -4,7 +4,7 @@ use headwater_model::{eviction, limits};
 
 use crate::records::alerts::{Alert, AlertKind, deployment_of_subject};
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -19,7 +19,7 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str
         || id.len() + kind.name().len() + subject.len() > limits::ALERT_ID_MAX_BYTES
     {
         return Err(Response::refused(
-            RefusalKind::Limit,
+            RejectionKind::Limit,
             "the text of an alert is too long",
         ));
     }
@@ -94,7 +94,7 @@ fn episode(alert: &mut Alert, begun_ms: i64) -> Option<&mut Alert> {
 }
 
 fn find<'a>(state: &'a mut State, id: &str) -> Result<&'a mut Alert, Response> {
-    let missing = || Response::refused(RefusalKind::NotFound, format!("there is no alert {id}"));
+    let missing = || Response::refused(RejectionKind::NotFound, format!("there is no alert {id}"));
     state.alerts.get_mut(id).ok_or_else(missing)
 }
 

@@ -5,7 +5,7 @@ use headwater_model::{DeploymentName, eviction, limits};
 use crate::command::Command;
 use crate::records::audit::AuditEntry;
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::restores::RestoreState;
 use crate::state::State;
 use crate::text::shorten;
@@ -16,7 +16,7 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     }
     if entry.outcome.is_some() || entry.restore.is_some() {
         let message = "an audit entry must begin without an outcome";
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let shortened = |text: &str| shorten(text, limits::AUDIT_TEXT_MAX_BYTES);
     let entry = AuditEntry {
@@ -64,7 +64,10 @@ pub(crate) fn end(
         ended_as(id, restore.state, restore.error.as_deref())
     });
     let Some(entry) = known(state, token) else {
-        return Err(Response::refused(RefusalKind::NotFound, "there is no such audit entry"));
+        return Err(Response::refused(
+            RejectionKind::NotFound,
+            "there is no such audit entry",
+        ));
     };
     if entry.outcome.is_none() {
         let outcome = ended.as_deref().unwrap_or(outcome);

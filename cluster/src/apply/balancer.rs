@@ -6,7 +6,7 @@ use super::checkpoints;
 use crate::queries::deployments;
 use crate::records::balancer::{BalancerStep, OFF};
 use crate::records::checkpoints::BalancerState;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -21,7 +21,7 @@ pub(crate) fn record_outcome(state: &mut State, name: &DeploymentName, step: u64
     let balancer = &mut deployments::find(state, name)?.balancer;
     if balancer.step != step {
         let message = format!("step {step} of the balancer of {name} has ended");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let quiet = match outcome {
         BalancerStep::Found(mode) if mode == OFF => Some(BalancerState::Stopped),

@@ -10,7 +10,7 @@ use crate::records::balancer::Balancer;
 use crate::records::catalog::CatalogEntry;
 use crate::records::deployments::Deployment;
 use crate::records::replica_sets::ReplicaSet;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::timetable::INTERVAL_DEFAULT_S;
 use crate::state::State;
 
@@ -42,7 +42,7 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
     }
     if !state.recovering {
         let message = "no recovery is running: a recovery requires a new cluster";
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     insert(state, piece.clone());
     Ok(Response::Done)
@@ -105,7 +105,7 @@ pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
 fn begin(state: &mut State, recoveries: u64, last_epoch: Epoch, last_restore: u64) -> Answer {
     if !(state.deployments.is_empty() && state.replica_sets.is_empty() && state.retired.is_empty()) {
         let message = "this cluster already has backups: recover into a new cluster";
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     state.recovering = true;
     state.recoveries = recoveries;

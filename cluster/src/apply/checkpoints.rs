@@ -9,7 +9,7 @@ use super::{integrity, snapshots};
 use crate::queries::checkpoints::{open_of, ready, sharded_members};
 use crate::queries::deployments;
 use crate::records::checkpoints::{BalancerState, Checkpoint, Checkpoints, MemberImage, Outcome, Part};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::snapshots::{DEMAND, Snapshot};
 use crate::state::State;
 use crate::text::shorten;
@@ -28,21 +28,21 @@ pub(crate) fn remove_together(state: &mut State, set: &ReplicaSetId, id: &Snapsh
 pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, reason: &str, asked_ms: i64) -> Answer {
     let stops_balancer = deployments::find(state, name)?.balancer.stop;
     if reason.len() > limits::NAME_MAX_BYTES {
-        return Err(Response::refused(RefusalKind::Limit, "the reason is too long"));
+        return Err(Response::refused(RejectionKind::Limit, "the reason is too long"));
     }
     if let Some((open, _)) = open_of(state, name) {
         if open == id {
             return Ok(Response::Done);
         }
         let message = format!("checkpoint {open} of {name} is already in progress; wait for it");
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     let taken = state.checkpoints.get(name).is_some_and(|all| all.all.contains_key(id));
     if taken || state.snapshots_of_deployment(name).any(|((_, other), _)| other == id) {
         let message = format!("{name} has another snapshot with the id {id}; choose a different id");
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
-    let members = ready(state, name).map_err(|why| Response::refused(RefusalKind::NotReady, why))?;
+    let members = ready(state, name).map_err(|why| Response::refused(RejectionKind::NotReady, why))?;
     let part = |(set, incarnation)| {
         let part = Part {
             incarnation,
@@ -117,7 +117,10 @@ fn find<'a>(state: &'a mut State, name: &DeploymentName, id: &SnapshotId) -> Opt
 }
 
 fn over(name: &DeploymentName, id: &SnapshotId) -> Response {
-    Response::refused(RefusalKind::OutOfOrder, format!("checkpoint {id} of {name} has ended"))
+    Response::refused(
+        RejectionKind::OutOfOrder,
+        format!("checkpoint {id} of {name} has ended"),
+    )
 }
 
 /// The open checkpoint to which the owner of a member reports. Refused if the attempt, the epoch or the incarnation is
@@ -176,7 +179,7 @@ pub(crate) fn record_image(
             "the image {} of {set} is not at the cluster time of checkpoint {id}",
             image.name
         );
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     };
     if let Some(part) = checkpoint.members.get_mut(set.set())
         && part.image.is_none()
@@ -270,7 +273,7 @@ pub(crate) fn fail(state: &mut State, name: &DeploymentName, id: &SnapshotId, wh
         }
         Some(_) => Err(over(name, id)),
         None => Err(Response::refused(
-            RefusalKind::NotFound,
+            RejectionKind::NotFound,
             format!("there is no checkpoint {id} of {name}"),
         )),
     }

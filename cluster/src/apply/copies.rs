@@ -4,7 +4,7 @@ use super::replica_sets::next_epoch;
 use crate::command::CopyCommand;
 use crate::records::copies::StoreCopy;
 use crate::records::history::StoreName;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
 pub(super) fn carry_out(state: &mut State, command: &CopyCommand) -> Answer {
@@ -28,7 +28,7 @@ pub(super) fn carry_out(state: &mut State, command: &CopyCommand) -> Answer {
         CopyCommand::TakeEpoch(epoch) if state.last_epoch.0.checked_add(1) == Some(epoch.0) => _ = next_epoch(state),
         CopyCommand::TakeEpoch(epoch) => {
             return Err(Response::refused(
-                RefusalKind::Conflict,
+                RejectionKind::Conflict,
                 format!("epoch {epoch} was given out meanwhile"),
             ));
         }
@@ -42,6 +42,6 @@ pub(super) fn carry_out(state: &mut State, command: &CopyCommand) -> Answer {
 }
 
 fn find<'a>(state: &'a mut State, name: &str) -> Result<&'a mut StoreCopy, Response> {
-    let missing = || Response::refused(RefusalKind::NotFound, format!("there is no copy {name}"));
+    let missing = || Response::refused(RejectionKind::NotFound, format!("there is no copy {name}"));
     state.copies.get_mut(name).ok_or_else(missing)
 }

@@ -9,7 +9,7 @@ use crate::queries::deployments::find;
 use crate::records::balancer::Balancer;
 use crate::records::deployments::Deployment;
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
 pub(crate) fn add(
@@ -52,21 +52,21 @@ pub(crate) fn add(
                     "not encrypted"
                 }
             );
-            return Err(Response::refused(RefusalKind::Conflict, message));
+            return Err(Response::refused(RejectionKind::Conflict, message));
         }
         Some(_) => {
             let message = format!(
                 "{name} already exists with another source or interval: `headwater deployment update` changes the \
                  source, `headwater schedule set` the interval"
             );
-            return Err(Response::refused(RefusalKind::Conflict, message));
+            return Err(Response::refused(RejectionKind::Conflict, message));
         }
         None => {}
     }
     check_room(state)?;
     if state.level >= Level::THIRD && state.is_directory_taken(directory.unwrap_or(name)) {
         let message = format!("another deployment called {name} was removed just now; try again");
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     let deployment = Deployment {
         uri: uri.to_owned(),
@@ -101,14 +101,14 @@ pub(super) fn check_room(state: &State) -> Result<(), Response> {
         "cannot add the deployment: the limit of {} deployments is reached. Remove one first",
         limits::DEPLOYMENTS_MAX
     );
-    Err(Response::refused(RefusalKind::Limit, message))
+    Err(Response::refused(RejectionKind::Limit, message))
 }
 
 fn check_uri(uri: &str) -> Result<(), Response> {
     match uri.is_empty() || uri.len() > limits::URI_MAX_BYTES {
         true => {
             let message = format!("a connection string must have 1 to {} bytes", limits::URI_MAX_BYTES);
-            Err(Response::refused(RefusalKind::Limit, message))
+            Err(Response::refused(RejectionKind::Limit, message))
         }
         false => Ok(()),
     }
@@ -125,7 +125,7 @@ pub(crate) fn set_source(
     check_uri(uri)?;
     if stored_as.len() > limits::REPLICA_SETS_PER_DEPLOYMENT {
         let message = "the deployment has too many replica sets";
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     find(state, name)?;
     for (set, incarnation) in ending {
@@ -178,7 +178,7 @@ pub(crate) fn set_active(state: &mut State, name: &DeploymentName, active: bool)
             "the store of a recovered cluster keeps no passwords: give the connection string again with `headwater deployment \
              add {name} --uri …`"
         );
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     known.active = active;
     Ok(Response::Done)
@@ -200,14 +200,14 @@ pub(crate) fn rewrap(state: &mut State, name: &DeploymentName, wrapped: &Wrapped
 pub(super) fn replace_key(deployment: &mut Deployment, name: &DeploymentName, wrapped: &WrappedKey) -> Answer {
     let Some(known) = &mut deployment.key else {
         let message = format!("{name} is not encrypted");
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     };
     if known == wrapped {
         return Ok(Response::Done);
     }
     if known.key != wrapped.key || known.revision.checked_add(1) != Some(wrapped.revision) {
         let message = format!("the data key of {name} was rotated concurrently; try again");
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     *known = wrapped.clone();
     Ok(Response::Done)

@@ -4,7 +4,7 @@ use headwater_model::{Epoch, ReplicaSetId, limits};
 
 use super::replica_sets::{self, check_epoch};
 use crate::records::grooms::{Asked, GroomReport, PACKS_PER_COMMAND};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -22,7 +22,7 @@ pub(crate) fn condemn(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
     if packs.len() > PACKS_PER_COMMAND || packs.iter().any(|key| key.is_empty() || key.len() > KEY_MAX_BYTES) {
         let message = format!("at most {PACKS_PER_COMMAND} packs can be condemned at once");
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     let grooming = state.grooms.get_or_default(set);
     grooming.condemned.extend(packs.iter().cloned());

@@ -5,7 +5,7 @@ use headwater_model::limits;
 use super::replica_sets::next_epoch;
 use crate::command::HistoryCommand;
 use crate::records::history::{StoreHistory, StoreName};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
 pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryCommand) -> Answer {
@@ -13,7 +13,7 @@ pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryC
         && !state.copies.contains_key(name)
     {
         return Err(Response::refused(
-            RefusalKind::NotFound,
+            RejectionKind::NotFound,
             format!("there is no copy {name}"),
         ));
     }

@@ -6,7 +6,7 @@ use headwater_model::{DeploymentName, limits};
 
 use crate::queries::deployments;
 use crate::records::holds::{Hold, HoldCause};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -57,7 +57,7 @@ fn add(holds: &mut BTreeMap<u64, Hold>, name: &DeploymentName, hold: Hold) -> Re
                 "{name} has {} holds, which is the limit: release those that are no longer needed with `headwater hold release`",
                 limits::HOLDS_KEPT
             );
-            return Err(Response::refused(RefusalKind::Limit, message));
+            return Err(Response::refused(RejectionKind::Limit, message));
         };
         holds.remove(&number);
     }
@@ -71,7 +71,7 @@ pub(crate) fn release(state: &mut State, name: &DeploymentName, number: u64, rel
     let hold = state.holds.get_mut(name).and_then(|holds| holds.all.get_mut(&number));
     let Some(hold) = hold else {
         let message = format!("{name} has no hold {number}: `headwater hold list {name}` lists them");
-        return Err(Response::refused(RefusalKind::NotFound, message));
+        return Err(Response::refused(RejectionKind::NotFound, message));
     };
     hold.released_ms = hold.released_ms.or(Some(released_ms));
     Ok(Response::Done)
@@ -86,7 +86,7 @@ pub(crate) fn expect_purges(state: &mut State, name: &DeploymentName, patterns: 
             limits::PURGES_MAX,
             limits::NAMESPACE_MAX_BYTES
         );
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     state.holds.entry(name.clone()).or_default().purges.clone_from(patterns);
     Ok(Response::Done)

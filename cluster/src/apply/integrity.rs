@@ -8,7 +8,7 @@ use super::replica_sets::{self, check_epoch};
 use super::snapshots;
 use crate::command::Command;
 use crate::records::integrity::{Check, CheckKind, CheckProgress, Damage, DamageKind, Integrity, ScrubCycle};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -33,7 +33,7 @@ pub(crate) fn ask(
     let waiting = checks().filter(|(_, check)| check.is_running()).count();
     if waiting >= limits::CHECKS_WAITING_PER_SET {
         let message = format!("{waiting} checks of {set} are already queued or running; wait for one of them");
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     let known = state.integrity.get_or_default(set);
     known.last_check = known.last_check.saturating_add(1);
@@ -86,7 +86,7 @@ pub(crate) fn update(
     let known = state.integrity.get_mut(set);
     let Some(check) = known.and_then(|known| known.checks.get_mut(&number)) else {
         let message = format!("there is no check {number} of {set}");
-        return Err(Response::refused(RefusalKind::NotFound, message));
+        return Err(Response::refused(RejectionKind::NotFound, message));
     };
     if !check.is_running() {
         return Ok(Response::Done);

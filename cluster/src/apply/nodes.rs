@@ -6,7 +6,7 @@ use headwater_model::limits;
 
 use super::replica_sets::next_epoch;
 use crate::records::nodes::{NodeId, NodeRecord};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
 pub(crate) fn begin(state: &mut State, cluster: &str, nodes: &BTreeMap<NodeId, String>) -> Answer {
@@ -16,11 +16,11 @@ pub(crate) fn begin(state: &mut State, cluster: &str, nodes: &BTreeMap<NodeId, S
     }
     if !state.cluster.is_empty() {
         let message = "the cluster is already initialized under another name";
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     if cluster.is_empty() || cluster.len() > limits::NAME_MAX_BYTES || nodes.len() > limits::NODES_MAX {
         let message = "a cluster needs a short name and not too many nodes";
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     cluster.clone_into(&mut state.cluster);
     for (id, address) in nodes {
@@ -37,14 +37,14 @@ pub(crate) fn add(state: &mut State, token: u64, address: &str) -> Answer {
     }
     if state.cluster.is_empty() {
         let message = "the cluster is not initialized yet; try again in a moment";
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     if token == 0 {
-        return Err(Response::refused(RefusalKind::Limit, "choose a token at random"));
+        return Err(Response::refused(RejectionKind::Limit, "choose a token at random"));
     }
     if state.nodes.len() >= limits::NODES_MAX {
         let message = format!("a cluster has at most {} nodes; remove one first", limits::NODES_MAX);
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     state.last_node = state.last_node.saturating_add(1);
     let id = NodeId(state.last_node);
@@ -86,7 +86,7 @@ pub(crate) fn remove(state: &mut State, node: NodeId) -> Answer {
     find(state, node)?;
     if state.nodes.len() == 1 {
         let message = "the last node cannot be removed; stop its daemon instead";
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     state.nodes.remove(&node);
     Ok(Response::Done)
@@ -97,12 +97,12 @@ fn find(state: &mut State, node: NodeId) -> Result<&mut NodeRecord, Response> {
     state
         .nodes
         .get_mut(&node)
-        .ok_or_else(|| Response::refused(RefusalKind::NotFound, message()))
+        .ok_or_else(|| Response::refused(RejectionKind::NotFound, message()))
 }
 
 fn check_address(address: &str) -> Result<(), Response> {
     match address.len() <= limits::URI_MAX_BYTES && !address.contains(char::is_whitespace) {
         true => Ok(()),
-        false => Err(Response::refused(RefusalKind::Limit, "an address must be HOST:PORT")),
+        false => Err(Response::refused(RejectionKind::Limit, "an address must be HOST:PORT")),
     }
 }

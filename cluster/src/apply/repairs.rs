@@ -5,7 +5,7 @@ use headwater_model::{Epoch, ReplicaSetId, limits};
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
 use super::{integrity, snapshots};
 use crate::records::integrity::{Repair, RepairedImage};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::snapshots::{REPAIR, Snapshot};
 use crate::state::State;
 use crate::text::shorten;
@@ -23,7 +23,7 @@ pub(crate) fn publish(state: &mut State, set: &ReplicaSetId, epoch: Epoch, repai
         Some(there) if there.image.as_ref() == Some(image) => return Ok(Response::Done),
         Some(_) => {
             let message = format!("{set} has another snapshot with the id {}", repaired.snapshot);
-            return Err(Response::refused(RefusalKind::Conflict, message));
+            return Err(Response::refused(RejectionKind::Conflict, message));
         }
         None => {}
     }
@@ -32,7 +32,7 @@ pub(crate) fn publish(state: &mut State, set: &ReplicaSetId, epoch: Epoch, repai
             "a repair of {set} must come after all its images, and {} does not",
             image.at
         );
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let (id, at_ms) = (&repaired.snapshot, repaired.completed_ms);
     state

@@ -6,7 +6,7 @@ use super::phases;
 use crate::queries::deployments;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::{HeadStop, ImageRef, ReplicaSet};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -23,11 +23,11 @@ impl ReplicaSet {
 pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, source_version: &str) -> Answer {
     if !deployments::find(state, set.deployment())?.active {
         let message = format!("{} is stopped; restart it first", set.deployment());
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     if source_version.is_empty() || source_version.len() > limits::NAME_MAX_BYTES {
         return Err(Response::refused(
-            RefusalKind::Limit,
+            RejectionKind::Limit,
             "a version must be a short string such as 6.0.5",
         ));
     }
@@ -41,7 +41,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
             "a deployment has at most {} replica sets",
             limits::REPLICA_SETS_PER_DEPLOYMENT
         );
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     let before = state.retired.remove(set).unwrap_or_default();
     let fresh = ReplicaSet {
@@ -107,11 +107,11 @@ pub(crate) fn set_phase(
     }
     if !phases::is_legal(known.phase, phase) {
         let message = format!("{set} is {} and cannot become {}", known.phase.text(), phase.text());
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     if phase == Phase::Complete && known.recovery_image.is_none() {
         let message = format!("publish a recovery image of {set} first: without one a crash would lose the head");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     known.phase = phase;
     Ok(Response::Done)
@@ -125,7 +125,7 @@ pub(crate) fn set_sync_stop(state: &mut State, set: &ReplicaSetId, incarnation: 
     }
     if known.phase > Phase::Transferring {
         let message = format!("the scan of {set} has already ended");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     known.sync_stop = Some(stop);
     Ok(Response::Done)
@@ -143,7 +143,7 @@ pub(crate) fn set_consistent_from(
     check_epoch(set, known, epoch)?;
     if known.consistent_from.is_some_and(|now| from < now) {
         let message = format!("images of {set} are known to be inconsistent before a later position");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     known.consistent_from = Some(from);
     Ok(Response::Done)
@@ -156,14 +156,14 @@ pub(crate) fn publish_recovery_image(state: &mut State, set: &ReplicaSetId, epoc
     check_epoch(set, known, epoch)?;
     if known.recovery_image.as_ref().is_some_and(|now| image.at < now.at) {
         let message = format!("a newer recovery image of {set} is already published");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     // A recovery image from the validation of the initial sync may be published late; the newer one at the same
     // position counts.
     let is_another = |now: &ImageRef| image.at == now.at && image.name != now.name;
     if known.phase == Phase::Complete && known.recovery_image.as_ref().is_some_and(is_another) {
         let message = format!("a recovery image of {set} at that position is already published");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     known.recovery_image = Some(image.clone());
     Ok(Response::Done)
@@ -190,7 +190,7 @@ pub(crate) fn record_members(
     let is_too_long = |member: &String| member.len() > limits::ADDRESS_OF_MEMBER_MAX_BYTES;
     if members.len() > limits::SOURCE_MEMBERS_MAX || members.iter().any(is_too_long) {
         return Err(Response::refused(
-            RefusalKind::Limit,
+            RejectionKind::Limit,
             "the list of replica set members is invalid",
         ));
     }
@@ -203,7 +203,7 @@ pub(crate) fn record_members(
 pub(crate) fn record_source_id(state: &mut State, set: &ReplicaSetId, incarnation: Incarnation, id: &str) -> Answer {
     if id.len() > limits::NAME_MAX_BYTES {
         return Err(Response::refused(
-            RefusalKind::Limit,
+            RejectionKind::Limit,
             "the id of the replica set is too long",
         ));
     }
@@ -211,7 +211,7 @@ pub(crate) fn record_source_id(state: &mut State, set: &ReplicaSetId, incarnatio
     check_incarnation(set, known, incarnation)?;
     if known.source_id.get_or_insert_with(|| id.to_owned()) != id {
         let message = format!("incarnation {incarnation} of {set} is of another source");
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     Ok(Response::Done)
 }
@@ -242,7 +242,7 @@ pub(crate) fn find<'a>(state: &'a mut State, set: &ReplicaSetId) -> Result<&'a m
     state
         .replica_sets
         .get_mut(set)
-        .ok_or_else(|| Response::refused(RefusalKind::NotFound, message()))
+        .ok_or_else(|| Response::refused(RejectionKind::NotFound, message()))
 }
 
 pub(crate) fn check_incarnation(set: &ReplicaSetId, known: &ReplicaSet, given: Incarnation) -> Result<(), Response> {
@@ -250,7 +250,7 @@ pub(crate) fn check_incarnation(set: &ReplicaSetId, known: &ReplicaSet, given: I
         return Ok(());
     }
     let message = format!("{set} is at incarnation {}, not {given}", known.incarnation);
-    Err(Response::refused(RefusalKind::Stale, message))
+    Err(Response::refused(RejectionKind::Stale, message))
 }
 
 pub(crate) fn check_epoch(set: &ReplicaSetId, known: &ReplicaSet, given: Epoch) -> Result<(), Response> {
@@ -261,13 +261,13 @@ pub(crate) fn check_epoch(set: &ReplicaSetId, known: &ReplicaSet, given: Epoch) 
         "{set} is assigned to node {} at epoch {}, not {given}; stop",
         known.node, known.epoch
     );
-    Err(Response::refused(RefusalKind::Stale, message))
+    Err(Response::refused(RejectionKind::Stale, message))
 }
 
 pub(crate) fn check_image(image: &ImageRef) -> Result<(), Response> {
     if image.name.is_empty() || image.name.len() > limits::IMAGE_NAME_MAX_BYTES {
         let message = format!("an image name must have 1 to {} bytes", limits::IMAGE_NAME_MAX_BYTES);
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use headwater_model::{DeploymentName, Epoch, ReplicaSetId, eviction, limits};
 use super::replica_sets::{self, check_epoch, check_image};
 use crate::plan::retention;
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreState, shorten_all};
 use crate::state::State;
 use crate::text::shorten;
@@ -33,7 +33,7 @@ pub(crate) fn create(
             return Ok(Response::RestoreCreated { id: *id });
         }
         let message = "that token belongs to another restore; choose a new one at random";
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     replica_sets::find(state, set)?;
     if request_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
@@ -41,7 +41,7 @@ pub(crate) fn create(
             "the restore request exceeds the limit of {} bytes",
             limits::RESTORE_TEXT_MAX_BYTES
         );
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     check_start(state, set, uses)?;
     state.last_restore = state.last_restore.saturating_add(1);
@@ -77,7 +77,7 @@ fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, P
     let running = state.restores.values().filter(is_running).count();
     if running >= limits::RESTORES_RUNNING_MAX {
         let message = format!("{running} restores are already running; wait for one of them");
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     let name = of.deployment();
     let own = state
@@ -88,7 +88,7 @@ fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, P
         .count();
     if state.level >= Level::THIRD && own >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
         let message = format!("{own} restores of {name} are already running; wait for one of them, or cancel one");
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     Ok(())
 }
@@ -100,7 +100,7 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
         RestoreState::Failed => {}
         RestoreState::Finished | RestoreState::Cancelled => {
             let message = format!("restore {id} did not fail; start a new one");
-            return Err(Response::refused(RefusalKind::OutOfOrder, message));
+            return Err(Response::refused(RejectionKind::OutOfOrder, message));
         }
     }
     check_start(state, &state.restores[&id].replica_set, uses)?;
@@ -125,7 +125,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
             "a restore's cursor has at most {} bytes",
             limits::RESTORE_TEXT_MAX_BYTES
         );
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     let set = restore.replica_set.clone();
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
@@ -172,12 +172,12 @@ pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answe
 }
 
 fn find(state: &mut State, id: u64) -> Result<&mut Restore, Response> {
-    let missing = || Response::refused(RefusalKind::NotFound, format!("there is no restore {id}"));
+    let missing = || Response::refused(RejectionKind::NotFound, format!("there is no restore {id}"));
     state.restores.get_mut(&id).ok_or_else(missing)
 }
 
 fn already_ended(id: u64) -> Response {
-    Response::refused(RefusalKind::OutOfOrder, format!("restore {id} has already ended"))
+    Response::refused(RejectionKind::OutOfOrder, format!("restore {id} has already ended"))
 }
 
 /// Ends the running restores of a deployment that is removed.

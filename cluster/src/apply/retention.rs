@@ -6,7 +6,7 @@ use super::replica_sets::{self, check_epoch};
 use super::snapshots::not_found;
 use super::{checkpoints, window_images};
 use crate::plan::retention::{is_over, plan, plan_member_retention};
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
 pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epoch: Epoch, now_ms: i64) -> Answer {
@@ -29,7 +29,7 @@ pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epo
         },
     );
     let message = format!("cannot remove snapshot {id} of {set}: {reasons}");
-    Err(Response::refused(RefusalKind::OutOfOrder, message))
+    Err(Response::refused(RejectionKind::OutOfOrder, message))
 }
 
 pub(crate) fn trim(
@@ -45,7 +45,7 @@ pub(crate) fn trim(
     let present = record.incarnation;
     if incarnation > present {
         let message = format!("{set} is at incarnation {present}, there is no {incarnation}");
-        return Err(Response::refused(RefusalKind::NotFound, message));
+        return Err(Response::refused(RejectionKind::NotFound, message));
     }
     let (allowed, floor) = if incarnation == present {
         let needed = plan(state, set, now_ms).and_then(|plan| plan.oplog_needed_from);
@@ -56,7 +56,7 @@ pub(crate) fn trim(
     };
     if !allowed {
         let message = format!("the oplog of {set} up to {keep_after} is still needed");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let key = (set.clone(), incarnation);
     if let Some(gaps) = state.oplog_gaps.get_mut(&key) {
@@ -84,7 +84,7 @@ pub(crate) fn trim_between(
     let unneeded = plan.unwrap_or_default().oplog_unneeded;
     if after >= until || !unneeded.iter().any(|(from, to)| *from <= after && until <= *to) {
         let message = format!("the oplog of {set} after {after} and up to {until} is still needed");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let gaps = state.oplog_gaps.entry((set.clone(), incarnation)).or_default();
     let (mut after, mut until) = (after, until);

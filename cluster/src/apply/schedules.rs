@@ -4,10 +4,10 @@ use headwater_model::DeploymentName;
 
 use crate::queries::deployments;
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::retention::Retention;
 use crate::records::schedules::Schedule;
-use crate::records::timetable::{self, ReferenceTime, Timetable, TimetableFault};
+use crate::records::timetable::{self, ReferenceTime, Timetable, TimetableError};
 use crate::state::State;
 
 /// The longest retention of the other tiers than the yearly one: ten years, in days, weeks and months.
@@ -57,8 +57,8 @@ pub(crate) fn check_interval(seconds: u64) -> Result<(), Response> {
     timetable::check_interval(seconds).map_err(refusal)
 }
 
-pub(super) fn refusal(fault: TimetableFault) -> Response {
-    Response::refused(RefusalKind::Limit, fault.to_string())
+pub(super) fn refusal(fault: TimetableError) -> Response {
+    Response::refused(RejectionKind::Limit, fault.to_string())
 }
 
 fn check_retention(retention: &Retention) -> Result<(), Response> {
@@ -84,7 +84,7 @@ fn check_retention(retention: &Retention) -> Result<(), Response> {
         None => Ok(()),
         Some((tier, unit, given, max)) => {
             let message = format!("{tier} can be at most {max} {unit}, not {given}");
-            Err(Response::refused(RefusalKind::Limit, message))
+            Err(Response::refused(RejectionKind::Limit, message))
         }
     }
 }

@@ -5,7 +5,7 @@ use headwater_model::{DeploymentName, limits};
 use super::schedules;
 use crate::queries::deployments;
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::sharding::{Role, Sharding, merged};
 use crate::records::timetable::Timetable;
 use crate::state::State;
@@ -30,7 +30,7 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
                     "deployment {name} protects replica set {stranger}, but the source is now a sharded cluster; if \
                      that is intended, remove the deployment and add it again"
                 );
-                return Err(Response::refused(RefusalKind::Conflict, message));
+                return Err(Response::refused(RejectionKind::Conflict, message));
             }
             None => found.clone(),
         },
@@ -40,7 +40,7 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
             "a deployment has at most {} replica sets",
             limits::REPLICA_SETS_PER_DEPLOYMENT
         );
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     if let Some(interval_s) = interval_s {
         // The grid is computed again: that of the longer interval may begin hours from now.
@@ -71,14 +71,14 @@ fn require_restored(name: &DeploymentName, known: &Sharding, found: &Sharding, l
         "deployment {name} protects the sharded cluster {}, but the source is now {}: {fix}",
         known.cluster, found.cluster
     );
-    Err(Response::refused(RefusalKind::Conflict, message))
+    Err(Response::refused(RejectionKind::Conflict, message))
 }
 
 fn check(found: &Sharding) -> Result<(), Response> {
     let config_servers = found.members.values().filter(|m| m.role == Role::ConfigServers);
     if config_servers.count() != 1 {
         let message = "a sharded cluster must have exactly one config server replica set";
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     let short = |text: &str| (1..=limits::NAME_MAX_BYTES).contains(&text.len());
     let named = found.members.iter().all(|(set, member)| match &member.role {
@@ -87,7 +87,7 @@ fn check(found: &Sharding) -> Result<(), Response> {
     });
     if !named || !short(&found.cluster) {
         let message = "the name of the cluster, a shard or a replica set is empty or too long";
-        return Err(Response::refused(RefusalKind::Limit, message));
+        return Err(Response::refused(RejectionKind::Limit, message));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
 use crate::records::levels::Level;
 use crate::records::replica_sets::ImageRef;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::snapshots::Snapshot;
 use crate::state::State;
 
@@ -30,22 +30,22 @@ pub(crate) fn request(
             "{set} is {}; a snapshot can be taken once the initial sync is complete",
             known.phase.text()
         );
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     if reason.len() > limits::NAME_MAX_BYTES {
-        return Err(Response::refused(RefusalKind::Limit, "the reason is too long"));
+        return Err(Response::refused(RejectionKind::Limit, "the reason is too long"));
     }
     let key = (set.clone(), id.clone());
     let checkpoints = state.checkpoints.get(set.deployment());
     if checkpoints.is_some_and(|checkpoints| checkpoints.all.contains_key(id)) {
         let message = format!("{id} is a checkpoint of {}; choose a different id", set.deployment());
-        return Err(Response::refused(RefusalKind::Conflict, message));
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     match state.snapshots.get(&key) {
         Some(there) if there.incarnation == incarnation && there.reason == reason => return Ok(Response::Done),
         Some(_) => {
             let message = format!("{set} has another snapshot with the id {id}; choose a different id");
-            return Err(Response::refused(RefusalKind::Conflict, message));
+            return Err(Response::refused(RejectionKind::Conflict, message));
         }
         None => {}
     }
@@ -55,7 +55,7 @@ pub(crate) fn request(
         .count();
     if waiting >= limits::SNAPSHOTS_WAITING_PER_SET {
         let message = format!("{waiting} snapshots of {set} are already in progress; wait for one of them");
-        return Err(Response::refused(RefusalKind::NotReady, message));
+        return Err(Response::refused(RejectionKind::NotReady, message));
     }
     let snapshot = Snapshot::requested(incarnation, reason, asked_ms);
     state.snapshots.insert(key, snapshot);
@@ -77,13 +77,13 @@ pub(crate) fn complete(
     check_epoch(set, known, epoch)?;
     let Some(snapshot) = state.snapshots.get(&(set.clone(), id.clone())) else {
         let message = format!("snapshot {id} of {set} is no longer requested");
-        return Err(Response::refused(RefusalKind::NotFound, message));
+        return Err(Response::refused(RejectionKind::NotFound, message));
     };
     match &snapshot.image {
         Some(there) if there == image => Ok(Response::Done),
         Some(_) => {
             let message = format!("snapshot {id} of {set} is already complete with another image");
-            Err(Response::refused(RefusalKind::Conflict, message))
+            Err(Response::refused(RejectionKind::Conflict, message))
         }
         None => {
             let complete = Snapshot {
@@ -149,7 +149,7 @@ pub(crate) fn update(
 }
 
 pub(crate) fn not_found(set: &ReplicaSetId, id: &SnapshotId) -> Response {
-    Response::refused(RefusalKind::NotFound, format!("there is no snapshot {id} of {set}"))
+    Response::refused(RejectionKind::NotFound, format!("there is no snapshot {id} of {set}"))
 }
 
 pub(crate) fn drop_snapshot(state: &mut State, set: &ReplicaSetId, id: &SnapshotId) -> Answer {
@@ -158,7 +158,7 @@ pub(crate) fn drop_snapshot(state: &mut State, set: &ReplicaSetId, id: &Snapshot
     }
     // Older daemons would delete it, and all must reach the same state.
     if state.level >= Level::THIRD {
-        check_not_held(state, set, id).map_err(|message| Response::refused(RefusalKind::Conflict, message))?;
+        check_not_held(state, set, id).map_err(|message| Response::refused(RejectionKind::Conflict, message))?;
     }
     checkpoints::remove_together(state, set, id);
     Ok(Response::Done)

@@ -10,7 +10,7 @@ use crate::queries::deployments::find;
 use crate::queries::trash::{due, held_by};
 use crate::records::catalog::CatalogEntry;
 use crate::records::levels::Level;
-use crate::records::response::{Answer, RefusalKind, Response};
+use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::trash::{Item, Remains, Requester, Span, TrashEntry};
 use crate::state::State;
 
@@ -67,12 +67,12 @@ pub(super) fn carry_out(state: &mut State, command: &TrashCommand) -> Answer {
 }
 
 fn conflict(message: String) -> Response {
-    Response::refused(RefusalKind::Conflict, message)
+    Response::refused(RejectionKind::Conflict, message)
 }
 
 fn missing(id: u64) -> Response {
     let message = format!("the trash has no entry {id}: `headwater trash list` lists them");
-    Response::refused(RefusalKind::NotFound, message)
+    Response::refused(RejectionKind::NotFound, message)
 }
 
 fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms: i64) -> Result<(), Response> {
@@ -99,7 +99,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
         }
         _ if new_name.is_some() => {
             let message = format!("entry {id} is not a deployment, so it cannot be renamed: omit --as");
-            return Err(Response::refused(RefusalKind::Limit, message));
+            return Err(Response::refused(RejectionKind::Limit, message));
         }
         Item::Snapshot { id, members } => {
             if !snapshot_keys(state, name, &id).is_empty() {
@@ -119,7 +119,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
             if keys.is_empty() {
                 let message =
                     format!("snapshot {id} of {name} is gone: it was purged, or its former expiry has passed too");
-                return Err(Response::refused(RefusalKind::NotFound, message));
+                return Err(Response::refused(RejectionKind::NotFound, message));
             }
             for key in keys {
                 if let Some(snapshot) = state.snapshots.get_mut(&key) {
@@ -234,7 +234,7 @@ fn erase(state: &mut State, directory: DeploymentName, pieces: &[CatalogEntry]) 
 fn age(state: &mut State, span: Span) -> Result<(), Response> {
     let deletions = &mut state.deletions;
     if span.round != deletions.round {
-        return Err(Response::refused(RefusalKind::Stale, "this time was counted already"));
+        return Err(Response::refused(RejectionKind::Stale, "this time was counted already"));
     }
     deletions.round = deletions.round.wrapping_add(1);
     match deletions.lowering.take() {

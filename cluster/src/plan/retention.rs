@@ -16,7 +16,7 @@ use crate::queries::{checkpoints, copies, holds, sharding};
 use crate::records::holds::Kept;
 use crate::records::levels::Level;
 use crate::records::replica_sets::ImageRef;
-use crate::records::response::{RefusalKind, Response};
+use crate::records::response::{RejectionKind, Response};
 use crate::records::restores::RestoreState;
 use crate::records::snapshots::{REPAIR, Snapshot};
 use crate::records::trash::Item;
@@ -226,12 +226,12 @@ pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, 
             "the image {} of {set} expired meanwhile; plan the restore again",
             image.name
         );
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let mut repairs = state.repairs_of(set).iter();
     if repairs.any(|repair| repair.incarnation == image.incarnation && image.at < repair.at && repair.at.ts <= until) {
         let message = format!("{set} was repaired meanwhile; plan the restore again");
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     let floor = oplog_floor(state, set, image.incarnation);
     let is_before_floor = floor.is_some_and(|floor| image.at < floor);
@@ -241,7 +241,7 @@ pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, 
             "the oplog of {set} after {} was removed; choose another point in time",
             image.at
         );
-        return Err(Response::refused(RefusalKind::OutOfOrder, message));
+        return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
     Ok(())
 }

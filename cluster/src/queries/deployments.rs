@@ -3,7 +3,7 @@
 use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId};
 
 use crate::records::deployments::Deployment;
-use crate::records::response::{RefusalKind, Response};
+use crate::records::response::{RejectionKind, Response};
 use crate::state::State;
 
 pub(crate) fn find<'a>(state: &'a mut State, name: &DeploymentName) -> Result<&'a mut Deployment, Response> {
@@ -11,7 +11,7 @@ pub(crate) fn find<'a>(state: &'a mut State, name: &DeploymentName) -> Result<&'
     state
         .deployments
         .get_mut(name)
-        .ok_or_else(|| Response::refused(RefusalKind::NotFound, message()))
+        .ok_or_else(|| Response::refused(RejectionKind::NotFound, message()))
 }
 
 impl State {

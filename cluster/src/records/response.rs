@@ -7,7 +7,8 @@ use super::nodes::NodeId;
 
 /// Why a command changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RefusalKind {
+#[serde(rename = "RefusalKind")]
+pub enum RejectionKind {
     /// There is no such deployment, replica set, snapshot or restore.
     NotFound,
     /// Something that exists contradicts it, such as another object with the same name.
@@ -44,7 +45,7 @@ pub enum Response {
     /// The command changed nothing.
     Refused {
         /// The reason, for programs.
-        kind: RefusalKind,
+        kind: RejectionKind,
         /// The reason, for people, with what to do.
         message: String,
     },
@@ -72,14 +73,14 @@ impl Response {
     }
 
     /// The refusal's kind, if it is one.
-    pub fn refusal(&self) -> Option<RefusalKind> {
+    pub fn refusal(&self) -> Option<RejectionKind> {
         match self {
             Response::Refused { kind, .. } => Some(*kind),
             _ => None,
         }
     }
 
-    pub(crate) fn refused(kind: RefusalKind, message: impl Into<String>) -> Response {
+    pub(crate) fn refused(kind: RejectionKind, message: impl Into<String>) -> Response {
         Response::Refused {
             kind,
             message: message.into(),

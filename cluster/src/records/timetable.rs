@@ -63,7 +63,7 @@ pub struct Timetable {
 
 /// Settings from which no timetable can be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TimetableFault {
+pub enum TimetableError {
     /// Too short or too long.
     #[error("the snapshot interval must be {INTERVAL_MIN_S} to {INTERVAL_MAX_S} seconds, not {0}")]
     Interval(u64),
@@ -76,10 +76,10 @@ pub enum TimetableFault {
 }
 
 /// Checks the seconds between two snapshots.
-pub(crate) fn check_interval(seconds: u64) -> Result<(), TimetableFault> {
+pub(crate) fn check_interval(seconds: u64) -> Result<(), TimetableError> {
     match (INTERVAL_MIN_S..=INTERVAL_MAX_S).contains(&seconds) {
         true => Ok(()),
-        false => Err(TimetableFault::Interval(seconds)),
+        false => Err(TimetableError::Interval(seconds)),
     }
 }
 
@@ -93,7 +93,7 @@ impl Timetable {
         interval_s: u64,
         reference: ReferenceTime,
         now_ms: i64,
-    ) -> Result<Timetable, TimetableFault> {
+    ) -> Result<Timetable, TimetableError> {
         let grid = Timetable::of_day(interval_s, reference, now_ms)?;
         Ok(grid.not_before(old.map_or(now_ms, |old| old.next_on_grid(now_ms))))
     }
@@ -106,7 +106,7 @@ impl Timetable {
         interval_s: u64,
         reference: ReferenceTime,
         now_ms: i64,
-    ) -> Result<Timetable, TimetableFault> {
+    ) -> Result<Timetable, TimetableError> {
         let grid = Timetable::of_day(interval_s, reference, now_ms)?;
         if old.interval_s == interval_s {
             let next = old.with_clocks_of(&grid.reference).next_on_grid(now_ms);
@@ -119,7 +119,7 @@ impl Timetable {
     }
 
     /// The grid that begins at the reference time on the day of `now_ms`.
-    fn of_day(interval_s: u64, reference: ReferenceTime, now_ms: i64) -> Result<Timetable, TimetableFault> {
+    fn of_day(interval_s: u64, reference: ReferenceTime, now_ms: i64) -> Result<Timetable, TimetableError> {
         check_interval(interval_s)?;
         Ok(Timetable {
             interval_s,
@@ -203,14 +203,14 @@ impl Timetable {
 
 impl ReferenceTime {
     /// The instant of this time of the day, on the day that `ms` falls on in this zone; milliseconds since 1970.
-    fn on_day_of(&self, ms: i64) -> Result<i64, TimetableFault> {
-        let fault = |_| TimetableFault::Reference;
+    fn on_day_of(&self, ms: i64) -> Result<i64, TimetableError> {
+        let fault = |_| TimetableError::Reference;
         if !self.zone.as_deref().is_none_or(is_zone_name) {
-            return Err(TimetableFault::Reference);
+            return Err(TimetableError::Reference);
         }
         let (hour, minute) = (self.minute / 60, self.minute % 60);
         let time = Time::new(i8::try_from(hour).unwrap_or(i8::MAX), minute as i8, 0, 0).map_err(fault)?;
-        let offset = self.offset().ok_or(TimetableFault::Reference)?;
+        let offset = self.offset().ok_or(TimetableError::Reference)?;
         let day = offset
             .to_datetime(Timestamp::from_millisecond(ms).map_err(fault)?)
             .date();
@@ -370,7 +370,7 @@ mod tests {
         for wrong in ["", "Europe Berlin", &"x".repeat(65)] {
             assert_eq!(
                 Timetable::changed(None, DAY_S, named(wrong), 0),
-                Err(TimetableFault::Reference)
+                Err(TimetableError::Reference)
             );
         }
     }
@@ -456,7 +456,7 @@ mod tests {
     fn settings_that_make_no_timetable_are_refused() {
         for interval in [0, 59, INTERVAL_MAX_S + 1] {
             let refused = Timetable::changed(None, interval, utc(0), 0);
-            assert_eq!(refused, Err(TimetableFault::Interval(interval)));
+            assert_eq!(refused, Err(TimetableError::Interval(interval)));
         }
         for reference in [
             utc(24),
@@ -468,7 +468,7 @@ mod tests {
         ] {
             assert_eq!(
                 Timetable::changed(None, 60, reference, 0),
-                Err(TimetableFault::Reference)
+                Err(TimetableError::Reference)
             );
         }
     }

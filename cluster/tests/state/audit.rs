@@ -1,6 +1,6 @@
 //! The audit log.
 
-use headwater_cluster::{Command, Level, RefusalKind, RestoreState, State, apply};
+use headwater_cluster::{Command, Level, RejectionKind, RestoreState, State, apply};
 use headwater_model::limits;
 
 use crate::samples::*;
@@ -14,7 +14,7 @@ fn an_audited_action_is_recorded_once_and_gets_one_outcome() {
     let mut state = State::default();
     assert_eq!(
         apply(&mut state, &end_audit(7, None)).refusal(),
-        Some(RefusalKind::NotFound)
+        Some(RejectionKind::NotFound)
     );
     for _ in 0..2 {
         done(&mut state, &begin_audit(7));

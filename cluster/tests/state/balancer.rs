@@ -2,7 +2,7 @@
 
 use headwater_cluster::balancer::{self, BalancerStep, PATIENCE_MS, Wanted};
 use headwater_cluster::checkpoints::{self, ApplyLimit, BalancerState};
-use headwater_cluster::{RefusalKind, State, apply};
+use headwater_cluster::{RejectionKind, State, apply};
 use headwater_model::Ts;
 
 use crate::checkpoint_samples::{
@@ -52,7 +52,7 @@ fn its_mode_is_recorded_before_it_is_stopped_and_noop_entries_follow() {
     done(&mut state, &report_balancer(0, found("autoSplitOnly")));
     assert_eq!(wanted(&state), Some((1, Wanted::Stop)));
     let twice = apply(&mut state, &report_balancer(0, found("off")));
-    assert_eq!(twice.refusal(), Some(RefusalKind::OutOfOrder));
+    assert_eq!(twice.refusal(), Some(RejectionKind::OutOfOrder));
     assert!(!is_quiet(&state));
     done(&mut state, &report_balancer(1, BalancerStep::Stopped));
     assert!(is_quiet(&state));

@@ -2,7 +2,7 @@
 
 use headwater_cluster::checkpoints::{self, ApplyLimit, Outcome, PATIENCE_MS};
 use headwater_cluster::sharding;
-use headwater_cluster::{Command, RefusalKind, State, apply};
+use headwater_cluster::{Command, RejectionKind, State, apply};
 use headwater_model::{Incarnation, Ts, limits};
 
 use crate::checkpoint_samples::{
@@ -11,7 +11,7 @@ use crate::checkpoint_samples::{
 };
 use crate::samples::{at, deployment, done, registered, snapshot};
 
-fn refusal(state: &mut State, command: &Command) -> RefusalKind {
+fn refusal(state: &mut State, command: &Command) -> RejectionKind {
     let before = state.clone();
     let answer = apply(state, command);
     assert_eq!(*state, before, "{command:?}");
@@ -43,11 +43,11 @@ fn members_come_leave_and_come_back_and_a_replica_set_never_becomes_a_cluster() 
     let mut other = members(&[("cfg", None)]);
     other.cluster = "60".repeat(12);
     let command = plan(&state, other).unwrap();
-    assert_eq!(refusal(&mut state, &command), RefusalKind::Conflict);
+    assert_eq!(refusal(&mut state, &command), RejectionKind::Conflict);
     let headless = set_sharding(&[("sh0", Some("sh0"))]);
-    assert_eq!(refusal(&mut state, &headless), RefusalKind::Limit);
+    assert_eq!(refusal(&mut state, &headless), RejectionKind::Limit);
     let cluster = set_sharding(&[("cfg", None)]);
-    assert_eq!(refusal(&mut registered(), &cluster), RefusalKind::Conflict);
+    assert_eq!(refusal(&mut registered(), &cluster), RejectionKind::Conflict);
 }
 
 #[test]
@@ -107,12 +107,12 @@ fn noop_entries_are_requested_until_every_stored_oplog_reaches_the_checkpoint() 
 fn reports_of_an_ended_owner_or_incarnation_and_images_past_the_checkpoint_are_refused() {
     let mut state = with_noops();
     for (command, kind) in [
-        (report_noop("c1", "sh0", 1, 150), RefusalKind::Stale),
-        (report_checkpoint_image("c1", "sh0", 1, 150), RefusalKind::Stale),
-        (report_checkpoint_image("c1", "sh0", 2, 151), RefusalKind::OutOfOrder),
-        (report_checkpoint_image("c2", "sh0", 2, 150), RefusalKind::OutOfOrder),
-        (report_noop("c1", "sh9", 2, 150), RefusalKind::NotFound),
-        (open_checkpoint("c2", 0), RefusalKind::NotReady),
+        (report_noop("c1", "sh0", 1, 150), RejectionKind::Stale),
+        (report_checkpoint_image("c1", "sh0", 1, 150), RejectionKind::Stale),
+        (report_checkpoint_image("c1", "sh0", 2, 151), RejectionKind::OutOfOrder),
+        (report_checkpoint_image("c2", "sh0", 2, 150), RejectionKind::OutOfOrder),
+        (report_noop("c1", "sh9", 2, 150), RejectionKind::NotFound),
+        (open_checkpoint("c2", 0), RejectionKind::NotReady),
     ] {
         assert_eq!(refusal(&mut state, &command), kind, "{command:?}");
     }
@@ -120,7 +120,7 @@ fn reports_of_an_ended_owner_or_incarnation_and_images_past_the_checkpoint_are_r
     done(&mut early, &open_checkpoint("c1", 0));
     assert_eq!(
         refusal(&mut early, &report_checkpoint_image("c1", "sh0", 2, 150)),
-        RefusalKind::OutOfOrder
+        RejectionKind::OutOfOrder
     );
     let start = Command::StartIncarnation {
         set: member("sh0"),
@@ -129,7 +129,7 @@ fn reports_of_an_ended_owner_or_incarnation_and_images_past_the_checkpoint_are_r
     done(&mut state, &start);
     assert_eq!(
         refusal(&mut state, &report_noop("c1", "sh0", 2, 150)),
-        RefusalKind::Stale
+        RejectionKind::Stale
     );
 }
 
@@ -213,11 +213,11 @@ fn a_members_own_snapshot_and_a_checkpoint_cannot_have_one_id_whichever_comes_fi
     };
     let mut state = cluster();
     done(&mut state, &open_checkpoint("c1", 0));
-    assert_eq!(refusal(&mut state, &own("c1")), RefusalKind::Conflict);
+    assert_eq!(refusal(&mut state, &own("c1")), RejectionKind::Conflict);
     done(&mut state, &own("c2"));
     done(&mut state, &fail_checkpoint("c1"));
-    assert_eq!(refusal(&mut state, &own("c1")), RefusalKind::Conflict);
-    assert_eq!(refusal(&mut state, &open_checkpoint("c2", 0)), RefusalKind::Conflict);
+    assert_eq!(refusal(&mut state, &own("c1")), RejectionKind::Conflict);
+    assert_eq!(refusal(&mut state, &open_checkpoint("c2", 0)), RejectionKind::Conflict);
 }
 
 /// Both members report these running operations for an attempt.
@@ -268,7 +268,7 @@ fn new_attempts_wait_for_operations_in_progress_and_the_last_one_reports_them() 
         report_noop("c1", "cfg", 1, 145),
         report_checkpoint_image("c1", "sh0", 2, 150),
     ] {
-        assert_eq!(refusal(&mut state, &late), RefusalKind::OutOfOrder);
+        assert_eq!(refusal(&mut state, &late), RejectionKind::OutOfOrder);
     }
     let wanted = checkpoints::wanted_noop(&state, &member("cfg"), Ts::ZERO).unwrap();
     assert_eq!((wanted.attempt, wanted.at_least), (1, Ts::ZERO));

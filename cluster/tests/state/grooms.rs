@@ -1,6 +1,6 @@
 //! Grooms.
 
-use headwater_cluster::{Command, RefusalKind, apply};
+use headwater_cluster::{Command, RejectionKind, apply};
 use headwater_model::Epoch;
 
 use crate::samples::*;
@@ -23,7 +23,7 @@ fn packs_are_condemned_by_the_owner_only_and_until_they_are_removed() {
     done(&mut state, &condemn(1, &["a", "b"]));
     assert_eq!(
         apply(&mut state, &condemn(2, &["c"])).refusal(),
-        Some(RefusalKind::Stale)
+        Some(RejectionKind::Stale)
     );
     let removed = Command::PacksRemoved {
         set: set(),
@@ -37,7 +37,7 @@ fn packs_are_condemned_by_the_owner_only_and_until_they_are_removed() {
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     assert_eq!(
         apply(&mut state, &condemn(1, &many)).refusal(),
-        Some(RefusalKind::Limit)
+        Some(RejectionKind::Limit)
     );
 }
 

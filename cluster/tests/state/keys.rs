@@ -1,6 +1,6 @@
 //! Keys.
 
-use headwater_cluster::{Command, Key, RefusalKind, Response, State, apply};
+use headwater_cluster::{Command, Key, RejectionKind, Response, State, apply};
 use headwater_model::KeyRole;
 
 use crate::samples;
@@ -25,11 +25,14 @@ fn a_key_is_added_once_and_never_changed() {
         |key| key.hash = "cd".repeat(32),
     ];
     for change in changes {
-        assert_eq!(apply(&mut state, &with(change)).refusal(), Some(RefusalKind::Conflict));
+        assert_eq!(
+            apply(&mut state, &with(change)).refusal(),
+            Some(RejectionKind::Conflict)
+        );
     }
     let remove = Command::RemoveKey { id: "ab".to_owned() };
     assert_eq!(apply(&mut state, &remove), Response::Done);
-    assert_eq!(apply(&mut state, &remove).refusal(), Some(RefusalKind::NotFound));
+    assert_eq!(apply(&mut state, &remove).refusal(), Some(RejectionKind::NotFound));
 }
 
 #[test]
@@ -42,7 +45,7 @@ fn two_keys_never_have_one_name() {
     let id = "cd".to_owned();
     assert_eq!(
         apply(&mut state, &Command::AddKey { id, key }).refusal(),
-        Some(RefusalKind::Conflict)
+        Some(RejectionKind::Conflict)
     );
 }
 
@@ -53,7 +56,7 @@ fn a_key_itself_is_never_taken_for_its_hash_or_its_id() {
         let by_hash = with(|key| wrong.clone_into(&mut key.hash));
         assert_eq!(
             apply(&mut state, &by_hash).refusal(),
-            Some(RefusalKind::Limit),
+            Some(RejectionKind::Limit),
             "{wrong}"
         );
         let Command::AddKey { key, .. } = with(|_| ()) else {
@@ -63,7 +66,11 @@ fn a_key_itself_is_never_taken_for_its_hash_or_its_id() {
             id: wrong.to_owned(),
             key,
         };
-        assert_eq!(apply(&mut state, &by_id).refusal(), Some(RefusalKind::Limit), "{wrong}");
+        assert_eq!(
+            apply(&mut state, &by_id).refusal(),
+            Some(RejectionKind::Limit),
+            "{wrong}"
+        );
     }
     assert!(state.keys.is_empty());
 }

@@ -6,7 +6,7 @@ use headwater_cluster::command::{PinnedImage, RestoreProgress};
 use headwater_cluster::integrity::CheckState;
 use headwater_cluster::retention::Retention;
 use headwater_cluster::timetable::ReferenceTime;
-use headwater_cluster::{Command, NodeId, RefusalKind, RestoreState, State, apply};
+use headwater_cluster::{Command, NodeId, RejectionKind, RestoreState, State, apply};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -99,7 +99,7 @@ fn nothing_an_owner_may_say_is_accepted_from_a_former_one() {
             };
             samples::done(&mut overtaken, &assign);
             let refusal = apply(&mut overtaken, &command).refusal();
-            assert_eq!(refusal, Some(RefusalKind::Stale), "{name}");
+            assert_eq!(refusal, Some(RejectionKind::Stale), "{name}");
             kinds.insert(name);
         }
     }

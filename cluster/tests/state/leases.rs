@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact, plan};
-use headwater_cluster::{RefusalKind, State, apply};
+use headwater_cluster::{RejectionKind, State, apply};
 
 use crate::samples::*;
 
@@ -69,8 +69,8 @@ fn without_another_agent_the_lease_stays() {
 fn of_two_that_were_chosen_at_once_one_gets_it() {
     let mut state = registered();
     done(&mut state, &grant("a", 0));
-    assert_eq!(apply(&mut state, &grant("b", 0)).refusal(), Some(RefusalKind::Stale));
+    assert_eq!(apply(&mut state, &grant("b", 0)).refusal(), Some(RejectionKind::Stale));
     done(&mut state, &grant("b", 1));
-    assert_eq!(apply(&mut state, &grant("a", 1)).refusal(), Some(RefusalKind::Stale));
+    assert_eq!(apply(&mut state, &grant("a", 1)).refusal(), Some(RejectionKind::Stale));
     assert_eq!(state.leases[&deployment()].agent, "b");
 }

@@ -1,6 +1,6 @@
 //! Replica sets: which commands are accepted, and when.
 
-use headwater_cluster::{Command, NodeId, RefusalKind, Response, apply};
+use headwater_cluster::{Command, NodeId, RejectionKind, Response, apply};
 use headwater_model::{Epoch, Incarnation, Phase, limits};
 
 use crate::samples::*;
@@ -29,7 +29,7 @@ fn overtaken() -> headwater_cluster::State {
 fn a_former_owner_cannot_publish_a_recovery_image() {
     assert_eq!(
         apply(&mut overtaken(), &recovery_image(200)).refusal(),
-        Some(RefusalKind::Stale)
+        Some(RejectionKind::Stale)
     );
 }
 
@@ -39,7 +39,7 @@ fn a_former_owner_cannot_complete_a_snapshot() {
     done(&mut state, &request("daily-1"));
     assert_eq!(
         apply(&mut state, &complete("daily-1")).refusal(),
-        Some(RefusalKind::Stale)
+        Some(RejectionKind::Stale)
     );
     assert!(state.snapshots[&(set(), snapshot("daily-1"))].image.is_none());
 }
@@ -57,7 +57,7 @@ fn a_former_owner_cannot_set_the_phase() {
     );
     assert_eq!(
         apply(&mut state, &phase(Phase::Transferring)).refusal(),
-        Some(RefusalKind::Stale)
+        Some(RejectionKind::Stale)
     );
 }
 
@@ -69,7 +69,7 @@ fn a_former_owner_cannot_say_where_images_are_consistent() {
         epoch: Epoch(1),
         from: at(300),
     };
-    assert_eq!(apply(&mut overtaken(), &say).refusal(), Some(RefusalKind::Stale));
+    assert_eq!(apply(&mut overtaken(), &say).refusal(), Some(RejectionKind::Stale));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn two_takeovers_of_one_epoch_cannot_both_succeed() {
         node: NodeId(3),
         expected: Epoch(1),
     };
-    assert_eq!(apply(&mut overtaken(), &again).refusal(), Some(RefusalKind::Stale));
+    assert_eq!(apply(&mut overtaken(), &again).refusal(), Some(RejectionKind::Stale));
 }
 
 #[test]
@@ -111,7 +111,11 @@ fn what_belongs_to_an_ended_incarnation_is_refused() {
             expected: Incarnation(1),
         },
     ] {
-        assert_eq!(apply(&mut state, &late).refusal(), Some(RefusalKind::Stale), "{late:?}");
+        assert_eq!(
+            apply(&mut state, &late).refusal(),
+            Some(RejectionKind::Stale),
+            "{late:?}"
+        );
     }
 }
 
@@ -147,13 +151,13 @@ fn phases_follow_the_table() {
     let mut state = registered();
     assert_eq!(
         apply(&mut state, &phase(Phase::Complete)).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &phase(Phase::Transferring));
     done(&mut state, &phase(Phase::Transferring));
     assert_eq!(
         apply(&mut state, &phase(Phase::Starting)).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
 }
 
@@ -176,7 +180,7 @@ fn a_late_end_of_the_transfer_takes_nothing_back() {
         }
     }
     let refused = apply(&mut state, &phase(Phase::ApplyingOplog)).refusal();
-    assert_eq!(refused, Some(RefusalKind::OutOfOrder));
+    assert_eq!(refused, Some(RejectionKind::OutOfOrder));
 }
 
 #[test]
@@ -192,7 +196,7 @@ fn an_initial_sync_is_not_complete_without_a_recovery_image() {
     }
     assert_eq!(
         apply(&mut state, &phase(Phase::Complete)).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &recovery_image(100));
     done(&mut state, &phase(Phase::Complete));
@@ -208,7 +212,7 @@ fn after_the_initial_sync_a_recovery_image_does_not_replace_one_at_the_same_posi
     if let Command::PublishRecoveryImage { image, .. } = &mut late {
         image.name = format!("{}-late", image.name);
     }
-    assert_eq!(apply(&mut state, &late).refusal(), Some(RefusalKind::OutOfOrder));
+    assert_eq!(apply(&mut state, &late).refusal(), Some(RejectionKind::OutOfOrder));
     done(&mut state, &recovery_image(250));
 }
 
@@ -217,7 +221,7 @@ fn recovery_images_and_consistency_never_go_back() {
     let mut state = full();
     assert_eq!(
         apply(&mut state, &recovery_image(249)).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &recovery_image(250));
     let say = |from| Command::SetConsistentFrom {
@@ -226,7 +230,10 @@ fn recovery_images_and_consistency_never_go_back() {
         epoch: Epoch(1),
         from,
     };
-    assert_eq!(apply(&mut state, &say(at(80))).refusal(), Some(RefusalKind::OutOfOrder));
+    assert_eq!(
+        apply(&mut state, &say(at(80))).refusal(),
+        Some(RejectionKind::OutOfOrder)
+    );
     done(&mut state, &say(at(95)));
 }
 
@@ -245,7 +252,7 @@ fn the_end_of_the_scan_is_fixed_once_building_begins() {
     done(&mut state, &stop(at(11)));
     assert_eq!(
         apply(&mut state, &stop(at(12))).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_cluster::restores::{end_time, kept_remarks};
-use headwater_cluster::{Command, Level, NodeId, RefusalKind, Response, RestoreState, State, apply};
+use headwater_cluster::{Command, Level, NodeId, RejectionKind, Response, RestoreState, State, apply};
 use headwater_model::{Epoch, limits};
 
 use crate::samples::*;
@@ -26,7 +26,7 @@ fn a_restore_asked_for_twice_with_one_token_is_one_restore() {
     assert_eq!(planned_again, Response::RestoreCreated { id: 1 });
     assert_eq!(state.restores, before, "the first plan stays");
     let other = apply(&mut state, &again("other/rs0"));
-    assert_eq!(other.refusal(), Some(RefusalKind::Conflict));
+    assert_eq!(other.refusal(), Some(RejectionKind::Conflict));
 }
 
 #[test]
@@ -39,11 +39,11 @@ fn an_ended_restore_stays_as_it_is() {
     assert!(state.restores[&1].cursor_json.is_empty(), "no node continues it");
     assert_eq!(
         apply(&mut state, &progress(1, RestoreState::Running)).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
     assert_eq!(
         apply(&mut state, &progress(1, RestoreState::Failed)).refusal(),
-        Some(RefusalKind::OutOfOrder)
+        Some(RejectionKind::OutOfOrder)
     );
     assert_eq!(apply(&mut state, &progress(1, RestoreState::Finished)), Response::Done);
 }
@@ -66,15 +66,15 @@ fn a_restore_that_a_user_ended_is_over_whatever_its_owner_says() {
     for late in [RestoreState::Running, RestoreState::Finished, RestoreState::Failed] {
         assert_eq!(
             apply(&mut state, &progress(1, late)).refusal(),
-            Some(RefusalKind::OutOfOrder)
+            Some(RejectionKind::OutOfOrder)
         );
     }
     done(&mut state, &restore(43));
     done(&mut state, &progress(2, RestoreState::Finished));
     let too_late = apply(&mut state, &Command::CancelRestore { id: 2, ended_ms: None });
-    assert_eq!(too_late.refusal(), Some(RefusalKind::OutOfOrder));
+    assert_eq!(too_late.refusal(), Some(RejectionKind::OutOfOrder));
     let unknown = apply(&mut state, &Command::CancelRestore { id: 3, ended_ms: None });
-    assert_eq!(unknown.refusal(), Some(RefusalKind::NotFound));
+    assert_eq!(unknown.refusal(), Some(RejectionKind::NotFound));
 }
 
 #[test]
@@ -101,10 +101,10 @@ fn a_restore_that_failed_goes_on_where_it_was_and_no_other_does() {
     assert_eq!((resumed.state, &resumed.error), (RestoreState::Running, &None));
     assert!(!resumed.cursor_json.is_empty());
     for (id, refusal) in [
-        (2, Some(RefusalKind::OutOfOrder)),
-        (3, Some(RefusalKind::OutOfOrder)),
+        (2, Some(RejectionKind::OutOfOrder)),
+        (3, Some(RejectionKind::OutOfOrder)),
         (4, None),
-        (5, Some(RefusalKind::NotFound)),
+        (5, Some(RejectionKind::NotFound)),
     ] {
         assert_eq!(resume(&mut state, id).refusal(), refusal, "{id}");
     }
@@ -181,7 +181,7 @@ fn a_former_owner_cannot_report_on_a_restore() {
     );
     assert_eq!(
         apply(&mut state, &progress(1, RestoreState::Finished)).refusal(),
-        Some(RefusalKind::Stale)
+        Some(RejectionKind::Stale)
     );
 }
 
@@ -191,7 +191,10 @@ fn running_restores_are_limited_and_old_ended_ones_are_forgotten() {
     for token in 0..limits::RESTORES_RUNNING_MAX as u64 {
         done(&mut state, &restore(token));
     }
-    assert_eq!(apply(&mut state, &restore(9999)).refusal(), Some(RefusalKind::NotReady));
+    assert_eq!(
+        apply(&mut state, &restore(9999)).refusal(),
+        Some(RejectionKind::NotReady)
+    );
     for id in 2..=limits::RESTORES_RUNNING_MAX as u64 {
         done(&mut state, &progress(id, RestoreState::Finished));
     }

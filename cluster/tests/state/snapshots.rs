@@ -1,6 +1,6 @@
 //! Snapshots.
 
-use headwater_cluster::{Command, RefusalKind, Response, apply};
+use headwater_cluster::{Command, RejectionKind, Response, apply};
 use headwater_model::{Epoch, limits};
 
 use crate::samples::*;
@@ -9,7 +9,7 @@ use crate::samples::*;
 fn a_snapshot_can_be_asked_for_once_the_sync_is_complete() {
     assert_eq!(
         apply(&mut registered(), &request("a")).refusal(),
-        Some(RefusalKind::NotReady)
+        Some(RejectionKind::NotReady)
     );
     done(&mut routine(), &request("a"));
 }
@@ -30,7 +30,7 @@ fn completing_twice_is_harmless_and_never_changes_what_a_snapshot_holds() {
         stored_bytes: 1,
         completed_ms: 1,
     };
-    assert_eq!(apply(&mut state, &other).refusal(), Some(RefusalKind::Conflict));
+    assert_eq!(apply(&mut state, &other).refusal(), Some(RejectionKind::Conflict));
     assert_eq!(state, before);
 }
 
@@ -45,7 +45,10 @@ fn a_dropped_snapshot_cannot_be_completed() {
             id: snapshot("a"),
         },
     );
-    assert_eq!(apply(&mut state, &complete("a")).refusal(), Some(RefusalKind::NotFound));
+    assert_eq!(
+        apply(&mut state, &complete("a")).refusal(),
+        Some(RejectionKind::NotFound)
+    );
 }
 
 #[test]
@@ -56,7 +59,7 @@ fn only_so_many_snapshots_wait_at_once() {
     }
     assert_eq!(
         apply(&mut state, &request("more")).refusal(),
-        Some(RefusalKind::NotReady)
+        Some(RejectionKind::NotReady)
     );
     done(&mut state, &complete("s0"));
     done(&mut state, &request("more"));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_cluster::trash::{self, Item, Requester, Span, TrashCommand};
-use headwater_cluster::{Command, Hold, HoldCause, Level, RefusalKind, State, apply, codec, retention};
+use headwater_cluster::{Command, Hold, HoldCause, Level, RejectionKind, State, apply, codec, retention};
 use headwater_model::{DeploymentName, limits};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -226,7 +226,7 @@ fn time_counts_once_and_only_for_entries_that_existed_and_a_lower_delay_waits() 
     done(&mut state, &delete("a"));
     done(&mut state, &measured);
     assert_eq!(state.trash[&1].left_ms, DELAY_MS);
-    assert_eq!(apply(&mut state, &measured).refusal(), Some(RefusalKind::Stale));
+    assert_eq!(apply(&mut state, &measured).refusal(), Some(RejectionKind::Stale));
     done(&mut state, &set_delay(0));
     assert_eq!(trash::plan(&state, Some(0), span(&state, 1)), None);
     wait(&mut state, DELAY_MS - 1);

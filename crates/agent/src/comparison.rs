@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
 use headwater_model::{CollectionUuid, Optime, Ts, limits};
-use headwater_oplog::raw::{self, BsonFault, Writer};
+use headwater_oplog::raw::{self, BsonError, Writer};
 use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::comparison::{
     CompareOrder, CompareOutcome, CompareRead, CompareReport, ComparedMember, ContentDigest, DocumentsRead,
@@ -82,16 +82,16 @@ impl Comparisons {
 
 /// Why an order was not carried out.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum ComparisonError {
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error("{0}")]
     Stream(String),
 }
 
-impl From<StreamError> for Failure {
+impl From<StreamError> for ComparisonError {
     fn from(error: StreamError) -> Self {
-        Failure::Stream(match error {
+        ComparisonError::Stream(match error {
             StreamError::Reopen(why) => why,
             StreamError::Fault(fault) => fault.to_string(),
         })
@@ -101,14 +101,14 @@ impl From<StreamError> for Failure {
 async fn outcome(ctx: &StreamContext, order: &CompareOrder) -> CompareOutcome {
     match read(ctx, order).await {
         Ok(outcome) => outcome,
-        Err(Failure::Source(error)) if error.is_dropped() => CompareOutcome::Gone,
+        Err(ComparisonError::Source(error)) if error.is_dropped() => CompareOutcome::Gone,
         Err(failure) => CompareOutcome::Failed {
             why: failure.to_string(),
         },
     }
 }
 
-async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcome, Failure> {
+async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcome, ComparisonError> {
     let (node, newest) = match order.member {
         ComparedMember::Secondary => ctx.source.reaching(order.at, None).await?,
         ComparedMember::Primary => {
@@ -133,7 +133,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
             match answer.documents(read, at).await {
                 // A server refuses a cluster time from before its start or before a change of the definition, and every
                 // one if it keeps no old versions. The service allows for a later state.
-                Err(Failure::Source(SourceError::Server { .. })) if at.is_some() => {
+                Err(ComparisonError::Source(SourceError::Server { .. })) if at.is_some() => {
                     answer.documents(read, None).await?
                 }
                 until => until?,
@@ -157,7 +157,7 @@ struct Answer<'a> {
 }
 
 impl Answer<'_> {
-    async fn definitions(&mut self) -> Result<Ts, Failure> {
+    async fn definitions(&mut self) -> Result<Ts, ComparisonError> {
         let (before, version) = (self.node.newest(ReadConcern::Local).await?, &self.ctx.server_version);
         for found in listing::list(&self.node, self.ctx).await?.collections.into_values() {
             let Some(indexes) = listing::indexes(&self.node, &found, version).await? else {
@@ -176,7 +176,7 @@ impl Answer<'_> {
         self.end_of_listing(before).await
     }
 
-    async fn views(&mut self, read: &DocumentsRead) -> Result<Ts, Failure> {
+    async fn views(&mut self, read: &DocumentsRead) -> Result<Ts, ComparisonError> {
         let before = self.node.newest(ReadConcern::Local).await?;
         let listing = listing::list_databases(&self.node, vec![read.db.clone()], &self.ctx.server_version).await?;
         for view in listing.views.into_values().flatten() {
@@ -186,16 +186,18 @@ impl Answer<'_> {
     }
 
     /// A listing shows changes before a majority has them, so the newest entry counts, and must not be rolled back.
-    async fn end_of_listing(&self, before: Optime) -> Result<Ts, Failure> {
+    async fn end_of_listing(&self, before: Optime) -> Result<Ts, ComparisonError> {
         let after = self.node.newest(ReadConcern::Local).await?;
         begin::stayed(&self.node, before).await?;
         if before.term != after.term || !self.node.has(after).await? {
-            return Err(Failure::Stream("the source elected a primary meanwhile".to_owned()));
+            return Err(ComparisonError::Stream(
+                "the source elected a primary meanwhile".to_owned(),
+            ));
         }
         Ok(after.ts)
     }
 
-    async fn documents(&mut self, read: &DocumentsRead, at: Option<Ts>) -> Result<Ts, Failure> {
+    async fn documents(&mut self, read: &DocumentsRead, at: Option<Ts>) -> Result<Ts, ComparisonError> {
         self.digest = ContentDigest::default();
         let mut asked = Instant::now();
         let version = &self.ctx.server_version;
@@ -250,7 +252,7 @@ impl Answer<'_> {
         ))
     }
 
-    async fn add(&mut self, read: &DocumentsRead, document: &[u8]) -> Result<(), Failure> {
+    async fn add(&mut self, read: &DocumentsRead, document: &[u8]) -> Result<(), ComparisonError> {
         let fingerprint = read.layout.fingerprint(document);
         self.digest.add(fingerprint);
         match read.wanted {
@@ -263,7 +265,7 @@ impl Answer<'_> {
         }
     }
 
-    async fn push(&mut self, document: &[u8]) -> Result<(), Failure> {
+    async fn push(&mut self, document: &[u8]) -> Result<(), ComparisonError> {
         let closed = [self.slicer.close_if_full(document.len()), self.slicer.add(document)];
         for slice in closed.into_iter().flatten() {
             self.send(slice).await?;
@@ -272,14 +274,14 @@ impl Answer<'_> {
     }
 
     /// Of the frame's header only the number counts: the report has the position, and ends the answer.
-    async fn send(&self, slice: ClosedSlice) -> Result<(), Failure> {
+    async fn send(&self, slice: ClosedSlice) -> Result<(), ComparisonError> {
         let request = (self.number, CollectionUuid([0; 16]));
         Ok(documents::send(self.ctx, request, Optime::ZERO, slice, true).await?)
     }
 }
 
 /// What [`Wanted::Fingerprints`] sends of a document.
-fn summary(document: &[u8], fingerprint: u64) -> Result<Vec<u8>, BsonFault> {
+fn summary(document: &[u8], fingerprint: u64) -> Result<Vec<u8>, BsonError> {
     let mut out = Vec::new();
     let writer = Writer::begin(&mut out);
     raw::element(&mut out, raw::id_of(document)?);

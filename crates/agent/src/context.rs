@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use headwater_host::Host;
 use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId, Ts};
-use headwater_protocol::agent::{BalancerReport, NoopEntry, Refusal, RefusalKind, ScanProgress, StreamFault};
+use headwater_protocol::agent::{BalancerReport, NoopEntry, ScanProgress, StreamProblem};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -63,14 +64,14 @@ pub enum StreamError {
     /// The service must be asked again how far the backup is.
     Reopen(String),
     /// A fault to report to the service, and through it to the user.
-    Fault(StreamFault),
+    Fault(StreamProblem),
 }
 
 impl StreamError {
     /// A fault that only the user can cure.
     pub(crate) fn refused(detail: impl Into<String>, cure: &str) -> Self {
         let (detail, cure) = (detail.into(), cure.to_owned());
-        StreamError::Fault(StreamFault::Refused { detail, cure })
+        StreamError::Fault(StreamProblem::Refused { detail, cure })
     }
 }
 
@@ -80,9 +81,9 @@ impl From<SourceError> for StreamError {
     }
 }
 
-impl From<Refusal> for StreamError {
-    fn from(refusal: Refusal) -> Self {
-        if refusal.kind == RefusalKind::Invalid {
+impl From<RequestError> for StreamError {
+    fn from(refusal: RequestError) -> Self {
+        if refusal.kind == RequestErrorKind::Invalid {
             tracing::error!(
                 "the service rejected a request of this agent as invalid: {}",
                 refusal.message
@@ -119,7 +120,7 @@ pub(crate) struct StreamState {
     pub(crate) scan: Option<ScanProgress>,
     /// The part of `scan` that was given up, and is read again.
     pub(crate) given_up: DocumentCount,
-    pub(crate) fault: Option<StreamFault>,
+    pub(crate) fault: Option<StreamProblem>,
     pub(crate) written_noop: Option<NoopEntry>,
     pub(crate) balancer: Option<BalancerReport>,
 }
@@ -179,7 +180,7 @@ impl Status {
     }
 
     /// Sets a fault that the stream tries to overcome by itself; `None` when it is over.
-    pub fn trouble(&self, fault: Option<StreamFault>) {
+    pub fn trouble(&self, fault: Option<StreamProblem>) {
         self.change(|state| state.fault = fault);
     }
 

@@ -10,9 +10,10 @@ use headwater_host::Host;
 use headwater_model::DeploymentName;
 use headwater_mongo::{is_direct, member_uri};
 use headwater_protocol::agent::{
-    ClusterReport, DeploymentFault, DeploymentOrder, MemberOrder, OrdersRequest, RefusalKind, SourceTrial, SourceTried,
-    StreamFault,
+    ClusterReport, DeploymentOrder, DeploymentProblem, MemberOrder, OrdersRequest, SourceTrial, SourceTried,
+    StreamProblem,
 };
+use headwater_protocol::error::RequestErrorKind;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -146,7 +147,7 @@ pub struct AgentReports(Arc<Mutex<ReportedState>>);
 
 #[derive(Debug, Default)]
 struct ReportedState {
-    faults: BTreeMap<StreamKey, StreamFault>,
+    faults: BTreeMap<StreamKey, StreamProblem>,
     clusters: BTreeMap<DeploymentName, ClusterReport>,
     tried: BTreeMap<u64, SourceTried>,
     seeds: BTreeMap<DeploymentName, MemberOrder>,
@@ -158,7 +159,7 @@ impl AgentReports {
     }
 
     /// Sets or clears the fault of a stream.
-    pub fn fault(&self, order: &StreamOrder, fault: Option<StreamFault>) {
+    pub fn fault(&self, order: &StreamOrder, fault: Option<StreamProblem>) {
         self.change(|reported| match fault {
             Some(fault) => reported.faults.insert(order.key(), fault),
             None => reported.faults.remove(&order.key()),
@@ -190,8 +191,8 @@ impl AgentReports {
         }
     }
 
-    fn faults(&self) -> Vec<DeploymentFault> {
-        let one = |((deployment, _), fault): (&StreamKey, &StreamFault)| DeploymentFault {
+    fn faults(&self) -> Vec<DeploymentProblem> {
+        let one = |((deployment, _), fault): (&StreamKey, &StreamProblem)| DeploymentProblem {
             deployment: deployment.clone(),
             fault: fault.clone(),
         };
@@ -269,7 +270,12 @@ async fn follow(
                     }
                 }
             }
-            Err(refusal) if matches!(refusal.kind, RefusalKind::Unauthorized | RefusalKind::Forbidden) && !heard => {
+            Err(refusal)
+                if matches!(
+                    refusal.kind,
+                    RequestErrorKind::Unauthorized | RequestErrorKind::Forbidden
+                ) && !heard =>
+            {
                 if first_refused.get_or_insert_with(Instant::now).elapsed() >= KEY_KNOWN_WITHIN {
                     return Err(AgentError::Key(refusal.message));
                 }
@@ -419,7 +425,7 @@ mod tests {
         for (_, order) in [order("a", "1"), order("b", "1")] {
             reports.fault(
                 &order,
-                Some(StreamFault::Unreachable {
+                Some(StreamProblem::Unreachable {
                     detail: "no answer".to_owned(),
                 }),
             );

@@ -1,7 +1,7 @@
 //! The client of the service: every call of `protocol::agent`, retried until it is answered.
 //!
 //! If a node cannot be reached, is busy, full or broken, the call goes to the next node after a growing pause, for as
-//! long as it takes. The protocol makes all calls harmless to repeat. The caller gets an answer, or a [`Refusal`] that
+//! long as it takes. The protocol makes all calls harmless to repeat. The caller gets an answer, or a [`RequestError`] that
 //! a retry would not change.
 
 mod polls;
@@ -15,9 +15,8 @@ use bytes::Bytes;
 use headwater_host::real::Watched;
 use headwater_host::{Backoff, Host};
 use headwater_model::{ReplicaSetId, limits};
-use headwater_protocol::agent::{
-    Accepted, OpenReply, OpenRequest, OplogAck, OrdersReply, OrdersRequest, Refusal, RefusalKind, SyncEnd,
-};
+use headwater_protocol::agent::{Accepted, OpenReply, OpenRequest, OplogAck, OrdersReply, OrdersRequest, SyncEnd};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -86,16 +85,16 @@ pub enum InvalidService {
 enum Verdict {
     Answered,
     Again(String),
-    Refused(Refusal),
+    Refused(RequestError),
 }
 
 fn judge(status: u16, body: &[u8]) -> Verdict {
     if (200..300).contains(&status) {
         return Verdict::Answered;
     }
-    match serde_json::from_slice::<Refusal>(body) {
+    match serde_json::from_slice::<RequestError>(body) {
         Ok(refusal) => match refusal.kind {
-            RefusalKind::Unavailable | RefusalKind::StoreFull | RefusalKind::Internal => {
+            RequestErrorKind::Unavailable | RequestErrorKind::StoreFull | RequestErrorKind::Internal => {
                 Verdict::Again(format!("{:?}: {}", refusal.kind, refusal.message))
             }
             _ => Verdict::Refused(refusal),
@@ -103,13 +102,13 @@ fn judge(status: u16, body: &[u8]) -> Verdict {
         Err(_) if status >= 500 || matches!(status, 408 | 425 | 429) => Verdict::Again(format!("HTTP status {status}")),
         Err(_) => {
             let kind = match status {
-                401 => RefusalKind::Unauthorized,
-                403 => RefusalKind::Forbidden,
-                404 => RefusalKind::NotFound,
-                409 => RefusalKind::Conflict,
-                _ => RefusalKind::Invalid,
+                401 => RequestErrorKind::Unauthorized,
+                403 => RequestErrorKind::Forbidden,
+                404 => RequestErrorKind::NotFound,
+                409 => RequestErrorKind::Conflict,
+                _ => RequestErrorKind::Invalid,
             };
-            Verdict::Refused(Refusal::new(
+            Verdict::Refused(RequestError::new(
                 kind,
                 format!("HTTP status {status} without an explanation"),
             ))
@@ -118,7 +117,7 @@ fn judge(status: u16, body: &[u8]) -> Verdict {
 }
 
 /// The result of a call that was answered. The outer error means that the agent tries again.
-fn outcome<R: DeserializeOwned>(status: u16, body: &[u8]) -> Result<Result<R, Refusal>, String> {
+fn outcome<R: DeserializeOwned>(status: u16, body: &[u8]) -> Result<Result<R, RequestError>, String> {
     match judge(status, body) {
         Verdict::Answered => serde_json::from_slice(body)
             .map(Ok)
@@ -128,10 +127,10 @@ fn outcome<R: DeserializeOwned>(status: u16, body: &[u8]) -> Result<Result<R, Re
     }
 }
 
-fn json<B: Serialize>(body: &B) -> Result<Bytes, Refusal> {
+fn json<B: Serialize>(body: &B) -> Result<Bytes, RequestError> {
     serde_json::to_vec(body).map(Bytes::from).map_err(|e| {
-        Refusal::new(
-            RefusalKind::Invalid,
+        RequestError::new(
+            RequestErrorKind::Invalid,
             format!("the request cannot be written as JSON: {e}"),
         )
     })
@@ -190,40 +189,40 @@ impl Service {
     }
 
     /// `POST /agent/v1/orders`.
-    pub async fn orders(&self, request: &OrdersRequest) -> Result<OrdersReply, Refusal> {
+    pub async fn orders(&self, request: &OrdersRequest) -> Result<OrdersReply, RequestError> {
         self.call(Queue::Orders, "/agent/v1/orders", JSON, json(request)?).await
     }
 
     /// `POST …/open`.
-    pub async fn open(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<OpenReply, Refusal> {
+    pub async fn open(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<OpenReply, RequestError> {
         self.call(Queue::Opens, &path(set, "open"), JSON, json(request)?).await
     }
 
     /// `POST …/sync/begin`.
-    pub async fn sync_begin(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
+    pub async fn sync_begin(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, RequestError> {
         self.call(Queue::Documents, &path(set, "sync/begin"), FRAME, frame)
             .await
     }
 
     /// `POST …/sync/slice`.
-    pub async fn sync_slice(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
+    pub async fn sync_slice(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, RequestError> {
         self.call(Queue::Documents, &path(set, "sync/slice"), FRAME, frame)
             .await
     }
 
     /// `POST …/sync/end`.
-    pub async fn sync_end(&self, set: &ReplicaSetId, end: &SyncEnd) -> Result<Accepted, Refusal> {
+    pub async fn sync_end(&self, set: &ReplicaSetId, end: &SyncEnd) -> Result<Accepted, RequestError> {
         self.call(Queue::Documents, &path(set, "sync/end"), JSON, json(end)?)
             .await
     }
 
     /// `POST …/oplog`.
-    pub async fn oplog(&self, set: &ReplicaSetId, frame: Bytes) -> Result<OplogAck, Refusal> {
+    pub async fn oplog(&self, set: &ReplicaSetId, frame: Bytes) -> Result<OplogAck, RequestError> {
         self.call(Queue::Oplog, &path(set, "oplog"), FRAME, frame).await
     }
 
     /// `POST …/documents`.
-    pub async fn documents(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, Refusal> {
+    pub async fn documents(&self, set: &ReplicaSetId, frame: Bytes) -> Result<Accepted, RequestError> {
         self.call(Queue::Documents, &path(set, "documents"), FRAME, frame).await
     }
 
@@ -233,7 +232,7 @@ impl Service {
         path: &str,
         content: &'static str,
         body: Bytes,
-    ) -> Result<R, Refusal> {
+    ) -> Result<R, RequestError> {
         self.call_with(queue, path, content, || Ok(body.clone())).await
     }
 
@@ -243,8 +242,8 @@ impl Service {
         queue: Queue,
         path: &str,
         content: &'static str,
-        mut body: impl FnMut() -> Result<Bytes, Refusal>,
-    ) -> Result<R, Refusal> {
+        mut body: impl FnMut() -> Result<Bytes, RequestError>,
+    ) -> Result<R, RequestError> {
         let mut backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
         loop {
             // The time in the queue does not count against the node. The semaphore is never closed.
@@ -294,25 +293,29 @@ mod tests {
 
     use super::*;
 
-    fn refusal(kind: RefusalKind) -> Vec<u8> {
-        serde_json::to_vec(&Refusal::new(kind, "refused")).unwrap()
+    fn refusal(kind: RequestErrorKind) -> Vec<u8> {
+        serde_json::to_vec(&RequestError::new(kind, "refused")).unwrap()
     }
 
     #[test]
     fn temporary_errors_are_retried_and_others_are_returned() {
-        for kind in [RefusalKind::Unavailable, RefusalKind::StoreFull, RefusalKind::Internal] {
+        for kind in [
+            RequestErrorKind::Unavailable,
+            RequestErrorKind::StoreFull,
+            RequestErrorKind::Internal,
+        ] {
             assert!(
                 matches!(judge(kind.status(), &refusal(kind)), Verdict::Again(_)),
                 "{kind:?}"
             );
         }
         for kind in [
-            RefusalKind::Unauthorized,
-            RefusalKind::NotFound,
-            RefusalKind::Invalid,
-            RefusalKind::Gap,
-            RefusalKind::Stale,
-            RefusalKind::Conflict,
+            RequestErrorKind::Unauthorized,
+            RequestErrorKind::NotFound,
+            RequestErrorKind::Invalid,
+            RequestErrorKind::Gap,
+            RequestErrorKind::Stale,
+            RequestErrorKind::Conflict,
         ] {
             assert!(
                 matches!(judge(kind.status(), &refusal(kind)), Verdict::Refused(r) if r.kind == kind),
@@ -330,7 +333,7 @@ mod tests {
     fn answers_of_a_proxy_in_between_are_understood_by_their_status() {
         assert!(matches!(judge(502, b"<html>"), Verdict::Again(_)));
         assert!(matches!(judge(429, b""), Verdict::Again(_)));
-        assert!(matches!(judge(413, b""), Verdict::Refused(r) if r.kind == RefusalKind::Invalid));
+        assert!(matches!(judge(413, b""), Verdict::Refused(r) if r.kind == RequestErrorKind::Invalid));
         assert_eq!(judge(204, b""), Verdict::Answered);
     }
 

@@ -9,18 +9,18 @@ use std::time::Duration;
 use headwater_host::{Backoff, Host};
 use headwater_model::{Incarnation, ReplicaSetId};
 use headwater_mongo::lookalikes;
-use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, Refusal, RefusalKind, StreamFault};
+use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, StreamProblem};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::context::{Status, StreamContext, StreamError};
 use crate::orders::{AgentReports, StreamOrder};
-use crate::poll;
 use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Connect, Hello, Member, Source, SourceError, privileges};
 use crate::throttle::SharedRate;
-use crate::{scan, sharding, tail};
+use crate::{poll, scan, sharding, tail};
 
 /// How long a fault is only reported before the source is tried again.
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
@@ -239,8 +239,9 @@ impl Stream {
     }
 
     /// Reports a rejection that lasts, since no daemon remembers it.
-    fn record_rejection(&mut self, refusal: Option<&Refusal>) {
-        let is_rejection = |refusal: &&Refusal| matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::Invalid);
+    fn record_rejection(&mut self, refusal: Option<&RequestError>) {
+        let is_rejection =
+            |refusal: &&RequestError| matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::Invalid);
         let Some(refusal) = refusal.filter(is_rejection) else {
             if self.rejected_since.take().is_some() {
                 self.reports.fault(&self.order, None);
@@ -253,7 +254,7 @@ impl Stream {
             .elapsed()
             >= REJECTED_FOR
         {
-            let fault = StreamFault::Refused {
+            let fault = StreamProblem::Refused {
                 detail: "its stream cannot be opened".to_owned(),
                 cure: refusal.message.clone(),
             };
@@ -272,7 +273,7 @@ impl Stream {
     }
 
     /// Reports a fault to the service until the service asks for something else, or it is time to try the source again.
-    async fn report(&mut self, fault: StreamFault) {
+    async fn report(&mut self, fault: StreamProblem) {
         let Some((set, incarnation)) = self.known.clone() else {
             self.reports.fault(&self.order, Some(fault));
             return tokio::time::sleep(FAULT_PAUSE).await;
@@ -337,7 +338,7 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
         loop {
             match poll::run(&ctx).await {
                 // The source may be gone for good, and the end of the stream would drop what the tail has read.
-                Err(StreamError::Fault(StreamFault::Unreachable { .. }))
+                Err(StreamError::Fault(StreamProblem::Unreachable { .. }))
                     if ctx.status.unacknowledged.load(std::sync::atomic::Ordering::Relaxed) > 0 =>
                 {
                     tokio::time::sleep(ctx.settings.poll_every).await;

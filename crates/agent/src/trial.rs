@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use headwater_model::Optime;
-use headwater_protocol::agent::{SourceTrial, SourceTried, StreamFault};
+use headwater_protocol::agent::{SourceTrial, SourceTried, StreamProblem};
 
 use crate::context::StreamError;
 use crate::sharding;
@@ -31,8 +31,8 @@ pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceT
     let fault = match tokio::time::timeout(WITHIN, inspect_source(connect, patience, &order, &mut found)).await {
         Ok(Ok(())) => None,
         Ok(Err(StreamError::Fault(fault))) => Some(fault),
-        Ok(Err(StreamError::Reopen(why))) => Some(StreamFault::Unreachable { detail: why }),
-        Err(_) => Some(StreamFault::Unreachable {
+        Ok(Err(StreamError::Reopen(why))) => Some(StreamProblem::Unreachable { detail: why }),
+        Err(_) => Some(StreamProblem::Unreachable {
             detail: format!(
                 "the source did not complete the connection test within {} s",
                 WITHIN.as_secs()
@@ -87,7 +87,7 @@ async fn holds(source: &Source, after: Optime) -> Result<(), StreamError> {
             // take minutes.
             ResumePoint::Wait(_) if source.foremost().await?.0.has(after).await? => return Ok(()),
             ResumePoint::Wait(detail) | ResumePoint::Lost(detail) => {
-                return Err(StreamError::Fault(StreamFault::OplogLost { detail }));
+                return Err(StreamError::Fault(StreamProblem::OplogLost { detail }));
             }
         };
         tracing::debug!(%detail, "the source is behind the backup; looking again");

@@ -10,7 +10,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::access::{CreateKey, CreatedKey, KeyView, key_id, key_text};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 /// The caller, identified by its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,13 +62,13 @@ impl Access {
 
     /// Authorizes a key that is in a file of this node, for all deployments. Calling this again changes nothing. If the
     /// file was replaced, the former key of that name is revoked.
-    pub async fn admit(&self, key: &str, role: KeyRole, name: &str) -> Result<(), Refusal> {
-        let name = KeyName::new(name).map_err(Refusal::internal)?;
+    pub async fn admit(&self, key: &str, role: KeyRole, name: &str) -> Result<(), RequestError> {
+        let name = KeyName::new(name).map_err(RequestError::internal)?;
         if self.bearer(key).is_some_and(|bearer| bearer.role == role) {
             return Ok(());
         }
-        let id =
-            key_id(key).ok_or_else(|| Refusal::new(RefusalKind::Invalid, "a key must have the form hw_ID_SECRET"))?;
+        let id = key_id(key)
+            .ok_or_else(|| RequestError::new(RequestErrorKind::Invalid, "a key must have the form hw_ID_SECRET"))?;
         let control = &self.ctx.control;
         if let Some(former) = self.id_of(&name).filter(|former| former != id) {
             submit(control, Command::RemoveKey { id: former }).await?;
@@ -85,7 +85,7 @@ impl Access {
     }
 
     /// Creates a key. Only this answer has its secret.
-    pub async fn create_key(&self, request: CreateKey) -> Result<CreatedKey, Refusal> {
+    pub async fn create_key(&self, request: CreateKey) -> Result<CreatedKey, RequestError> {
         check(&request)?;
         let (mut id, mut secret) = ([0; 4], [0; 32]);
         let entropy = &self.ctx.host.entropy;
@@ -114,7 +114,7 @@ impl Access {
     }
 
     /// Revokes a key at once.
-    pub async fn revoke_key(&self, name: &KeyName) -> Result<(), Refusal> {
+    pub async fn revoke_key(&self, name: &KeyName) -> Result<(), RequestError> {
         let id = self.id_of(name).ok_or_else(|| not_found("key", name))?;
         submit(&self.ctx.control, Command::RemoveKey { id }).await.map(drop)
     }
@@ -128,7 +128,7 @@ impl Access {
 
 /// An agent's key can fetch the connection strings of its deployments, so it must name them or ask for all. An
 /// administrator can create keys for any deployment, so limiting its own key would protect nothing.
-fn check(request: &CreateKey) -> Result<(), Refusal> {
+fn check(request: &CreateKey) -> Result<(), RequestError> {
     let message = match (request.role, request.deployments.is_empty()) {
         (_, false) if request.all_deployments => "a key is either for all deployments or for the listed ones",
         (KeyRole::Agent, true) if !request.all_deployments => {
@@ -137,7 +137,7 @@ fn check(request: &CreateKey) -> Result<(), Refusal> {
         (KeyRole::Admin, false) => "an admin key cannot be limited to deployments",
         _ => return Ok(()),
     };
-    Err(Refusal::new(RefusalKind::Invalid, message))
+    Err(RequestError::new(RequestErrorKind::Invalid, message))
 }
 
 fn hash(key: &str) -> String {

@@ -19,8 +19,9 @@ use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::sharding;
 use headwater_protocol::agent::{
-    OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, Refusal, RefusalKind,
+    OpenRequest, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest,
 };
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -47,7 +48,7 @@ pub struct Ingest {
 
 impl Ingest {
     /// The deployments that an agent shall stream: those of which it has the lease, limited to the scope of its key.
-    pub async fn orders(&self, mut request: OrdersRequest) -> Result<OrdersReply, Refusal> {
+    pub async fn orders(&self, mut request: OrdersRequest) -> Result<OrdersReply, RequestError> {
         let sent = request.clone();
         request.clusters.retain(|report| sent.covers(&report.deployment));
         request.faults.retain(|fault| sent.covers(&fault.deployment));
@@ -73,10 +74,10 @@ impl Ingest {
         Ok(reply)
     }
 
-    async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, Refusal> {
+    async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, RequestError> {
         match self.router.try_call_leader(PeerRequest::Orders(request.clone())).await {
             // Without a leader the agents go on as they are.
-            Err(refusal) if refusal.kind == RefusalKind::Unavailable => Ok(self.local_orders(request)),
+            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => Ok(self.local_orders(request)),
             answer => answer,
         }
     }
@@ -105,7 +106,7 @@ impl Ingest {
         set: &ReplicaSetId,
         call: PeerRequest,
         frame: Bytes,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, RequestError> {
         if let PeerRequest::Open(_, request) = &call {
             self.register(set, request).await?;
         }
@@ -118,10 +119,12 @@ impl Ingest {
     }
 
     /// Lets the owners answer a batch of reports.
-    pub async fn polls(&self, batch: PollBatch) -> Result<PollReplies, Refusal> {
+    pub async fn polls(&self, batch: PollBatch) -> Result<PollReplies, RequestError> {
         let most = limits::POLLS_PER_BATCH;
         if batch.polls.len() > most {
-            return Err(Refusal::invalid(format!("the batch has over {most} reports; split it")));
+            return Err(RequestError::invalid(format!(
+                "the batch has over {most} reports; split it"
+            )));
         }
         let replies = batch.polls.into_iter().map(async |(set, report)| {
             let reply = async {
@@ -138,7 +141,11 @@ impl Ingest {
     }
 
     /// Answers a report as the owner.
-    pub(crate) async fn poll_here(&self, set: &ReplicaSetId, mut request: PollRequest) -> Result<PollReply, Refusal> {
+    pub(crate) async fn poll_here(
+        &self,
+        set: &ReplicaSetId,
+        mut request: PollRequest,
+    ) -> Result<PollReply, RequestError> {
         let arrived = self.peers.sightings().earliest_arrival();
         let (owned, compared) = (self.ownership.owned(set).await?, request.compared.take());
         let mut reply = owned.set.poll(request, arrived).await?;
@@ -149,27 +156,27 @@ impl Ingest {
     }
 
     /// Lets the owner of a replica set answer a report.
-    pub async fn poll(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, Refusal> {
+    pub async fn poll(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, RequestError> {
         if self.router.is_local(set) {
             return self.poll_here(set, request).await;
         }
         // An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
         if self.peers.sightings().earliest_arrival().elapsed() > health::REPORTS_WITHIN {
             let message = "this node stood still, so the report may be outdated; send a new one";
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         let call = PeerRequest::Poll(set.clone(), request);
         self.router.call_owner(set, call, Bytes::new(), SHORT).await
     }
 
     /// Checks the source of a stream that an agent opens, and registers its replica set if it is new.
-    async fn register(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<(), Refusal> {
+    async fn register(&self, set: &ReplicaSetId, request: &OpenRequest) -> Result<(), RequestError> {
         let state = self.ctx.control.state();
         let deployment = state.deployments.get(set.deployment());
         let deployment = deployment.ok_or_else(|| not_found("deployment", set.deployment()))?;
         if !deployment.active {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(RequestError::new(
+                RequestErrorKind::Conflict,
                 format!("deployment {} is stopped", set.deployment()),
             ));
         }

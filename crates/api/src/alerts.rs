@@ -12,7 +12,7 @@ use headwater_node::channels::TEST;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::{AlertEvent, AlertView, ChannelTest};
 
 use crate::router::{LONG, Router};
@@ -73,16 +73,16 @@ pub struct Alerts {
 
 impl Alerts {
     /// All present troubles and the alerts that ended: open ones first, then the newest.
-    pub async fn alerts(&self) -> Result<Vec<AlertView>, Refusal> {
+    pub async fn alerts(&self) -> Result<Vec<AlertView>, RequestError> {
         let state = self.ctx.control.state();
         let survey = self.status.survey(&state, None).await.require_complete()?;
         Ok(self.status.all_alerts(&state, &survey))
     }
 
     /// Records that a user takes care of an alert.
-    pub async fn acknowledge(&self, id: &str, message: &str) -> Result<AlertView, Refusal> {
+    pub async fn acknowledge(&self, id: &str, message: &str) -> Result<AlertView, RequestError> {
         let control = &self.ctx.control;
-        let missing = || Refusal::new(RefusalKind::NotFound, format!("there is no alert {id}"));
+        let missing = || RequestError::new(RequestErrorKind::NotFound, format!("there is no alert {id}"));
         let state = control.state();
         let survey = self.status.survey(&state, None).await.require_complete()?;
         let found = self
@@ -111,7 +111,7 @@ impl Alerts {
     }
 
     /// Lets the leader send a test notification to each of its channels. The answer is empty if it has none.
-    pub async fn test_channels(&self) -> Result<Vec<ChannelTest>, Refusal> {
+    pub async fn test_channels(&self) -> Result<Vec<ChannelTest>, RequestError> {
         self.router.call_leader(PeerRequest::TestChannels, LONG).await
     }
 

@@ -7,7 +7,7 @@ use headwater_host::Host;
 use headwater_model::{DeploymentName, redact};
 use headwater_node::submit::submit;
 use headwater_protocol::access::AuditView;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use crate::access::{Access, Principal};
 
@@ -39,7 +39,7 @@ impl Access {
         what: &str,
         path: &str,
         deployment: Option<DeploymentName>,
-    ) -> Result<AuditTicket, Refusal> {
+    ) -> Result<AuditTicket, RequestError> {
         let token = self.ctx.host.entropy.number();
         let entry = AuditEntry {
             token,

@@ -7,15 +7,15 @@ use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{Position, SnapshotView};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::snapshots::Snapshots;
 
 impl Snapshots {
     /// Requests a snapshot of a whole cluster.
-    pub(crate) async fn take_checkpoint(&self, name: &DeploymentName) -> Result<SnapshotView, Refusal> {
+    pub(crate) async fn take_checkpoint(&self, name: &DeploymentName) -> Result<SnapshotView, RequestError> {
         let host = &self.ctx.host;
-        let id = headwater_backup::tasks::snapshot::new_id(host).map_err(Refusal::internal)?;
+        let id = headwater_backup::tasks::snapshot::new_id(host).map_err(RequestError::internal)?;
         let command = Command::OpenCheckpoint {
             name: name.clone(),
             id: id.clone(),
@@ -27,13 +27,13 @@ impl Snapshots {
     }
 
     /// The refusal for a snapshot that is not there, with the reason if its checkpoint failed.
-    pub(crate) fn checkpoint_failed(&self, name: &DeploymentName, id: &SnapshotId) -> Refusal {
+    pub(crate) fn checkpoint_failed(&self, name: &DeploymentName, id: &SnapshotId) -> RequestError {
         let state = self.ctx.control.state();
         let checkpoint = state.checkpoints.get(name).and_then(|all| all.all.get(id));
         match checkpoint.map(|checkpoint| &checkpoint.outcome) {
             Some(Outcome::Failed(why)) => {
                 let message = format!("snapshot {id} of {name} failed: {why}");
-                Refusal::new(RefusalKind::Conflict, message)
+                RequestError::new(RequestErrorKind::Conflict, message)
             }
             _ => not_found("snapshot", id),
         }

@@ -13,7 +13,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{Destination, RestoreRequest};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::{
     CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView, IntegrityStatus, ScrubView,
     VerificationBase, VerificationRequest, VerificationView,
@@ -28,7 +28,7 @@ pub struct Verification {
 
 impl Verification {
     /// Requests a check; [`Verification::check`] shows its progress.
-    pub async fn start_check(&self, name: &DeploymentName, request: &CheckRequest) -> Result<CheckView, Refusal> {
+    pub async fn start_check(&self, name: &DeploymentName, request: &CheckRequest) -> Result<CheckView, RequestError> {
         let set = self.chosen_set(name, request.replica_set.as_deref())?;
         if let Some(copy) = &request.copy {
             return self.ask_for(set, self.of_copy(copy, request)?, None).await;
@@ -44,15 +44,15 @@ impl Verification {
         self.ask_for(set, kind, request.snapshot.clone()).await
     }
 
-    fn of_copy(&self, name: &str, request: &CheckRequest) -> Result<state::CheckKind, Refusal> {
+    fn of_copy(&self, name: &str, request: &CheckRequest) -> Result<state::CheckKind, RequestError> {
         if request.source || request.snapshot.is_some() {
-            return Err(Refusal::invalid(
+            return Err(RequestError::invalid(
                 "a copy is checked as a whole: omit `source` and `snapshot`",
             ));
         }
         if !self.ctx.control.state().copies.contains_key(name) {
             let message = format!("there is no copy {name:?}; `headwater status` shows the copies");
-            return Err(Refusal::new(RefusalKind::NotFound, message));
+            return Err(RequestError::new(RequestErrorKind::NotFound, message));
         }
         Ok(state::CheckKind::Copy {
             name: name.to_owned(),
@@ -65,7 +65,7 @@ impl Verification {
         &self,
         name: &DeploymentName,
         request: &VerificationRequest,
-    ) -> Result<CheckView, Refusal> {
+    ) -> Result<CheckView, RequestError> {
         let set = self.chosen_set(name, request.replica_set.as_deref())?;
         let at = match &request.at {
             None => None,
@@ -80,7 +80,12 @@ impl Verification {
     }
 
     /// One check.
-    pub async fn check(&self, name: &DeploymentName, set: Option<&str>, number: u64) -> Result<CheckView, Refusal> {
+    pub async fn check(
+        &self,
+        name: &DeploymentName,
+        set: Option<&str>,
+        number: u64,
+    ) -> Result<CheckView, RequestError> {
         let set = self.chosen_set(name, set)?;
         let state = self.ctx.control.state();
         let known = state.integrity_of(&set).and_then(|known| known.checks.get(&number));
@@ -89,7 +94,7 @@ impl Verification {
     }
 
     /// The integrity of a replica set: its checks and its damage.
-    pub async fn check_status(&self, name: &DeploymentName, set: Option<&str>) -> Result<CheckStatus, Refusal> {
+    pub async fn check_status(&self, name: &DeploymentName, set: Option<&str>) -> Result<CheckStatus, RequestError> {
         let id = self.chosen_set(name, set)?;
         let stored = match self.ownership.to_read(&id).await {
             Ok(set) => set.repository.blocks().stats().stored_bytes,
@@ -135,7 +140,7 @@ impl Verification {
         set: ReplicaSetId,
         kind: state::CheckKind,
         snapshot: Option<headwater_model::SnapshotId>,
-    ) -> Result<CheckView, Refusal> {
+    ) -> Result<CheckView, RequestError> {
         let command = Command::AskCheck {
             set: set.clone(),
             token: self.ctx.host.entropy.number(),
@@ -144,17 +149,20 @@ impl Verification {
             asked_ms: self.ctx.now_ms(),
         };
         let Response::CheckAsked { number } = submit(&self.ctx.control, command).await? else {
-            return Err(Refusal::new(RefusalKind::Internal, "the check was not given a number"));
+            return Err(RequestError::new(
+                RequestErrorKind::Internal,
+                "the check was not given a number",
+            ));
         };
         self.check(set.deployment(), Some(set.set()), number).await
     }
 
-    fn chosen_set(&self, name: &DeploymentName, set: Option<&str>) -> Result<ReplicaSetId, Refusal> {
+    fn chosen_set(&self, name: &DeploymentName, set: Option<&str>) -> Result<ReplicaSetId, RequestError> {
         match set {
             None => self.ctx.only_set(name),
             Some(set) => {
                 let id = ReplicaSetId::new(name.clone(), set);
-                let id = id.map_err(Refusal::invalid)?;
+                let id = id.map_err(RequestError::invalid)?;
                 match self.ctx.control.state().replica_sets.contains_key(&id) {
                     true => Ok(id),
                     false => Err(not_found("replica set", id)),

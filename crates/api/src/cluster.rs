@@ -17,7 +17,8 @@ use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::actors::NodeActors;
 use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
-use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+use headwater_protocol::agent::Accepted;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::router::{Router, SHORT};
 
@@ -91,7 +92,7 @@ impl Cluster {
     }
 
     /// Whether this node can serve requests. The control state of a node without a cluster may be long out of date.
-    pub fn ready(&self) -> Result<(), Refusal> {
+    pub fn ready(&self) -> Result<(), RequestError> {
         let control = &self.ctx.control;
         let message = match (self.member.is_registered(), control.leader()) {
             _ if self.member.is_removed() => "this node was removed from its cluster".to_owned(),
@@ -106,13 +107,13 @@ impl Cluster {
             }
             (false, None) => headwater_cluster::ControlError::NoLeader.to_string(),
         };
-        Err(Refusal::new(RefusalKind::Unavailable, message))
+        Err(RequestError::new(RequestErrorKind::Unavailable, message))
     }
 
     /// Fails if this process is stuck, so that it should be started again.
-    pub fn live(&self) -> Result<(), Refusal> {
+    pub fn live(&self) -> Result<(), RequestError> {
         let live = self.tree.check_live();
-        live.map_err(|why| Refusal::new(RefusalKind::Unavailable, format!("{why}; restart this daemon")))
+        live.map_err(|why| RequestError::new(RequestErrorKind::Unavailable, format!("{why}; restart this daemon")))
     }
 
     /// Lets [`Cluster::live`] depend on the caller's thread, until the result is dropped.
@@ -121,7 +122,7 @@ impl Cluster {
     }
 
     /// The actors of every node.
-    pub async fn actors(&self, only: Option<DeploymentName>) -> Result<Vec<NodeActors>, Refusal> {
+    pub async fn actors(&self, only: Option<DeploymentName>) -> Result<Vec<NodeActors>, RequestError> {
         only.iter().try_for_each(|name| self.ctx.known(name))?;
         let state = self.ctx.control.state();
         let asked = state.nodes.keys().map(async |id| {
@@ -130,7 +131,7 @@ impl Cluster {
                 .call_node(*id, PeerRequest::Actors(only.clone()), SHORT)
                 .await;
             let error = answer.as_ref().err().map(|refusal| match refusal.kind {
-                RefusalKind::Invalid => "it runs an earlier release".to_owned(),
+                RequestErrorKind::Invalid => "it runs an earlier release".to_owned(),
                 _ => refusal.message.clone(),
             });
             NodeActors {
@@ -143,7 +144,7 @@ impl Cluster {
     }
 
     /// Starts or ends draining a node: its replica sets move away, and it gets no new ones.
-    pub async fn drain(&self, node: u64, draining: bool) -> Result<ClusterView, Refusal> {
+    pub async fn drain(&self, node: u64, draining: bool) -> Result<ClusterView, RequestError> {
         let command = Command::SetDraining {
             node: NodeId(node),
             draining,
@@ -154,7 +155,7 @@ impl Cluster {
 
     /// Removes a node from the cluster permanently. If it still answers and owns replica sets, it must be drained
     /// first; otherwise their backups would pause without need.
-    pub async fn remove_node(&self, node: u64) -> Result<ClusterView, Refusal> {
+    pub async fn remove_node(&self, node: u64) -> Result<ClusterView, RequestError> {
         let view = self.cluster();
         let known = view.nodes.iter().find(|known| known.id == node);
         // After an interrupted attempt, the control state has forgotten the node, but it may still have its vote.
@@ -167,7 +168,7 @@ impl Cluster {
                  {node}`",
                 known.replica_sets.len()
             );
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let Accepted {} = self
             .router

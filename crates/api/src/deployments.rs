@@ -15,7 +15,7 @@ use headwater_node::eraser::Eraser;
 use headwater_node::submit::{submit, submit_by};
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentView};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::objects::tidied;
 
 use crate::router::{Router, SHORT};
@@ -26,7 +26,11 @@ use crate::status::StatusViews;
 const SNAPSHOT_INTERVAL_LEAST_S: u64 = 60;
 
 /// Sets whether the balancer of a sharded cluster is stopped for checkpoints.
-pub(crate) async fn set_stop_balancer(ctx: &NodeContext, name: &DeploymentName, stop: bool) -> Result<(), Refusal> {
+pub(crate) async fn set_stop_balancer(
+    ctx: &NodeContext,
+    name: &DeploymentName,
+    stop: bool,
+) -> Result<(), RequestError> {
     let name = name.clone();
     submit(&ctx.control, Command::SetStopBalancer { name, stop })
         .await
@@ -42,7 +46,7 @@ pub struct Deployments {
 
 impl Deployments {
     /// All deployments.
-    pub async fn deployments(&self) -> Result<Vec<DeploymentView>, Refusal> {
+    pub async fn deployments(&self) -> Result<Vec<DeploymentView>, RequestError> {
         let names: Vec<_> = self.ctx.control.state().deployments.keys().cloned().collect();
         let mut views = Vec::new();
         for name in names {
@@ -52,20 +56,22 @@ impl Deployments {
     }
 
     /// One deployment.
-    pub async fn deployment(&self, name: &DeploymentName) -> Result<DeploymentView, Refusal> {
+    pub async fn deployment(&self, name: &DeploymentName) -> Result<DeploymentView, RequestError> {
         self.status.deployment_view(name).await
     }
 
     /// Checks a connection string for a source.
-    pub(crate) fn checked_uri(&self, uri: &str) -> Result<String, Refusal> {
+    pub(crate) fn checked_uri(&self, uri: &str) -> Result<String, RequestError> {
         let uri = uri.trim();
         if !(uri.starts_with("mongodb://") || uri.starts_with("mongodb+srv://")) {
-            return Err(Refusal::invalid("the URI must begin with mongodb:// or mongodb+srv://"));
+            return Err(RequestError::invalid(
+                "the URI must begin with mongodb:// or mongodb+srv://",
+            ));
         }
         headwater_mongo::check(uri)
-            .map_err(|fault| Refusal::invalid(format!("the connection string cannot be used: {fault}")))?;
+            .map_err(|fault| RequestError::invalid(format!("the connection string cannot be used: {fault}")))?;
         if let Some(why) = lookalikes::by_hosts(&source_guard::hosts_of(uri)) {
-            return Err(Refusal::invalid(format!("{why}; {}", lookalikes::FIX)));
+            return Err(RequestError::invalid(format!("{why}; {}", lookalikes::FIX)));
         }
         source_guard::check_uri(uri, &self.ctx.tuning.backing_sets)?;
         Ok(uri.to_owned())
@@ -73,13 +79,13 @@ impl Deployments {
 
     /// Adds a deployment; an agent begins with it at its next orders. If the deployment exists, it gets the connection
     /// string, as by [`Deployments::change_source`].
-    pub async fn add_deployment(&self, request: AddDeployment, by: &KeyName) -> Result<DeploymentView, Refusal> {
+    pub async fn add_deployment(&self, request: AddDeployment, by: &KeyName) -> Result<DeploymentView, RequestError> {
         let uri = self.checked_uri(&request.uri)?;
         request
             .filter
             .iter()
             .try_for_each(NamespaceFilter::check)
-            .map_err(Refusal::invalid)?;
+            .map_err(RequestError::invalid)?;
         let state = self.ctx.control.state();
         let known = state.deployments.get(&request.name);
         // A deployment that was recovered from a store has no secrets, and waits for its connection string.
@@ -92,7 +98,7 @@ impl Deployments {
             .unwrap_or(self.ctx.tuning.snapshot_interval_s);
         if interval < SNAPSHOT_INTERVAL_LEAST_S {
             let message = format!("the snapshot interval must be at least {SNAPSHOT_INTERVAL_LEAST_S} seconds");
-            return Err(Refusal::new(RefusalKind::Invalid, message));
+            return Err(RequestError::new(RequestErrorKind::Invalid, message));
         }
         let name = request.name.clone();
         let encrypt = request.encrypt.or(known.map(|known| known.key.is_some()));
@@ -130,9 +136,9 @@ impl Deployments {
 
     /// Changes the connection string of a deployment that is added again. All other settings in the request must match
     /// the present ones.
-    async fn add_again(&self, known: &Deployment, request: AddDeployment) -> Result<DeploymentView, Refusal> {
+    async fn add_again(&self, known: &Deployment, request: AddDeployment) -> Result<DeploymentView, RequestError> {
         let name = &request.name;
-        let conflict = |message: String| Err(Refusal::new(RefusalKind::Conflict, message));
+        let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         if request.encrypt.is_some_and(|encrypt| encrypt != known.key.is_some()) {
             let is = if known.key.is_some() {
                 "encrypted"
@@ -172,17 +178,19 @@ impl Deployments {
     }
 
     /// The directory for a new deployment, if it cannot have that of its name.
-    fn free_directory(&self, state: &State, name: &DeploymentName) -> Result<Option<DeploymentName>, Refusal> {
+    fn free_directory(&self, state: &State, name: &DeploymentName) -> Result<Option<DeploymentName>, RequestError> {
         if state.level < Level::THIRD || !state.is_directory_taken(name) {
             return Ok(None);
         }
         let suffix = format!(".{:08x}", self.ctx.host.entropy.number() >> 32);
         let directory = format!("{:.*}{suffix}", limits::NAME_MAX_BYTES - suffix.len(), name.as_str());
-        DeploymentName::new(&directory).map(Some).map_err(Refusal::internal)
+        DeploymentName::new(&directory)
+            .map(Some)
+            .map_err(RequestError::internal)
     }
 
     /// Removes a deployment with every snapshot. Its objects are deleted once it has left the trash.
-    pub async fn remove_deployment(&self, name: &DeploymentName, by: &KeyName) -> Result<(), Refusal> {
+    pub async fn remove_deployment(&self, name: &DeploymentName, by: &KeyName) -> Result<(), RequestError> {
         let before = self.ctx.control.state();
         if before.level < Level::THIRD
             && let Some((number, _)) = holds::active(&before, name).next()
@@ -191,7 +199,7 @@ impl Deployments {
                 "hold {number} keeps {name}, and there is no trash before every daemon is upgraded: finish the upgrade, or run \
                  `headwater hold release {name} {number}`"
             );
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         submit_by(&self.ctx, by, Command::RemoveDeployment { name: name.clone() }).await?;
         let state = self.ctx.control.state();
@@ -222,8 +230,8 @@ impl Deployments {
         name: &DeploymentName,
         filter: NamespaceFilter,
         by: &KeyName,
-    ) -> Result<DeploymentView, Refusal> {
-        filter.check().map_err(Refusal::invalid)?;
+    ) -> Result<DeploymentView, RequestError> {
+        filter.check().map_err(RequestError::invalid)?;
         let mut agents = self
             .deployment(name)
             .await?
@@ -236,7 +244,7 @@ impl Deployments {
                 "the agent on {} runs {}, which has no filters; upgrade it first",
                 old.host, old.version
             );
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let leaving = self.leaving(name, &filter).await;
         let has_trash = self.ctx.control.state().level >= Level::FOURTH;
@@ -270,13 +278,17 @@ impl Deployments {
     }
 
     /// Changes a deployment by a command that needs no decision here, and shows the result.
-    pub async fn change_deployment(&self, name: &DeploymentName, command: Command) -> Result<DeploymentView, Refusal> {
+    pub async fn change_deployment(
+        &self,
+        name: &DeploymentName,
+        command: Command,
+    ) -> Result<DeploymentView, RequestError> {
         submit(&self.ctx.control, command).await?;
         self.deployment(name).await
     }
 
     /// Begins a new incarnation with a new initial sync. Snapshots of the old one can still be restored.
-    pub async fn resync_deployment(&self, name: &DeploymentName) -> Result<DeploymentView, Refusal> {
+    pub async fn resync_deployment(&self, name: &DeploymentName) -> Result<DeploymentView, RequestError> {
         self.ctx.known(name)?;
         let control = &self.ctx.control;
         for set in self.ctx.sets_of(name) {

@@ -15,8 +15,9 @@ use headwater_peers::rpc;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::shared_settings::SharedSettings;
 use headwater_protocol::admin::{ClusterView, DeploymentView};
-use headwater_protocol::agent::{Refusal, SourceTried, StreamFault};
+use headwater_protocol::agent::{SourceTried, StreamProblem};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::error::RequestError;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -152,7 +153,7 @@ impl Doctor {
             let lost = Diagnosis::new("source", name, "the password of the source was not recovered");
             return vec![lost.failed(format!("run `headwater deployment add {name} --uri …`"))];
         }
-        let untested = |test, refusal: Refusal| {
+        let untested = |test, refusal: RequestError| {
             Diagnosis::new(test, name, refusal.message).failed("see `headwater cluster status`")
         };
         let tried = match self.deployments.trial(name, known, &known.uri).await {
@@ -217,10 +218,10 @@ fn of_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
     match tried.map(|tried| tried.fault) {
         None => found("no agent answered").failed("start `headwater agent`, with a key for this deployment"),
         Some(None) => found("an agent opened a new connection, and has permission to read the source"),
-        Some(Some(StreamFault::Refused { detail, cure })) => found(&detail).failed(cure),
-        Some(Some(StreamFault::OplogLost { detail })) => found(&detail)
+        Some(Some(StreamProblem::Refused { detail, cure })) => found(&detail).failed(cure),
+        Some(Some(StreamProblem::OplogLost { detail })) => found(&detail)
             .failed("a new initial sync is needed; enlarge the oplog of the source to prevent the next one"),
-        Some(Some(StreamFault::Unreachable { detail })) => found(&detail).failed(format!(
+        Some(Some(StreamProblem::Unreachable { detail })) => found(&detail).failed(format!(
             "start the source, or correct its address with `headwater deployment update {name} --uri …`"
         )),
     }

@@ -11,7 +11,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::{submit, submit_by};
 use headwater_protocol::admin::{At, Position};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::retention::{HoldRequest, HoldView, HoldsView};
 use headwater_restore::naming::Pattern;
 
@@ -29,7 +29,7 @@ pub struct Holds {
 
 impl Holds {
     /// The active holds of a deployment, and the collections that users empty on purpose.
-    pub async fn holds(&self, name: &DeploymentName) -> Result<HoldsView, Refusal> {
+    pub async fn holds(&self, name: &DeploymentName) -> Result<HoldsView, RequestError> {
         self.ctx.known(name)?;
         let state = self.ctx.control.state();
         Ok(HoldsView {
@@ -46,7 +46,7 @@ impl Holds {
     }
 
     /// Places a hold: everything up to an instant can be restored until the hold is released.
-    pub async fn place_hold(&self, name: &DeploymentName, request: HoldRequest) -> Result<HoldsView, Refusal> {
+    pub async fn place_hold(&self, name: &DeploymentName, request: HoldRequest) -> Result<HoldsView, RequestError> {
         let (mut at, is_present) = self.held_instant(name, &request.at).await?;
         let mut behind = None;
         if is_present {
@@ -75,7 +75,12 @@ impl Holds {
     }
 
     /// Releases a hold, so that retention may remove what it kept.
-    pub async fn release_hold(&self, name: &DeploymentName, number: u64, by: &KeyName) -> Result<HoldsView, Refusal> {
+    pub async fn release_hold(
+        &self,
+        name: &DeploymentName,
+        number: u64,
+        by: &KeyName,
+    ) -> Result<HoldsView, RequestError> {
         let command = Command::ReleaseHold {
             name: name.clone(),
             number,
@@ -86,9 +91,9 @@ impl Holds {
     }
 
     /// Sets which collections are emptied on purpose, so that this is not reported as a loss.
-    pub async fn expect_purges(&self, name: &DeploymentName, patterns: Vec<String>) -> Result<HoldsView, Refusal> {
+    pub async fn expect_purges(&self, name: &DeploymentName, patterns: Vec<String>) -> Result<HoldsView, RequestError> {
         for pattern in &patterns {
-            Pattern::new(pattern).map_err(Refusal::invalid)?;
+            Pattern::new(pattern).map_err(RequestError::invalid)?;
         }
         let command = Command::ExpectPurges {
             name: name.clone(),
@@ -99,12 +104,12 @@ impl Holds {
     }
 
     /// The position of an instant that can be restored, and whether it only stands for the present or a later instant.
-    async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), Refusal> {
+    async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), RequestError> {
         let timeline = self.status.timeline(name).await?;
         let latest = timeline.ranges.iter().map(|range| range.range.to).max();
         let latest = latest.ok_or_else(|| {
             let message = format!("nothing of {name} can be restored yet, so there is nothing to hold");
-            Refusal::new(RefusalKind::NotRestorable, message)
+            RequestError::new(RequestErrorKind::NotRestorable, message)
         })?;
         let wanted = match at {
             At::Latest => latest,
@@ -127,7 +132,7 @@ impl Holds {
                 let message = format!(
                     "nothing of {name} can be restored up to that point in time: see `headwater timeline {name}`"
                 );
-                Err(Refusal::new(RefusalKind::NotRestorable, message))
+                Err(RequestError::new(RequestErrorKind::NotRestorable, message))
             }
         }
     }

@@ -18,7 +18,7 @@ use headwater_past::Lines;
 use headwater_past::live::LiveDatabase;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{RestorePlanView, ServerView};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::{Server, Target};
 
 use crate::present::Presence;
@@ -127,7 +127,7 @@ impl SourceIdentity {
         live: &LiveDatabase,
         allows_other: bool,
         out: &Lines,
-    ) -> Result<ServerView, Refusal> {
+    ) -> Result<ServerView, RequestError> {
         let (server, mut is_source) = (live.server().await?, false);
         if let Some(set) = witness(&self.ctx.control.state(), name, &server) {
             let proof = self.is_source(&set, live.target(), &server).await;
@@ -152,13 +152,18 @@ impl SourceIdentity {
                 "the server at --to-uri ({view}) is not the source of {name}; pass the address of the source, or \
                  --allow-other-server to rehearse on a copy"
             );
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         Ok(view)
     }
 
     /// Whether nothing contradicts that the server is the source. A copy holds its own elections, so its term seldom fits.
-    async fn looks_alike(&self, set: &ReplicaSetId, live: &LiveDatabase, server: &Server) -> Result<bool, Refusal> {
+    async fn looks_alike(
+        &self,
+        set: &ReplicaSetId,
+        live: &LiveDatabase,
+        server: &Server,
+    ) -> Result<bool, RequestError> {
         let (state, name) = (self.ctx.control.state(), set.deployment());
         if let Some(sharding) = state.deployments.get(name).and_then(|known| known.sharding.as_ref()) {
             let id = live.target().cluster_id().await.ok().flatten();
@@ -170,7 +175,7 @@ impl SourceIdentity {
         let present = self.present.present(name, None, Patience::Long).await;
         if let Some(behind) = present.behind(present.stored) {
             let message = format!("the server cannot be compared with the source: {}", behind.reason);
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         let question = PeerRequest::Standing(set.clone());
         let backup: BackupPosition = self.router.call_owner(set, question, Bytes::new(), SHORT).await?;

@@ -6,7 +6,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{EncryptionView, Rewrapped};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::sealed::record;
 
 use crate::deployments::Deployments;
@@ -18,7 +18,7 @@ impl Deployments {
         directory: &DeploymentName,
         known: Option<&Deployment>,
         wanted: Option<bool>,
-    ) -> Result<Option<WrappedKey>, Refusal> {
+    ) -> Result<Option<WrappedKey>, RequestError> {
         let ctx = &self.ctx;
         let known = known.and_then(|known| known.key.clone());
         if !wanted.unwrap_or(ctx.tuning.encrypt) {
@@ -28,11 +28,11 @@ impl Deployments {
             return Ok(known);
         }
         let created = ctx.tuning.keyring.create(directory, ctx.host.entropy.as_ref()).await;
-        created.map(Some).map_err(Refusal::invalid)
+        created.map(Some).map_err(RequestError::invalid)
     }
 
     /// Wraps the data key of a deployment with the current master key. Data that are encrypted with the data key do not change.
-    pub async fn rewrap_key(&self, name: &DeploymentName) -> Result<Rewrapped, Refusal> {
+    pub async fn rewrap_key(&self, name: &DeploymentName) -> Result<Rewrapped, RequestError> {
         self.ctx.known(name)?;
         let state = self.ctx.control.state();
         let wrapped = state.deployments.get(name).and_then(|known| known.key.as_ref());
@@ -49,13 +49,13 @@ pub(crate) async fn rewrap(
     directory: &DeploymentName,
     wrapped: &WrappedKey,
     command: impl FnOnce(WrappedKey) -> Command,
-) -> Result<Rewrapped, Refusal> {
+) -> Result<Rewrapped, RequestError> {
     let rewrapped = ctx
         .tuning
         .keyring
         .rewrap(directory, wrapped, ctx.host.entropy.as_ref())
         .await;
-    let rewrapped = rewrapped.map_err(|fault| Refusal::new(RefusalKind::Conflict, fault.to_string()))?;
+    let rewrapped = rewrapped.map_err(|fault| RequestError::new(RequestErrorKind::Conflict, fault.to_string()))?;
     if let Some(key) = &rewrapped {
         submit(&ctx.control, command(key.clone())).await?;
         tracing::info!(deployment = %directory, master = %key.master, "the data key is wrapped by another master key");

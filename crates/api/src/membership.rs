@@ -8,7 +8,8 @@ use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_peers::rpc;
 use headwater_peers::rpc::{JoinReply, PeerRequest};
-use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+use headwater_protocol::agent::Accepted;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::cluster::Cluster;
 use crate::router::COURTESY;
@@ -17,9 +18,14 @@ use crate::router::COURTESY;
 const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    pub(crate) async fn admit_node(&self, token: u64, address: String, program: &[u8]) -> Result<JoinReply, Refusal> {
+    pub(crate) async fn admit_node(
+        &self,
+        token: u64,
+        address: String,
+        program: &[u8],
+    ) -> Result<JoinReply, RequestError> {
         if let Some(reason) = &self.ctx.tuning.unshareable {
-            return Err(Refusal::new(RefusalKind::Conflict, reason.clone()));
+            return Err(RequestError::new(RequestErrorKind::Conflict, reason.clone()));
         }
         let control = &self.ctx.control;
         let program: Program = serde_json::from_slice(program).unwrap_or(Program::FIRST);
@@ -30,7 +36,7 @@ impl Cluster {
                     program.version,
                     level.first_release().unwrap_or(Version::OWN)
                 );
-                Err(Refusal::new(RefusalKind::Conflict, message))
+                Err(RequestError::new(RequestErrorKind::Conflict, message))
             }
             _ => Ok(()),
         };
@@ -40,7 +46,10 @@ impl Cluster {
             address: address.clone(),
         };
         let Response::NodeAdded { id } = submit(control, add).await? else {
-            return Err(Refusal::new(RefusalKind::Internal, "the node was not given a number"));
+            return Err(RequestError::new(
+                RequestErrorKind::Internal,
+                "the node was not given a number",
+            ));
         };
         // The level may have risen since the first check, or this daemon's state was stale. The record stays: the node may
         // have been upgraded and admitted with the same token meanwhile. If not, it never learns its number, and gets no vote.
@@ -58,7 +67,7 @@ impl Cluster {
     }
 
     /// Gives a node its vote. If another node had the same address before, that one has lost its disk, and is removed.
-    pub(crate) async fn grant_vote(&self, id: NodeId) -> Result<Accepted, Refusal> {
+    pub(crate) async fn grant_vote(&self, id: NodeId) -> Result<Accepted, RequestError> {
         let control = &self.ctx.control;
         if !control.is_leader() {
             return self
@@ -91,7 +100,7 @@ impl Cluster {
     /// Order: removed from the control state, then without a vote, then notified. A node that is not in the control
     /// state gets no vote again, and the next leader takes its vote away if this one crashes (the scheduler).
     /// In the other order, a node could be notified and still come back, after its user has deleted its disk.
-    pub(crate) async fn remove_member(&self, id: NodeId) -> Result<Accepted, Refusal> {
+    pub(crate) async fn remove_member(&self, id: NodeId) -> Result<Accepted, RequestError> {
         let control = &self.ctx.control;
         if !control.state().nodes.contains_key(&id) && !control.members().contains_key(&id) {
             return Ok(Accepted {});
@@ -102,13 +111,13 @@ impl Cluster {
         }
         if id == self.ctx.node || !control.is_leader() {
             let message = "this node is not the leader; try again";
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         let _one_at_a_time = self.leadership.voters.lock().await;
         forget(control, id).await?;
         control.remove_voter(id).await.map_err(unavailable)?;
         // A node that this does not reach learns it at its next start.
-        let notified: Result<Accepted, Refusal> =
+        let notified: Result<Accepted, RequestError> =
             rpc::ask(control.transport().as_ref(), id, &PeerRequest::Removed, &[], COURTESY).await;
         if let Err(refusal) = notified {
             tracing::info!(node = %id, "the removed node could not be notified: {}", refusal.message);
@@ -144,15 +153,15 @@ impl Cluster {
 }
 
 /// Removes a node from the control state; succeeds if that is done already.
-async fn forget(control: &Control, node: NodeId) -> Result<(), Refusal> {
+async fn forget(control: &Control, node: NodeId) -> Result<(), RequestError> {
     match submit(control, Command::RemoveNode { node }).await {
-        Err(refusal) if refusal.kind == RefusalKind::NotFound => Ok(()),
+        Err(refusal) if refusal.kind == RequestErrorKind::NotFound => Ok(()),
         answer => answer.map(drop),
     }
 }
 
-fn unavailable(error: headwater_cluster::ControlError) -> Refusal {
-    Refusal::new(RefusalKind::Unavailable, error.to_string())
+fn unavailable(error: headwater_cluster::ControlError) -> RequestError {
+    RequestError::new(RequestErrorKind::Unavailable, error.to_string())
 }
 
 #[cfg(test)]
@@ -200,7 +209,7 @@ mod tests {
 
         assert_eq!(
             late.await.err().map(|refusal| refusal.kind),
-            Some(RefusalKind::Conflict)
+            Some(RequestErrorKind::Conflict)
         );
         assert!(control.state().nodes.contains_key(&upgraded));
     }

@@ -4,14 +4,18 @@ use std::collections::BTreeMap;
 
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{Destination, PlannedNamespace, RestoreRequest};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::lists::{NamespaceView, Namespaces, NamespacesRequest};
 
 use crate::restores::Restores;
 
 impl Restores {
     /// One page of the databases or collections of an instant.
-    pub async fn namespaces(&self, name: &DeploymentName, request: &NamespacesRequest) -> Result<Namespaces, Refusal> {
+    pub async fn namespaces(
+        &self,
+        name: &DeploymentName,
+        request: &NamespacesRequest,
+    ) -> Result<Namespaces, RequestError> {
         let restore = RestoreRequest {
             replica_set: request.replica_set.clone(),
             ..RestoreRequest::everything(request.at.clone(), Destination::Archive)

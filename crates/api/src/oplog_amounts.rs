@@ -3,7 +3,7 @@
 use headwater_cluster::retention;
 use headwater_model::{DeploymentName, Incarnation, Optime};
 use headwater_protocol::admin::OplogAmount;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_store::objects::StoreError;
 
 use crate::status::StatusViews;
@@ -15,7 +15,7 @@ const SPANS: u32 = 360;
 
 impl StatusViews {
     /// Spans of equal length without a gap, the oldest first.
-    pub async fn oplog_amounts(&self, name: &DeploymentName) -> Result<Vec<OplogAmount>, Refusal> {
+    pub async fn oplog_amounts(&self, name: &DeploymentName) -> Result<Vec<OplogAmount>, RequestError> {
         self.ctx.known(name)?;
         let mut objects = Vec::new();
         for id in self.ctx.sets_of(name) {

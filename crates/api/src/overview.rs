@@ -8,7 +8,7 @@ use headwater_cluster::sharding::member_of;
 use headwater_cluster::times::rfc3339;
 use headwater_model::BackupState;
 use headwater_protocol::admin::{DeploymentStatus, Range, ReplicaSetStatus, Status, StorageView};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::integrity::AlertView;
 use headwater_protocol::lists::{DeploymentSummary, Overview, Page};
 
@@ -16,7 +16,7 @@ use crate::status::StatusViews;
 
 impl StatusViews {
     /// Summarizes a status, which the caller has limited to the deployments of its key.
-    pub fn overview(&self, status: &Status, page: &Page) -> Result<Overview, Refusal> {
+    pub fn overview(&self, status: &Status, page: &Page) -> Result<Overview, RequestError> {
         let state = self.ctx.control.state();
         let mut parts: BTreeMap<&str, Parts<'_>> = BTreeMap::new();
         for set in &status.replica_sets {

@@ -25,7 +25,7 @@ use headwater_past::scan::Scan;
 use headwater_past::selector::Selector;
 use headwater_past::{Resumable, namespace, source_diff, versions};
 use headwater_protocol::admin::{At, Behind};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, ReadOptions, ScanRequest, VersionsRequest,
 };
@@ -57,13 +57,13 @@ pub struct Past {
 
 impl Past {
     /// Finds documents at an instant.
-    pub async fn query(&self, name: &DeploymentName, request: QueryRequest) -> Result<ArchiveStream, Refusal> {
+    pub async fn query(&self, name: &DeploymentName, request: QueryRequest) -> Result<ArchiveStream, RequestError> {
         let (at, options) = (request.at.clone(), request.options.clone());
         self.read_instant(name, at, &options, Query::new(request)?).await
     }
 
     /// Reads documents at an instant as BSON.
-    pub async fn scan(&self, name: &DeploymentName, request: ScanRequest) -> Result<ArchiveStream, Refusal> {
+    pub async fn scan(&self, name: &DeploymentName, request: ScanRequest) -> Result<ArchiveStream, RequestError> {
         let scan = Scan::new(&request)?;
         self.read_instant(name, request.at, &request.options, scan).await
     }
@@ -73,7 +73,7 @@ impl Past {
         &self,
         name: &DeploymentName,
         request: DefinitionsRequest,
-    ) -> Result<ArchiveStream, Refusal> {
+    ) -> Result<ArchiveStream, RequestError> {
         let listing = Listing { sizes: request.sizes };
         self.read_instant(name, request.at, &request.options, listing).await
     }
@@ -84,7 +84,7 @@ impl Past {
         at: At,
         options: &ReadOptions,
         work: impl Resumable + 'static,
-    ) -> Result<ArchiveStream, Refusal> {
+    ) -> Result<ArchiveStream, RequestError> {
         let subject = self.subject_until(name, options, &at).await?;
         answer(&self.past_reads, subject, options, |reading, out| async move {
             reading.run(at, work, &out).await
@@ -93,7 +93,11 @@ impl Past {
     }
 
     /// Searches the oplog for bursts of changes, and for incidents.
-    pub async fn changes(&self, name: &DeploymentName, mut request: ChangesRequest) -> Result<ArchiveStream, Refusal> {
+    pub async fn changes(
+        &self,
+        name: &DeploymentName,
+        mut request: ChangesRequest,
+    ) -> Result<ArchiveStream, RequestError> {
         let selector = Selector::new(&request.selection())?;
         request.since = self.since(name, request.since.as_ref(), &selector)?;
         let runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
@@ -110,7 +114,11 @@ impl Past {
     }
 
     /// Lists the versions of a document.
-    pub async fn versions(&self, name: &DeploymentName, request: VersionsRequest) -> Result<ArchiveStream, Refusal> {
+    pub async fn versions(
+        &self,
+        name: &DeploymentName,
+        request: VersionsRequest,
+    ) -> Result<ArchiveStream, RequestError> {
         let (collection, key) = (namespace(&request.namespace)?, versions::key(&request.id)?);
         let options = request.options.clone();
         let subject = self
@@ -125,8 +133,8 @@ impl Past {
     }
 
     /// Compares two instants, or one with the live database.
-    pub async fn diff(&self, name: &DeploymentName, request: DiffRequest) -> Result<ArchiveStream, Refusal> {
-        let names = Namespaces::parse(&request.namespaces).map_err(Refusal::invalid)?;
+    pub async fn diff(&self, name: &DeploymentName, request: DiffRequest) -> Result<ArchiveStream, RequestError> {
+        let names = Namespaces::parse(&request.namespaces).map_err(RequestError::invalid)?;
         // A comparison with the source reads only its first instant from the backup.
         let newer = if request.to_source || request.from == At::Latest {
             &request.from
@@ -159,19 +167,19 @@ impl Past {
     }
 
     /// The connection string of the live database, if a diff reads it.
-    fn compared_source(&self, name: &DeploymentName, request: &DiffRequest) -> Result<Option<String>, Refusal> {
+    fn compared_source(&self, name: &DeploymentName, request: &DiffRequest) -> Result<Option<String>, RequestError> {
         let state = self.ctx.control.state();
         match (request.to_source, &request.uri) {
             (false, None) => Ok(None),
-            (false, Some(_)) => Err(Refusal::invalid("--to-uri needs --to source")),
-            _ if request.to != At::Latest => Err(Refusal::invalid("`to_source` needs `to` to be latest")),
+            (false, Some(_)) => Err(RequestError::invalid("--to-uri needs --to source")),
+            _ if request.to != At::Latest => Err(RequestError::invalid("`to_source` needs `to` to be latest")),
             (true, Some(uri)) => Ok(Some(uri.clone())),
             (true, None) => {
                 let is_member = request.options.replica_set.is_some() && Names::of(&state, name).is_some();
                 let own = state.deployments.get(name).map(|deployment| deployment.uri.clone());
                 let own = own.filter(|uri| !is_member && !redact::is_withheld(uri));
                 own.map(Some).ok_or_else(|| {
-                    Refusal::invalid("the daemon has no connection string for this source; pass --to-uri")
+                    RequestError::invalid("the daemon has no connection string for this source; pass --to-uri")
                 })
             }
         }
@@ -183,7 +191,7 @@ impl Past {
         name: &DeploymentName,
         options: &ReadOptions,
         at: &At,
-    ) -> Result<(Subject, Option<Behind>), Refusal> {
+    ) -> Result<(Subject, Option<Behind>), RequestError> {
         let present = self.present.present_for(name, options.replica_set.as_deref(), at).await;
         let subject = self.subject(name, options).await?;
         // If nothing can be read, the request itself says so.
@@ -199,16 +207,16 @@ impl Past {
         &self,
         name: &DeploymentName,
         options: &ReadOptions,
-    ) -> Result<Subject, Refusal> {
+    ) -> Result<Subject, RequestError> {
         if options.replica_set.is_some() && Names::of(&self.ctx.control.state(), name).is_some() {
-            return Err(Refusal::invalid(format!(
+            return Err(RequestError::invalid(format!(
                 "{name} is a sharded cluster, and writes to a single member are not supported; omit the replica set"
             )));
         }
         self.subject(name, options).await
     }
 
-    pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, Refusal> {
+    pub(super) async fn subject(&self, name: &DeploymentName, options: &ReadOptions) -> Result<Subject, RequestError> {
         self.restores.subject(name, options.replica_set.as_deref()).await
     }
 }
@@ -219,7 +227,7 @@ async fn connect_live(
     uri: &str,
     is_cluster: bool,
     last_seen: Option<String>,
-) -> Result<LiveDatabase, Refusal> {
+) -> Result<LiveDatabase, RequestError> {
     let mut named = std::pin::pin!(LiveDatabase::connect(name, uri, is_cluster, "backup"));
     let Some(last_seen) = last_seen else { return named.await };
     let other = || LiveDatabase::connect(name, &last_seen, is_cluster, "backup");

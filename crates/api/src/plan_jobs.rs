@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use headwater_host::Host;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_protocol::admin::{At, RestoreRequest};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restorer::{FixedPlan, PlanProgress, Planned};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ const FETCHED_WITHIN: Duration = Duration::from_secs(10);
 /// A request for `latest` joins no younger job, which would lack the writes in between for no gain.
 const LATEST_JOINS_AFTER: Duration = Duration::from_secs(10);
 
-type Outcome<P> = Result<Arc<P>, Refusal>;
+type Outcome<P> = Result<Arc<P>, RequestError>;
 
 struct Job<P> {
     name: DeploymentName,
@@ -62,16 +62,16 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
         &self,
         host: &Host,
         (name, request): (&DeploymentName, &RestoreRequest),
-        work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, Refusal>>,
-    ) -> Result<(Arc<P>, bool), Refusal> {
+        work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, RequestError>>,
+    ) -> Result<(Arc<P>, bool), RequestError> {
         let (job, is_joined) = self.join_or_start(host, (name, request), work)?;
         let mut outcome = job.outcome.subscribe();
         let ended = async { outcome.wait_for(Option::is_some).await.ok()?.clone() };
         let Ok(Some(outcome)) = timeout(ANSWER_WITHIN, ended).await else {
             let message = format!("the restore is still being planned: {}", job.progress);
-            return Err(Refusal {
+            return Err(RequestError {
                 still_planning: true,
-                ..Refusal::new(RefusalKind::Unavailable, message)
+                ..RequestError::new(RequestErrorKind::Unavailable, message)
             });
         };
         self.0.lock().retain(|other| !Arc::ptr_eq(other, &job));
@@ -82,8 +82,8 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
         &self,
         host: &Host,
         (name, request): (&DeploymentName, &RestoreRequest),
-        work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, Refusal>>,
-    ) -> Result<(Arc<Job<P>>, bool), Refusal> {
+        work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, RequestError>>,
+    ) -> Result<(Arc<Job<P>>, bool), RequestError> {
         let (mut jobs, now) = (self.0.lock(), Instant::now());
         let own = || jobs.iter().filter(|job| job.name == *name);
         let may_join = |job: &Job<P>| request.at != At::Latest || now >= job.began + LATEST_JOINS_AFTER;
@@ -96,7 +96,7 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
                 "{} restores of {name} are being planned; try again",
                 limits::PLANS_RUNNING_MAX
             );
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         let job = Arc::new(Job {
             name: name.clone(),
@@ -113,7 +113,7 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
             tokio::select! {
                 biased;
                 ended = work => {
-                    let ended = ended.unwrap_or_else(|_| Err(Refusal::internal("the plan failed; the daemon's log has the cause")));
+                    let ended = ended.unwrap_or_else(|_| Err(RequestError::internal("the plan failed; the daemon's log has the cause")));
                     own.outcome.send_replace(Some(ended.map(Arc::new)));
                 }
                 () = own.abandoned() => {}
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     /// Asks for a plan that takes ten minutes, and counts the jobs that begin.
-    async fn ask(jobs: &PlanJobs<u32>, begun: &Arc<AtomicU32>, include: &str) -> Result<u32, Refusal> {
+    async fn ask(jobs: &PlanJobs<u32>, begun: &Arc<AtomicU32>, include: &str) -> Result<u32, RequestError> {
         let request = RestoreRequest {
             include: vec![include.to_owned()],
             ..RestoreRequest::everything(At::Latest, Destination::Archive)

@@ -14,7 +14,7 @@ use headwater_model::{DeploymentName, ReplicaSetId, Ts};
 use headwater_node::context::NodeContext;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{At, Behind, ReplicaSetStatus};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use tokio::time::{Instant, sleep};
 
 use crate::router::Router;
@@ -122,10 +122,15 @@ impl Presence {
         set: &ReplicaSetId,
         at_least: Ts,
         patience: Patience,
-    ) -> Result<CaughtUp, Refusal> {
+    ) -> Result<CaughtUp, RequestError> {
         let caught_up = async { self.ownership.set(set).await?.catch_up(at_least, patience).await };
         let ended = tokio::time::timeout(patience.limit() + ANSWER_WITHIN / 2, caught_up).await;
-        ended.unwrap_or_else(|_| Err(Refusal::new(RefusalKind::Unavailable, "the store does not answer")))
+        ended.unwrap_or_else(|_| {
+            Err(RequestError::new(
+                RequestErrorKind::Unavailable,
+                "the store does not answer",
+            ))
+        })
     }
 
     async fn caught_up_at(&self, set: &ReplicaSetId, at_least: Ts, patience: Patience) -> CaughtUp {
@@ -146,7 +151,7 @@ impl Presence {
                 .await
             {
                 // Another daemon may be taking the replica set over.
-                Err(refusal) if refusal.kind == RefusalKind::Unavailable && Instant::now() < deadline => {
+                Err(refusal) if refusal.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
                     sleep(ASK_AGAIN_AFTER).await
                 }
                 answer => break answer,
@@ -154,7 +159,9 @@ impl Presence {
         };
         match answer {
             Ok(caught_up) => caught_up,
-            Err(refusal) if refusal.kind == RefusalKind::Invalid && self.ctx.control.state().level < Level::THIRD => {
+            Err(refusal)
+                if refusal.kind == RequestErrorKind::Invalid && self.ctx.control.state().level < Level::THIRD =>
+            {
                 let judged = self.caught_up_by_lag(set, deadline).await;
                 judged.unwrap_or_else(|| {
                     unknown("the backup lags, or no agent reports; see `headwater status`".to_owned())

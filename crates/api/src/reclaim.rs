@@ -7,8 +7,8 @@ use headwater_cluster::history::{DisagreementKind, HistoryCommand, StoreName, de
 use headwater_copy::has_writer;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
-use headwater_protocol::agent::{Refusal, RefusalKind};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::Cluster;
 
@@ -17,7 +17,7 @@ const RECLAIMED_WITHIN: Duration = Duration::from_secs(40);
 
 impl Cluster {
     /// Asks the leader to continue with a store as it is, and waits until it has done that.
-    pub async fn reclaim(&self, request: ReclaimRequest) -> Result<Reclaimed, Refusal> {
+    pub async fn reclaim(&self, request: ReclaimRequest) -> Result<Reclaimed, RequestError> {
         let (ctx, state) = (&self.ctx, self.ctx.control.state());
         let target = request.copy.as_ref().map(|name| {
             let target = ctx.tuning.copies.iter().find(|copy| copy.name == *name);
@@ -30,7 +30,7 @@ impl Cluster {
         let Some(found) = state.history.disagreement(&store) else {
             return Ok(Reclaimed { changed: false });
         };
-        let conflict = |message: String| Err(Refusal::new(RefusalKind::Conflict, message));
+        let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         match target {
             _ if found.kind == DisagreementKind::StoreBehind => {}
             // The groom would delete every snapshot that the control state does not know.

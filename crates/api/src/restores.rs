@@ -14,7 +14,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{Behind, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::rules;
 use headwater_restorer as restores;
 use headwater_restorer::pipe::ArchiveStream;
@@ -46,7 +46,7 @@ impl Restores {
         &self,
         name: &DeploymentName,
         request: &RestoreRequest,
-    ) -> Result<RestorePlanView, Refusal> {
+    ) -> Result<RestorePlanView, RequestError> {
         let (planned, behind) = self.planned(name, request).await?;
         let mut view = self.inspected(&planned, request).await?;
         view.behind = behind;
@@ -63,7 +63,7 @@ impl Restores {
         &self,
         name: &DeploymentName,
         request: &RestoreRequest,
-    ) -> Result<(Arc<Planned>, Option<Behind>), Refusal> {
+    ) -> Result<(Arc<Planned>, Option<Behind>), RequestError> {
         self.ctx.known(name)?;
         if request.rules.is_some() {
             restores::for_oldest_node(self.ctx.control.state().level, request.clone())?;
@@ -87,7 +87,7 @@ impl Restores {
     }
 
     /// The plan with what its target shows.
-    async fn inspected(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, Refusal> {
+    async fn inspected(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
         let (mut view, level) = (planned.view.clone(), self.ctx.control.state().level);
         let mut doubt = Some(view.replica_set.deployment().clone());
         if let Some(target) = planned.target.inspect_target(request, level, &mut view).await? {
@@ -98,7 +98,7 @@ impl Restores {
     }
 
     /// Starts a restore to a running MongoDB, or prepares an archive.
-    pub async fn start_restore(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, Refusal> {
+    pub async fn start_restore(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, RequestError> {
         let (token, state) = (order.token, self.ctx.control.state());
         let mut known = state.restores.values();
         let is_repeated = known.any(|restore| Some(restore.token) == token && restore.replica_set.deployment() == name);
@@ -127,27 +127,27 @@ impl Restores {
     }
 
     /// This service over the control state that has the restore.
-    fn keeper_of(&self, id: u64) -> Result<Restores, Refusal> {
+    fn keeper_of(&self, id: u64) -> Result<Restores, RequestError> {
         match (self.local.by_id(id), node_of(id)) {
             (Some(ctx), _) => Ok(self.over(ctx)),
             (None, Some(node)) if node == self.ctx.node => {
                 let message = format!(
                     "there is no restore {id}. One that began without a majority ends when its daemon stops: start it again"
                 );
-                Err(Refusal::new(RefusalKind::NotFound, message))
+                Err(RequestError::new(RequestErrorKind::NotFound, message))
             }
             // With this kind, a client goes on to its next address.
             (None, Some(node)) if self.ctx.control.state().nodes.contains_key(&node) => {
                 let message = format!(
                     "restore {id} began without a majority, so only node {node} knows it: name that daemon with --service"
                 );
-                Err(Refusal::new(RefusalKind::Unavailable, message))
+                Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
             (None, _) => Ok(self.clone()),
         }
     }
 
-    fn record(&self, id: u64) -> Result<Restore, Refusal> {
+    fn record(&self, id: u64) -> Result<Restore, RequestError> {
         self.ctx
             .control
             .state()
@@ -158,7 +158,7 @@ impl Restores {
     }
 
     /// An order that is repeated with the same token returns the same restore.
-    async fn create(&self, name: &DeploymentName, mut order: RestoreOrder) -> Result<RestoreView, Refusal> {
+    async fn create(&self, name: &DeploymentName, mut order: RestoreOrder) -> Result<RestoreView, RequestError> {
         self.ctx.known(name)?;
         order.request = restores::for_oldest_node(self.ctx.control.state().level, order.request)?;
         let token = match restores::ordered_before(&self.ctx, name, &order)? {
@@ -183,7 +183,7 @@ impl Restores {
     }
 
     /// All restores known: the local ones, then those of the cluster, each newest first.
-    pub async fn restores(&self) -> Result<Vec<RestoreView>, Refusal> {
+    pub async fn restores(&self) -> Result<Vec<RestoreView>, RequestError> {
         let state = self.ctx.control.state();
         self.local
             .states()
@@ -195,12 +195,12 @@ impl Restores {
     }
 
     /// One restore.
-    pub async fn restore(&self, id: u64) -> Result<RestoreView, Refusal> {
+    pub async fn restore(&self, id: u64) -> Result<RestoreView, RequestError> {
         view_in(&self.keeper_of(id)?.ctx.control.state(), id)
     }
 
     /// Cancels a restore. What it has written stays in the target.
-    pub async fn cancel_restore(&self, id: u64) -> Result<RestoreView, Refusal> {
+    pub async fn cancel_restore(&self, id: u64) -> Result<RestoreView, RequestError> {
         let control = self.keeper_of(id)?.ctx.control;
         let ended_ms = end_time(&control.state(), self.ctx.now_ms());
         submit(&control, Command::CancelRestore { id, ended_ms }).await?;
@@ -208,7 +208,7 @@ impl Restores {
     }
 
     /// Resumes a failed restore where it stopped.
-    pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, Refusal> {
+    pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, RequestError> {
         let keeper = self.keeper_of(id)?;
         let restore = keeper.record(id)?;
         let (name, request) = (
@@ -217,7 +217,7 @@ impl Restores {
         );
         if request.to.is_streamed() {
             let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let plan = async || Ok(keeper.planned(name, &request).await?.0.fixed.clone());
         restores::replan_if_overtaken(plan, async |plan| restores::resume(&keeper.ctx, id, plan).await).await?;
@@ -225,7 +225,7 @@ impl Restores {
     }
 
     /// The stream of a restore with the destination `archive` or `dbpath`.
-    pub async fn archive(&self, id: u64) -> Result<ArchiveStream, Refusal> {
+    pub async fn archive(&self, id: u64) -> Result<ArchiveStream, RequestError> {
         let keeper = self.keeper_of(id)?;
         let restore = keeper.record(id)?;
         let set = keeper.ownership.to_read(&restore.replica_set).await?;
@@ -233,11 +233,11 @@ impl Restores {
     }
 
     /// A deployment, or one of its replica sets, opened for reading.
-    pub(super) async fn subject(&self, name: &DeploymentName, member: Option<&str>) -> Result<Subject, Refusal> {
+    pub(super) async fn subject(&self, name: &DeploymentName, member: Option<&str>) -> Result<Subject, RequestError> {
         self.ctx.known(name)?;
         let state = self.ctx.control.state();
         let id = match (member, Names::of(&state, name)) {
-            (Some(set), _) => ReplicaSetId::new(name.clone(), set).map_err(Refusal::invalid)?,
+            (Some(set), _) => ReplicaSetId::new(name.clone(), set).map_err(RequestError::invalid)?,
             (None, None) => self.ctx.only_set(name)?,
             (None, Some(names)) => {
                 let stored = names.stored(&state);
@@ -249,7 +249,7 @@ impl Restores {
     }
 }
 
-fn view_in(state: &State, id: u64) -> Result<RestoreView, Refusal> {
+fn view_in(state: &State, id: u64) -> Result<RestoreView, RequestError> {
     let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
     let mut view = restores::view_of(id, restore)?;
     view.waits_for = restores::waits_for(state, id);

@@ -11,7 +11,7 @@ use headwater_past::runs::{Footprint, Run};
 use headwater_past::writer::Session;
 use headwater_past::{Lines, namespace, rewind};
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest, RewindView};
 use headwater_restore::naming::Namespaces;
 use headwater_restorer::Subject;
@@ -33,10 +33,10 @@ impl Past {
         name: &DeploymentName,
         request: RewindRequest,
         author: Author,
-    ) -> Result<ArchiveStream, Refusal> {
+    ) -> Result<ArchiveStream, RequestError> {
         let collection = namespace(&request.namespace)?;
         if !request.only.iter().all(|operation| operation.is_of_document()) {
-            return Err(Refusal::invalid("a rewind undoes only insert, update and delete"));
+            return Err(RequestError::invalid("a rewind undoes only insert, update and delete"));
         }
         let options = request.options.clone();
         let subject = self.subject_to_write(name, &options).await?;
@@ -56,7 +56,7 @@ impl Past {
         author: Author,
         reading: &Reading,
         out: &Lines,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
         let server = self
             .identity
@@ -131,7 +131,12 @@ impl Past {
 
     /// The deployment, once its backup has reached a position. It is opened again for each look, because a daemon that
     /// does not own it sees the stores only as they were when it opened them.
-    async fn caught_up(&self, name: &DeploymentName, options: &ReadOptions, position: Ts) -> Result<Subject, Refusal> {
+    async fn caught_up(
+        &self,
+        name: &DeploymentName,
+        options: &ReadOptions,
+        position: Ts,
+    ) -> Result<Subject, RequestError> {
         let deadline = Instant::now() + Duration::from_secs(limits::REWIND_CATCH_UP_SECONDS);
         loop {
             let subject = self.subject(name, options).await?;
@@ -144,13 +149,13 @@ impl Past {
                     "the backup ends at {stored}, before the last write at the source ({position}), so the differences are \
                      not known; see `headwater status`"
                 );
-                return Err(Refusal::new(RefusalKind::Unavailable, message));
+                return Err(RequestError::new(RequestErrorKind::Unavailable, message));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn complete_snapshot(&self, name: &DeploymentName) -> Result<SnapshotId, Refusal> {
+    async fn complete_snapshot(&self, name: &DeploymentName) -> Result<SnapshotId, RequestError> {
         let mut snapshot = self.snapshots.take_snapshot(name, false).await?;
         while !snapshot.complete {
             sleep(POLL_INTERVAL).await;

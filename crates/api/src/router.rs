@@ -12,7 +12,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_peers::rpc;
 use headwater_peers::rpc::PeerRequest;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
@@ -35,13 +35,13 @@ pub(crate) struct Router {
 
 impl Router {
     /// Lets this node answer. Answers send requests in turn, and a recursive future needs a named type.
-    fn answer(&self, question: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Vec<u8>, Refusal>> {
+    fn answer(&self, question: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Vec<u8>, RequestError>> {
         let own = self.own.upgrade();
-        let gone = || Refusal::new(RefusalKind::Unavailable, "this node is shutting down");
+        let gone = || RequestError::new(RequestErrorKind::Unavailable, "this node is shutting down");
         async move { own.ok_or_else(gone)?.answer(question, frame).await }.boxed()
     }
 
-    async fn call_self<T: DeserializeOwned>(&self, question: PeerRequest, frame: Bytes) -> Result<T, Refusal> {
+    async fn call_self<T: DeserializeOwned>(&self, question: PeerRequest, frame: Bytes) -> Result<T, RequestError> {
         rpc::decode(self.ctx.node, &self.answer(question, frame).await?)
     }
 
@@ -51,7 +51,7 @@ impl Router {
         id: NodeId,
         question: PeerRequest,
         patience: Duration,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, RequestError> {
         match id == self.ctx.node {
             true => self.call_self(question, Bytes::new()).await,
             false => rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await,
@@ -75,7 +75,7 @@ impl Router {
         question: PeerRequest,
         frame: Bytes,
         patience: Duration,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, RequestError> {
         let control = &self.ctx.control;
         let state = control.state();
         let record = state
@@ -94,7 +94,7 @@ impl Router {
             answer = rpc::ask(transport.as_ref(), owner, &question, &frame, patience) => answer,
             _ = moved => {
                 let message = format!("{set} moved from node {owner} to another node; try again");
-                Err(Refusal::new(RefusalKind::Unavailable, message))
+                Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
         }
     }
@@ -104,7 +104,7 @@ impl Router {
         &self,
         question: PeerRequest,
         patience: Duration,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, RequestError> {
         match self.ctx.control.is_leader() {
             true => self.call_self(question, Bytes::new()).await,
             false => self.call_remote_leader(question, patience).await,
@@ -117,11 +117,11 @@ impl Router {
         &self,
         question: PeerRequest,
         patience: Duration,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, RequestError> {
         let deadline = Instant::now() + patience;
         loop {
             match self.call_leader(question.clone(), patience).await {
-                Err(refusal) if refusal.kind == RefusalKind::Unavailable && Instant::now() < deadline => {
+                Err(refusal) if refusal.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
                     sleep(ELECTION_PAUSE).await;
                 }
                 answer => return answer,
@@ -133,17 +133,17 @@ impl Router {
         &self,
         question: PeerRequest,
         patience: Duration,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, RequestError> {
         let control = &self.ctx.control;
         let Some(leader) = control.leader().filter(|leader| *leader != self.ctx.node) else {
             let message = headwater_cluster::ControlError::NoLeader.to_string();
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         };
         rpc::ask(control.transport().as_ref(), leader, &question, &[], patience).await
     }
 
     /// Like [`Router::call_leader`], but waits only briefly. For answers that are only displayed, or that this node can estimate.
-    pub async fn try_call_leader<T: DeserializeOwned>(&self, question: PeerRequest) -> Result<T, Refusal> {
+    pub async fn try_call_leader<T: DeserializeOwned>(&self, question: PeerRequest) -> Result<T, RequestError> {
         self.call_leader(question, COURTESY).await
     }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use headwater_model::{DeploymentName, limits};
 use headwater_past::runs::Run;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use crate::access::{Access, Principal};
 use crate::audit::{AuditOutcome, AuditTicket};
@@ -39,7 +39,7 @@ impl Author {
         run: Run,
         view: V,
         summary: fn(&V) -> String,
-    ) -> Result<Running<V>, Refusal> {
+    ) -> Result<Running<V>, RequestError> {
         let (what, path) = (format!("{what} run {}", run.id), run.path());
         let begun = self.access.begin_audit(&self.caller, &what, &path, Some(name.clone()));
         let ticket = begun.await?;

@@ -14,7 +14,7 @@ use headwater_node::error::not_found;
 use headwater_node::submit::{attempt, submit, submit_by};
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::SnapshotView;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::retention::{
     GroomDone, GroomRequest, GroomView, NextGroom, ScheduleChange, ScheduleView, SnapshotChange,
 };
@@ -39,12 +39,16 @@ pub struct Schedules {
 
 impl Schedules {
     /// The schedule of a deployment, the times of its next snapshots, and why each snapshot is kept.
-    pub async fn schedule(&self, name: &DeploymentName) -> Result<ScheduleView, Refusal> {
+    pub async fn schedule(&self, name: &DeploymentName) -> Result<ScheduleView, RequestError> {
         self.schedule_in(&self.ctx.control.state(), name)
     }
 
     /// Shows the schedule as it would be after a change. Nothing is changed.
-    pub async fn try_schedule(&self, name: &DeploymentName, change: ScheduleChange) -> Result<ScheduleView, Refusal> {
+    pub async fn try_schedule(
+        &self,
+        name: &DeploymentName,
+        change: ScheduleChange,
+    ) -> Result<ScheduleView, RequestError> {
         let control = &self.ctx.control;
         let command = change_command(&control.state(), name, &change, self.ctx.now_ms())?;
         let view = self.schedule_in(&attempt(control, &command)?, name)?;
@@ -55,7 +59,7 @@ impl Schedules {
         })
     }
 
-    fn schedule_in(&self, state: &State, name: &DeploymentName) -> Result<ScheduleView, Refusal> {
+    fn schedule_in(&self, state: &State, name: &DeploymentName) -> Result<ScheduleView, RequestError> {
         let deployment = state.deployments.get(name);
         let deployment = deployment.ok_or_else(|| not_found("deployment", name))?;
         let timetable = &deployment.schedule.timetable;
@@ -89,7 +93,7 @@ impl Schedules {
         name: &DeploymentName,
         change: ScheduleChange,
         by: &KeyName,
-    ) -> Result<ScheduleView, Refusal> {
+    ) -> Result<ScheduleView, RequestError> {
         let command = change_command(&self.ctx.control.state(), name, &change, self.ctx.now_ms())?;
         submit_by(&self.ctx, by, command).await?;
         if let Some(stop) = change.stop_balancer {
@@ -105,7 +109,7 @@ impl Schedules {
         id: &SnapshotId,
         change: SnapshotChange,
         by: &KeyName,
-    ) -> Result<SnapshotView, Refusal> {
+    ) -> Result<SnapshotView, RequestError> {
         let set = self.snapshots.snapshot(name, id).await?.replica_set;
         let state = self.ctx.control.state();
         let snapshot = state.snapshots.get(&(set.clone(), id.clone()));
@@ -121,7 +125,7 @@ impl Schedules {
     }
 
     /// The state of grooming, for each replica set of the deployment.
-    pub async fn grooms(&self, name: &DeploymentName) -> Result<Vec<GroomView>, Refusal> {
+    pub async fn grooms(&self, name: &DeploymentName) -> Result<Vec<GroomView>, RequestError> {
         self.ctx.known(name)?;
         let mut views = Vec::new();
         for set in self.ctx.sets_of(name) {
@@ -171,7 +175,7 @@ impl Schedules {
         })
     }
 
-    async fn groom_decision(&self, set: &ReplicaSetId) -> Result<String, Refusal> {
+    async fn groom_decision(&self, set: &ReplicaSetId) -> Result<String, RequestError> {
         let question = PeerRequest::GroomDecision(set.clone());
         self.router
             .call_owner(set, question, bytes::Bytes::new(), crate::router::SHORT)
@@ -179,7 +183,11 @@ impl Schedules {
     }
 
     /// Requests a groom of every replica set of the deployment; [`Schedules::grooms`] shows when it is done.
-    pub async fn run_groom(&self, name: &DeploymentName, request: GroomRequest) -> Result<Vec<GroomView>, Refusal> {
+    pub async fn run_groom(
+        &self,
+        name: &DeploymentName,
+        request: GroomRequest,
+    ) -> Result<Vec<GroomView>, RequestError> {
         self.ctx.known(name)?;
         for set in self.ctx.sets_of(name) {
             let command = Command::RequestGroom {
@@ -220,7 +228,7 @@ fn change_command(
     name: &DeploymentName,
     change: &ScheduleChange,
     now_ms: i64,
-) -> Result<Command, Refusal> {
+) -> Result<Command, RequestError> {
     let deployment = state.deployments.get(name);
     let old = &deployment.ok_or_else(|| not_found("deployment", name))?.schedule;
     let was = old.retention;
@@ -308,8 +316,8 @@ fn minutes(text: &str) -> Option<u16> {
     (hours < 24 && minutes < 60).then_some(hours * 60 + minutes)
 }
 
-fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Result<ReferenceTime, Refusal> {
-    let invalid = |message: String| Refusal::new(RefusalKind::Invalid, message);
+fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Result<ReferenceTime, RequestError> {
+    let invalid = |message: String| RequestError::new(RequestErrorKind::Invalid, message);
     // If neither is changed, the offset must not be computed again: after a change to summer time it would look like a
     // new reference time.
     if change.reference.is_none() && change.zone.is_none() {

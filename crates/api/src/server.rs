@@ -9,7 +9,8 @@ use headwater_backup::replica_set::health;
 use headwater_host::Serve;
 use headwater_peers::rpc::{Answer, KIND, KIND_JOIN, PeerRequest, parse};
 use headwater_peers::shared_settings::SharedSettings;
-use headwater_protocol::agent::{Accepted, Refusal, RefusalKind};
+use headwater_protocol::agent::Accepted;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::Serialize;
 
 use crate::Api;
@@ -31,8 +32,14 @@ impl Serve for Server {
             let parsed = parse(body).filter(|(ask, _)| matches!(ask, PeerRequest::Join(..)) == (kind == KIND_JOIN));
             let answer = match (own, parsed) {
                 (Some(own), Some((question, frame))) => own.answer(question, frame).await,
-                (None, _) => Err(Refusal::new(RefusalKind::Unavailable, "this node is shutting down")),
-                (_, None) => Err(Refusal::new(RefusalKind::Invalid, "this request cannot be read")),
+                (None, _) => Err(RequestError::new(
+                    RequestErrorKind::Unavailable,
+                    "this node is shutting down",
+                )),
+                (_, None) => Err(RequestError::new(
+                    RequestErrorKind::Invalid,
+                    "this request cannot be read",
+                )),
             };
             answer.unwrap_or_else(|refusal| serde_json::to_vec(&Answer::<()>::Refused(refusal)).unwrap_or_default())
         }
@@ -51,7 +58,7 @@ impl Server {
     }
 
     /// Answers a request of another node or of this one, with an [`Answer`] as JSON.
-    pub async fn answer(&self, question: PeerRequest, frame: Bytes) -> Result<Vec<u8>, Refusal> {
+    pub async fn answer(&self, question: PeerRequest, frame: Bytes) -> Result<Vec<u8>, RequestError> {
         let (
             api,
             Node {
@@ -88,7 +95,7 @@ impl Server {
             PeerRequest::FindSession(set, id) => value(ownership.set(&set).await?.find_session(id).await),
             PeerRequest::TrySource(_) | PeerRequest::TestChannels if !ctx.control.is_leader() => {
                 let message = "this node is not the leader; try again";
-                Err(Refusal::new(RefusalKind::Unavailable, message))
+                Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
             PeerRequest::TrySource(order) => value(agents.try_source(order).await),
             PeerRequest::TestChannels => value(api.alerts.test_channels_here().await),
@@ -109,7 +116,7 @@ impl Server {
             PeerRequest::Identify => value((ctx.node, &ctx.tuning.address)),
             PeerRequest::Clock => value(ctx.now_ms()),
             PeerRequest::Orders(request) => value(api.ingest.orders_here(request).await),
-            PeerRequest::Faults => value(agents.known().deployment_faults(&ctx.control.state())),
+            PeerRequest::Faults => value(agents.known().deployment_problems(&ctx.control.state())),
             PeerRequest::Unopened => {
                 let views = agents
                     .unopened()
@@ -129,6 +136,6 @@ impl Server {
     }
 }
 
-fn value(answer: impl Serialize) -> Result<Vec<u8>, Refusal> {
-    serde_json::to_vec(&Answer::Done(answer)).map_err(Refusal::internal)
+fn value(answer: impl Serialize) -> Result<Vec<u8>, RequestError> {
+    serde_json::to_vec(&Answer::Done(answer)).map_err(RequestError::internal)
 }

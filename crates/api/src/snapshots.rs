@@ -9,7 +9,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::{submit, submit_by};
 use headwater_protocol::admin::{Behind, SnapshotView};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::present::Presence;
 use crate::status::StatusViews;
@@ -23,14 +23,14 @@ pub struct Snapshots {
 
 impl Snapshots {
     /// All snapshots, oldest first.
-    pub async fn snapshots(&self, name: &DeploymentName) -> Result<Vec<SnapshotView>, Refusal> {
+    pub async fn snapshots(&self, name: &DeploymentName) -> Result<Vec<SnapshotView>, RequestError> {
         self.ctx.known(name)?;
         Ok(self.status.snapshot_views(name))
     }
 
     /// Requests a snapshot; [`Snapshots::snapshot`] shows when it is complete. With `current` it is rejected unless it will
     /// have every confirmed write. A checkpoint always has, since it begins with an entry at the source.
-    pub async fn take_snapshot(&self, name: &DeploymentName, current: bool) -> Result<SnapshotView, Refusal> {
+    pub async fn take_snapshot(&self, name: &DeploymentName, current: bool) -> Result<SnapshotView, RequestError> {
         self.ctx.known(name)?;
         let deployments = &self.ctx.control.state().deployments;
         if deployments.get(name).is_some_and(|known| known.sharding.is_some()) {
@@ -39,13 +39,13 @@ impl Snapshots {
         let set = self.ctx.only_set(name)?;
         let behind = self.behind_for_snapshot(&set, current).await;
         if let (Some(behind), true) = (&behind, current) {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(RequestError::new(
+                RequestErrorKind::Conflict,
                 format!("no snapshot of {name} was taken: {behind}"),
             ));
         }
         let host = &self.ctx.host;
-        let id = headwater_backup::tasks::snapshot::new_id(host).map_err(Refusal::internal)?;
+        let id = headwater_backup::tasks::snapshot::new_id(host).map_err(RequestError::internal)?;
         let state = self.ctx.control.state();
         let record = state
             .replica_sets
@@ -74,7 +74,7 @@ impl Snapshots {
     }
 
     /// One snapshot.
-    pub async fn snapshot(&self, name: &DeploymentName, id: &SnapshotId) -> Result<SnapshotView, Refusal> {
+    pub async fn snapshot(&self, name: &DeploymentName, id: &SnapshotId) -> Result<SnapshotView, RequestError> {
         let found = self.snapshots(name).await?.into_iter().find(|s| s.id == *id);
         found.ok_or_else(|| self.checkpoint_failed(name, id))
     }
@@ -87,12 +87,12 @@ impl Snapshots {
         id: &SnapshotId,
         force: bool,
         by: &KeyName,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let snapshot = self.snapshot(name, id).await?;
         let set = snapshot.members.first().unwrap_or(&snapshot.replica_set).clone();
         // The command checks this too, but not during an upgrade; and `--force` would be the wrong advice.
         holds::check_not_held(&self.ctx.control.state(), &set, id)
-            .map_err(|message| Refusal::new(RefusalKind::Conflict, message))?;
+            .map_err(|message| RequestError::new(RequestErrorKind::Conflict, message))?;
         let is_sound = |snapshot: &SnapshotView| snapshot.complete && snapshot.damaged.is_none();
         if is_sound(&snapshot) && !force {
             let others = self.snapshots(name).await?;
@@ -101,12 +101,12 @@ impl Snapshots {
                     "snapshot {id} is the last restorable point of {name}: without it nothing can be restored. To \
                      delete it anyway: `headwater snapshot delete {name} {id} --force`"
                 );
-                return Err(Refusal::new(RefusalKind::Conflict, message));
+                return Err(RequestError::new(RequestErrorKind::Conflict, message));
             }
         }
         if !snapshot.complete && !snapshot.members.is_empty() {
             let message = format!("snapshot {id} of {name} is being taken; wait until it is complete or has failed");
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let command = Command::DropSnapshot { set, id: id.clone() };
         submit_by(&self.ctx, by, command).await.map(drop)

@@ -15,7 +15,8 @@ use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{ChangeSource, SourceChanged};
-use headwater_protocol::agent::{Refusal, RefusalKind, SourceTrial, SourceTried, StreamFault};
+use headwater_protocol::agent::{SourceTrial, SourceTried, StreamProblem};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::deployments::Deployments;
 use crate::router::SHORT;
@@ -29,7 +30,11 @@ const AGREED_WITHIN: Duration = Duration::from_secs(5);
 impl Deployments {
     /// Changes the connection string of a deployment. Either the backup goes on where it was, or nothing is changed,
     /// unless the request says that it is a new source.
-    pub async fn change_source(&self, name: &DeploymentName, change: ChangeSource) -> Result<SourceChanged, Refusal> {
+    pub async fn change_source(
+        &self,
+        name: &DeploymentName,
+        change: ChangeSource,
+    ) -> Result<SourceChanged, RequestError> {
         let uri = self.checked_uri(&change.uri)?;
         let control = &self.ctx.control;
         // After an upgrade it takes the daemons a moment to agree that all of them know the command.
@@ -41,8 +46,8 @@ impl Deployments {
             .get(name)
             .ok_or_else(|| not_found("deployment", name))?;
         if state.level < Level::SECOND {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(RequestError::new(
+                RequestErrorKind::Conflict,
                 ControlError::TooNew(Level::SECOND).to_string(),
             ));
         }
@@ -86,7 +91,7 @@ impl Deployments {
         name: &DeploymentName,
         known: &Deployment,
         uri: &str,
-    ) -> Result<(SourceTrial, Vec<ReplicaSetId>), Refusal> {
+    ) -> Result<(SourceTrial, Vec<ReplicaSetId>), RequestError> {
         let mut sets = self.ctx.sets_of(name);
         let members = known.sharding.as_ref().map(|sharding| &sharding.members);
         let has_left = |set: &ReplicaSetId| members.is_some_and(|of| of.get(set.set()).is_some_and(|m| m.removed));
@@ -107,7 +112,7 @@ impl Deployments {
         Ok((order, sets))
     }
 
-    async fn standings(&self, sets: &[ReplicaSetId]) -> Result<Vec<BackupPosition>, Refusal> {
+    async fn standings(&self, sets: &[ReplicaSetId]) -> Result<Vec<BackupPosition>, RequestError> {
         let ask = |set: &ReplicaSetId| {
             let set = set.clone();
             async move {
@@ -141,12 +146,12 @@ struct Decision {
 }
 
 impl Source<'_> {
-    fn refused(&self, why: &str) -> Refusal {
+    fn refused(&self, why: &str) -> RequestError {
         let message = format!("{why}. Nothing was changed: {} is backed up as before", self.name);
-        Refusal::new(RefusalKind::Conflict, message)
+        RequestError::new(RequestErrorKind::Conflict, message)
     }
 
-    fn decide(&self, tried: Option<SourceTried>, new_source: bool) -> Result<Decision, Refusal> {
+    fn decide(&self, tried: Option<SourceTried>, new_source: bool) -> Result<Decision, RequestError> {
         let untried = |why: String| match self.is_same_place && !new_source {
             // With the same hosts the new string is accepted untried. The agent then finds out whether the backup can
             // go on, as after every lost connection.
@@ -164,22 +169,22 @@ impl Source<'_> {
         };
         let is_lost = match &tried.fault {
             None => false,
-            Some(StreamFault::OplogLost { detail }) if !new_source => {
+            Some(StreamProblem::OplogLost { detail }) if !new_source => {
                 return Err(self.refused(&format!(
                     "the source does not hold the last stored oplog entry, so the backup cannot continue there: \
                      {detail}. If it is intended, --new-source starts a new initial sync, and the snapshots stay"
                 )));
             }
-            Some(StreamFault::OplogLost { .. }) => true,
-            Some(StreamFault::Unreachable { detail }) if self.is_same_place && self.is_streamed => {
+            Some(StreamProblem::OplogLost { .. }) => true,
+            Some(StreamProblem::Unreachable { detail }) if self.is_same_place && self.is_streamed => {
                 return Err(self.refused(&format!(
                     "the source is reachable with its current connection string, but not with the new one: {detail}"
                 )));
             }
-            Some(StreamFault::Unreachable { detail }) => {
+            Some(StreamProblem::Unreachable { detail }) => {
                 return untried(format!("the source is not reachable: {detail}"));
             }
-            Some(StreamFault::Refused { detail, cure }) => {
+            Some(StreamProblem::Refused { detail, cure }) => {
                 return Err(self.refused(&format!(
                     "cannot back up the source: {}; {cure}",
                     detail.trim_end_matches('.')
@@ -232,7 +237,7 @@ mod tests {
         state.deployments[&name].clone()
     }
 
-    fn tried(set: Option<&str>, cluster: Option<&str>, fault: Option<StreamFault>) -> SourceTried {
+    fn tried(set: Option<&str>, cluster: Option<&str>, fault: Option<StreamProblem>) -> SourceTried {
         SourceTried {
             trial: 1,
             deployment: DeploymentName::new("shop").unwrap(),
@@ -289,7 +294,7 @@ mod tests {
     fn another_oplog_is_accepted_only_on_purpose() {
         let lost = || {
             let detail = "truncated".to_owned();
-            Some(tried(Some("rs0"), None, Some(StreamFault::OplogLost { detail })))
+            Some(tried(Some("rs0"), None, Some(StreamProblem::OplogLost { detail })))
         };
         assert!(decided(&MOVED, lost()).unwrap_err().contains("--new-source"));
         let confirmed = Case {
@@ -313,7 +318,7 @@ mod tests {
         };
         let down = || {
             let detail = "connection refused".to_owned();
-            Some(tried(None, None, Some(StreamFault::Unreachable { detail })))
+            Some(tried(None, None, Some(StreamProblem::Unreachable { detail })))
         };
         assert!(decided(&same, down()).unwrap().untried.is_some());
         assert!(decided(&same, None).unwrap().untried.is_some());
@@ -328,7 +333,7 @@ mod tests {
         );
         assert!(decided(&MOVED, down()).is_err());
         assert!(decided(&MOVED, None).unwrap_err().contains("headwater agent"));
-        let wrong = StreamFault::Refused {
+        let wrong = StreamProblem::Refused {
             detail: "the source does not accept the login".to_owned(),
             cure: "check it".to_owned(),
         };

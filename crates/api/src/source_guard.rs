@@ -5,18 +5,18 @@
 use std::collections::BTreeSet;
 
 use headwater_mongo::ConnectionString;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::backend::mongodb::BackingSet;
 
 const DEFAULT_PORT: &str = "27017";
 
-fn refusal(set: &BackingSet) -> Refusal {
+fn refusal(set: &BackingSet) -> RequestError {
     let message = format!(
         "replica set {} holds the store of this cluster: it would be backed up into itself. Back it up with a cluster \
          that uses another store",
         set.name
     );
-    Refusal::new(RefusalKind::Invalid, message)
+    RequestError::new(RequestErrorKind::Invalid, message)
 }
 
 /// The host in lower case, with a port.
@@ -43,7 +43,7 @@ pub fn hosts_of(uri: &str) -> BTreeSet<String> {
 }
 
 /// Refuses a connection string that names a member of a backing store.
-pub fn check_uri(uri: &str, sets: &[BackingSet]) -> Result<(), Refusal> {
+pub fn check_uri(uri: &str, sets: &[BackingSet]) -> Result<(), RequestError> {
     let hosts = hosts_of(uri);
     sets.iter()
         .find(|set| meets(set, hosts.iter().cloned()))
@@ -51,7 +51,7 @@ pub fn check_uri(uri: &str, sets: &[BackingSet]) -> Result<(), Refusal> {
 }
 
 /// Refuses a source that turns out to be a backing store, whichever addresses were used to reach it.
-pub fn check_source(name: &str, hosts: &[String], sets: &[BackingSet]) -> Result<(), Refusal> {
+pub fn check_source(name: &str, hosts: &[String], sets: &[BackingSet]) -> Result<(), RequestError> {
     let is_it = |set: &&BackingSet| set.name == name && meets(set, hosts.iter().map(|host| normal(host)));
     sets.iter().find(is_it).map_or(Ok(()), |set| Err(refusal(set)))
 }

@@ -17,7 +17,7 @@ use headwater_peers::sharding;
 use headwater_protocol::admin::{
     DeploymentState, DeploymentView, MissingCollections, Position, Range, SnapshotView, Timeline, TimelineRange,
 };
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::redact;
 use headwater_restore::plan::{Base, ContiguousRange, Restorable};
 use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
@@ -38,7 +38,7 @@ pub struct StatusViews {
 }
 
 impl StatusViews {
-    pub(crate) async fn deployment_view(&self, name: &DeploymentName) -> Result<DeploymentView, Refusal> {
+    pub(crate) async fn deployment_view(&self, name: &DeploymentName) -> Result<DeploymentView, RequestError> {
         let state = self.ctx.control.state();
         let deployment = state
             .deployments
@@ -99,7 +99,7 @@ impl StatusViews {
     }
 
     /// The instants to which a deployment can be restored.
-    pub async fn timeline(&self, name: &DeploymentName) -> Result<Timeline, Refusal> {
+    pub async fn timeline(&self, name: &DeploymentName) -> Result<Timeline, RequestError> {
         self.ctx.known(name)?;
         // Read before the state from which the ranges are made, so that every listed snapshot is in a range.
         let mut snapshots = self.snapshot_views(name);
@@ -147,7 +147,7 @@ impl StatusViews {
         state: &State,
         name: &DeploymentName,
         ranges: &[TimelineRange],
-    ) -> Result<Vec<Range>, Refusal> {
+    ) -> Result<Vec<Range>, RequestError> {
         let Some(id) = headwater_cluster::checkpoints::config_server_set(state, name) else {
             return Ok(Vec::new());
         };

@@ -21,7 +21,7 @@ use headwater_peers::sharding;
 use headwater_protocol::admin::{
     AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, StoreView, TroubleView,
 };
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::locks::LocksView;
 use headwater_restore::plan::ContiguousRange;
 use headwater_restorer::oplog_range;
@@ -45,12 +45,12 @@ pub(crate) struct Survey {
     /// Why agents cannot open a stream, for the deployments that the leader can judge.
     unopened: BTreeMap<DeploymentName, Vec<Problem>>,
     /// Why the state of a replica set is not known, if there is one.
-    refused: Option<Refusal>,
+    refused: Option<RequestError>,
 }
 
 impl Survey {
     /// The survey, or an error if any replica set is missing in it.
-    pub fn require_complete(self) -> Result<Survey, Refusal> {
+    pub fn require_complete(self) -> Result<Survey, RequestError> {
         match self.refused {
             Some(refusal) => Err(refusal),
             None => Ok(self),
@@ -150,7 +150,7 @@ async fn range_to_tip(
     set: &ReplicaSetContext,
     state: &State,
     incarnation: Incarnation,
-) -> Result<Option<ContiguousRange>, Refusal> {
+) -> Result<Option<ContiguousRange>, RequestError> {
     match set.stores(incarnation).await {
         Err(StoreError::Damaged { .. }) => Ok(None),
         _ => oplog_range(set, state, incarnation).await,
@@ -161,7 +161,7 @@ impl StatusViews {
     /// Collects the state of all deployments, or of one.
     pub(crate) async fn survey(&self, state: &State, only: Option<&DeploymentName>) -> Survey {
         let now_ms = self.ctx.now_ms();
-        let unopened: Result<Vec<(DeploymentName, Vec<TroubleView>)>, Refusal> =
+        let unopened: Result<Vec<(DeploymentName, Vec<TroubleView>)>, RequestError> =
             self.router.try_call_leader(PeerRequest::Unopened).await;
         let unopened: BTreeMap<DeploymentName, Vec<Problem>> = match unopened {
             Ok(said) => said
@@ -178,7 +178,7 @@ impl StatusViews {
             let (mut status, is_owners) = match answer {
                 Ok(found) => found,
                 // The replica set was removed meanwhile.
-                Err(refusal) if refusal.kind == RefusalKind::NotFound => continue,
+                Err(refusal) if refusal.kind == RequestErrorKind::NotFound => continue,
                 Err(refusal) => {
                     refused = Some(refusal);
                     continue;
@@ -197,7 +197,10 @@ impl StatusViews {
     }
 
     /// The replica sets of one deployment, and its state.
-    pub(crate) async fn health_of(&self, name: &DeploymentName) -> Result<(Vec<ReplicaSetStatus>, Health), Refusal> {
+    pub(crate) async fn health_of(
+        &self,
+        name: &DeploymentName,
+    ) -> Result<(Vec<ReplicaSetStatus>, Health), RequestError> {
         let state = self.ctx.control.state();
         let survey = self.survey(&state, Some(name)).await.require_complete()?;
         let health = survey.health(&state, name, self.ctx.now_ms());
@@ -205,7 +208,7 @@ impl StatusViews {
     }
 
     /// The status of the whole cluster.
-    pub async fn status(&self) -> Result<Status, Refusal> {
+    pub async fn status(&self) -> Result<Status, RequestError> {
         let control = &self.ctx.control;
         let state = control.state();
         let survey = self.survey(&state, None).await.require_complete()?;
@@ -265,7 +268,11 @@ impl StatusViews {
     }
 
     /// The status that the owner reports, with `true`. If the owner does not answer, what this node can see, with `false`.
-    async fn replica_set_status(&self, state: &State, id: &ReplicaSetId) -> Result<(ReplicaSetStatus, bool), Refusal> {
+    async fn replica_set_status(
+        &self,
+        state: &State,
+        id: &ReplicaSetId,
+    ) -> Result<(ReplicaSetStatus, bool), RequestError> {
         let answer = match self.router.is_local(id) {
             true => self.local_status(id).await,
             false => {
@@ -275,13 +282,13 @@ impl StatusViews {
             }
         };
         match answer {
-            Err(refusal) if refusal.kind == RefusalKind::Unavailable => {
+            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => {
                 let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
                 let read = async { range_to_tip(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
                 let oplog_range = match timeout(STORE_PATIENCE, read).await {
                     Ok(Ok(range)) => range,
                     // Neither a missing master key nor a store that does not answer may hide the state of all others.
-                    Ok(Err(other)) if other.kind != RefusalKind::Unavailable => return Err(other),
+                    Ok(Err(other)) if other.kind != RequestErrorKind::Unavailable => return Err(other),
                     _ => None,
                 };
                 let mut problems = alerts::open_problems(state, &id.to_string());
@@ -383,7 +390,7 @@ impl StatusViews {
 
     /// The status of a replica set that this node owns. It may have to open the stores first, so it is answered without them
     /// once they are known to be in trouble.
-    pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
+    pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
         let without_store = || {
             let (state, problems) = (self.ctx.control.state(), self.store.problems());
             let record = state
@@ -404,10 +411,10 @@ impl StatusViews {
             }
         }
         let message = format!("{id} is still being opened, since its store is large or slow");
-        Err(Refusal::new(RefusalKind::Unavailable, message))
+        Err(RequestError::new(RequestErrorKind::Unavailable, message))
     }
 
-    async fn opened_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, Refusal> {
+    async fn opened_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
         let owned = self.ownership.owned(id).await?;
         let set = &owned.set;
         let state = self.ctx.control.state();

@@ -8,7 +8,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::Rewrapped;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::internal::ClusterKey;
 use headwater_protocol::trash::{TrashEntryView, TrashView};
 
@@ -35,14 +35,14 @@ impl Trash {
     }
 
     /// One entry.
-    pub fn entry(&self, id: u64) -> Result<TrashEntryView, Refusal> {
+    pub fn entry(&self, id: u64) -> Result<TrashEntryView, RequestError> {
         let state = self.ctx.control.state();
         let entry = state.trash.get(&id).ok_or_else(|| not_found("trash entry", id))?;
         Ok(self.view(&state, id, entry))
     }
 
     /// Takes a deletion back. A deployment may get another name.
-    pub async fn restore(&self, id: u64, name: Option<DeploymentName>) -> Result<(), Refusal> {
+    pub async fn restore(&self, id: u64, name: Option<DeploymentName>) -> Result<(), RequestError> {
         let now_ms = self.ctx.now_ms();
         submit(
             &self.ctx.control,
@@ -54,11 +54,11 @@ impl Trash {
 
     /// Makes a deletion final, if the seal was made with the cluster's key. No API key suffices, since an administrator can
     /// create any other.
-    pub async fn purge(&self, id: u64, key: &ClusterKey, seal: &str) -> Result<(), Refusal> {
+    pub async fn purge(&self, id: u64, key: &ClusterKey, seal: &str) -> Result<(), RequestError> {
         if !key.is_purge(&self.entry(id)?, seal) {
             let message = "a purge needs the key of this cluster: pass --cluster-key with cluster.key from the \
                            directory of a daemon";
-            return Err(Refusal::new(RefusalKind::Forbidden, message));
+            return Err(RequestError::new(RequestErrorKind::Forbidden, message));
         }
         submit(&self.ctx.control, Command::Trash(TrashCommand::Purge { id }))
             .await
@@ -66,7 +66,7 @@ impl Trash {
     }
 
     /// Wraps the data key of a deployment in the trash with the current master key.
-    pub async fn rewrap_key(&self, id: u64) -> Result<Rewrapped, Refusal> {
+    pub async fn rewrap_key(&self, id: u64) -> Result<Rewrapped, RequestError> {
         let state = self.ctx.control.state();
         let found = state
             .trash

@@ -12,7 +12,7 @@ use headwater_past::selector::Selector;
 use headwater_past::undo::Intent;
 use headwater_past::writer::Session;
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::undo::{UndoRequest, UndoView};
 use headwater_restorer::pipe::ArchiveStream;
 
@@ -31,12 +31,12 @@ impl Past {
         name: &DeploymentName,
         request: UndoRequest,
         author: Author,
-    ) -> Result<ArchiveStream, Refusal> {
+    ) -> Result<ArchiveStream, RequestError> {
         let (intent, options) = (Intent::new(&request)?, request.options.clone());
         let subject = self.subject_to_write(name, &options).await?;
         let since = self.since(name, request.selection.since.as_ref(), &intent.selector)?;
         let since = since.ok_or_else(|| {
-            Refusal::invalid(
+            RequestError::invalid(
                 "an undo needs --since or --written-by, or --incident; `headwater changes` prints the command",
             )
         })?;
@@ -54,7 +54,7 @@ impl Past {
         name: &DeploymentName,
         given: Option<&At>,
         selector: &Selector,
-    ) -> Result<Option<At>, Refusal> {
+    ) -> Result<Option<At>, RequestError> {
         if given.is_some() {
             return Ok(given.cloned());
         }
@@ -65,8 +65,8 @@ impl Past {
         let begins = selector.written_by.iter().map(|id| {
             let begin = runs.iter().find_map(|(run, _)| (run.id == *id).then_some(run.planned));
             begin.ok_or_else(|| {
-                Refusal::new(
-                    RefusalKind::NotFound,
+                RequestError::new(
+                    RequestErrorKind::NotFound,
                     format!("the audit log has no run {id} of {name}; for an old one, pass --since too"),
                 )
             })
@@ -84,7 +84,7 @@ impl Past {
         author: Author,
         reading: &Reading,
         out: &Lines,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
         let server = self
             .identity
@@ -103,7 +103,7 @@ impl Past {
                 "an undo needs the source's last writes in the backup: {}",
                 behind.reason
             );
-            return Err(Refusal::new(RefusalKind::Unavailable, message));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         intent.runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
         let end = intent

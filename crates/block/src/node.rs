@@ -25,7 +25,7 @@ const SEALED: u8 = 1;
 
 /// Why bytes are not a valid node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NodeFault {
+pub enum NodeError {
     /// The magic number is missing, or the version is unknown.
     #[error("unknown format")]
     Format,
@@ -140,22 +140,22 @@ impl Leaf {
 
 impl Node {
     /// Decodes a node that should have this level.
-    pub fn decode(raw: Bytes, level: u8) -> Result<Node, NodeFault> {
+    pub fn decode(raw: Bytes, level: u8) -> Result<Node, NodeError> {
         if raw.len() < HEADER || raw.len() > u32::MAX as usize || raw[..4] != MAGIC {
-            return Err(NodeFault::Format);
+            return Err(NodeError::Format);
         }
         if raw[4] != level {
-            return Err(NodeFault::Level {
+            return Err(NodeError::Level {
                 expected: level,
                 found: raw[4],
             });
         }
         if level as usize >= limits::TREE_MAX_LEVELS {
-            return Err(NodeFault::TooDeep);
+            return Err(NodeError::TooDeep);
         }
         let count = raw[5..9].iter().rev().fold(0, |n, b| (n << 8) | *b as usize);
         if count == 0 {
-            return Err(NodeFault::Empty);
+            return Err(NodeError::Empty);
         }
         if level == 0 {
             decode_leaf(raw, count)
@@ -165,7 +165,7 @@ impl Node {
     }
 }
 
-fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeFault> {
+fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeError> {
     let mut spans: Vec<[u32; 3]> = Vec::with_capacity(count.min(raw.len() / 2));
     let mut reader = Reader { raw: &raw, at: HEADER };
     let mut before: Option<&[u8]> = None;
@@ -177,7 +177,7 @@ fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeFault> {
         let value_at = reader.at;
         reader.take(value_len)?;
         if before.is_some_and(|before| before >= key) {
-            return Err(NodeFault::Order(item));
+            return Err(NodeError::Order(item));
         }
         before = Some(key);
         spans.push([key_at as u32, value_at as u32, reader.at as u32]);
@@ -186,7 +186,7 @@ fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeFault> {
     Ok(Node::Leaf(Leaf { raw, spans }))
 }
 
-fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeFault> {
+fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeError> {
     let mut children: Vec<Entry> = Vec::with_capacity(count.min(raw.len() / 36));
     let mut reader = Reader { raw: &raw, at: HEADER };
     for item in 0..count {
@@ -199,10 +199,10 @@ fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeFaul
         let (records, bytes) = (reader.varint()?, reader.varint()?);
         let flags = reader.take(1)?[0];
         if flags & !SEALED != 0 {
-            return Err(NodeFault::Format);
+            return Err(NodeError::Format);
         }
         if children.last().is_some_and(|before| before.last >= last) {
-            return Err(NodeFault::Order(item));
+            return Err(NodeError::Order(item));
         }
         children.push(Entry {
             last,
@@ -394,15 +394,15 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     #[inline]
-    fn take(&mut self, len: usize) -> Result<&'a [u8], NodeFault> {
-        let end = self.at.checked_add(len).ok_or(NodeFault::Length(self.at))?;
-        let taken = self.raw.get(self.at..end).ok_or(NodeFault::Length(self.at))?;
+    fn take(&mut self, len: usize) -> Result<&'a [u8], NodeError> {
+        let end = self.at.checked_add(len).ok_or(NodeError::Length(self.at))?;
+        let taken = self.raw.get(self.at..end).ok_or(NodeError::Length(self.at))?;
         self.at = end;
         Ok(taken)
     }
 
     #[inline(always)]
-    fn varint(&mut self) -> Result<u64, NodeFault> {
+    fn varint(&mut self) -> Result<u64, NodeError> {
         let (value, len) = match self.raw[self.at..] {
             [low @ ..0x80, ..] => (u64::from(low), 1),
             [low, high @ 1..0x80, ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, 2),
@@ -412,7 +412,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    fn long_varint(&mut self) -> Result<u64, NodeFault> {
+    fn long_varint(&mut self) -> Result<u64, NodeError> {
         let start = self.at;
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
@@ -421,21 +421,21 @@ impl<'a> Reader<'a> {
             let fits = part << shift >> shift == part;
             let shortest = shift == 0 || byte != 0;
             if !fits || !shortest {
-                return Err(NodeFault::Length(start));
+                return Err(NodeError::Length(start));
             }
             value |= part << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err(NodeFault::Length(start))
+        Err(NodeError::Length(start))
     }
 
-    fn end(&self) -> Result<(), NodeFault> {
+    fn end(&self) -> Result<(), NodeError> {
         if self.at == self.raw.len() {
             Ok(())
         } else {
-            Err(NodeFault::Length(self.at))
+            Err(NodeError::Length(self.at))
         }
     }
 }

@@ -6,7 +6,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{BlockId, limits};
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw::BsonFault;
+use headwater_oplog::raw::BsonError;
 use headwater_oplog::record::PLAIN_DOCUMENT;
 use headwater_oplog::validate;
 use headwater_protocol::frame::{self, Frame, FrameError, FrameKind};
@@ -19,13 +19,13 @@ use crate::{boundary, section, stored};
 
 /// Why a slice is refused. Sending it again never helps.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SliceFault {
+pub enum LeafSliceError {
     /// The frame cannot be used.
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// A document is not valid.
     #[error(transparent)]
-    Document(#[from] BsonFault),
+    Document(#[from] BsonError),
     /// The leaves are not those that an agent makes.
     #[error("the leaves of a sync slice are not valid: {0}")]
     Leaves(&'static str),
@@ -67,10 +67,10 @@ impl LeafSlice {
     }
 
     /// Splits received bytes, without decoding the leaves.
-    pub fn open(bytes: Bytes) -> Result<LeafSlice, SliceFault> {
+    pub fn open(bytes: Bytes) -> Result<LeafSlice, LeafSliceError> {
         let (frame, mut rest) = Frame::open_first(FrameKind::SyncLeaves, bytes)?;
         if frame.raw_len() > limits::SYNC_LEAF_LIST_MAX_BYTES {
-            return Err(SliceFault::Leaves("they are too many"));
+            return Err(LeafSliceError::Leaves("they are too many"));
         }
         let leaves = list::read(&frame.payload()?, |listed| {
             let (checksum, len) = (listed.try_get_u64_le().ok()?, listed.try_get_u32_le().ok()? as usize);
@@ -80,20 +80,20 @@ impl LeafSlice {
         let leaves = leaves.filter(|_| rest.is_empty());
         Ok(LeafSlice {
             header: frame.header()?,
-            leaves: leaves.ok_or(SliceFault::Leaves("their lengths do not add up"))?,
+            leaves: leaves.ok_or(LeafSliceError::Leaves("their lengths do not add up"))?,
         })
     }
 
     /// Decodes every leaf, and requires it to be one that a tree of its documents could have. `name` gives a block its id.
-    pub fn verify(&self, name: impl Fn(&[u8]) -> BlockId) -> Result<Verified, SliceFault> {
+    pub fn verify(&self, name: impl Fn(&[u8]) -> BlockId) -> Result<Verified, LeafSliceError> {
         let raw_lengths = self.all().filter_map(|leaf| Some(section::split(&leaf.stored)?.0));
         if raw_lengths.sum::<usize>() > limits::SYNC_LEAVES_MAX_RAW_BYTES {
-            return Err(SliceFault::Leaves("they are too large"));
+            return Err(LeafSliceError::Leaves("they are too large"));
         }
         let (mut blocks, mut list, mut documents) = (Vec::new(), Vec::new(), 0);
         for (collection, leaves) in &self.leaves {
             if ![SMALL_COLLECTIONS, *collection].contains(&self.header.collection) {
-                return Err(SliceFault::Leaves("they belong to another collection"));
+                return Err(LeafSliceError::Leaves("they belong to another collection"));
             }
             let mut listed = Vec::new();
             for packed in leaves {
@@ -106,7 +106,7 @@ impl LeafSlice {
             list.push((*collection, listed));
         }
         if documents != self.header.count as usize {
-            return Err(SliceFault::Leaves(
+            return Err(LeafSliceError::Leaves(
                 "they have another number of documents than the header says",
             ));
         }
@@ -117,16 +117,16 @@ impl LeafSlice {
 }
 
 /// The documents of a leaf, verified.
-pub fn documents(packed: &PackedLeaf) -> Result<Vec<Bytes>, SliceFault> {
+pub fn documents(packed: &PackedLeaf) -> Result<Vec<Bytes>, LeafSliceError> {
     let (_, leaf) = decoded(packed)?;
     Ok((0..leaf.len()).map(|at| leaf.value(at).slice(1..)).collect())
 }
 
-fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), SliceFault> {
+fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), LeafSliceError> {
     let raw = stored::unpack(&packed.stored).filter(|raw| checksum(raw) == packed.checksum);
-    let raw = raw.ok_or(SliceFault::Leaves("one does not match its checksum"))?;
+    let raw = raw.ok_or(LeafSliceError::Leaves("one does not match its checksum"))?;
     let Ok(Node::Leaf(leaf)) = Node::decode(raw.clone(), 0) else {
-        return Err(SliceFault::Leaves("one is not a sorted leaf"));
+        return Err(LeafSliceError::Leaves("one is not a sorted leaf"));
     };
     // Columns decode to nothing but valid documents under their keys.
     if stored::columns_of(&packed.stored).is_none() {
@@ -134,24 +134,24 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), SliceFault> {
         for (key, value) in leaf.records() {
             let document = value
                 .strip_prefix(&[PLAIN_DOCUMENT])
-                .ok_or(SliceFault::Leaves("a record is not a document"))?;
+                .ok_or(LeafSliceError::Leaves("a record is not a document"))?;
             validate::document(document)?;
             own.clear();
             DocumentKey::append(&mut own, document)?;
             if own != key {
-                return Err(SliceFault::Leaves("a document is under the key of another"));
+                return Err(LeafSliceError::Leaves("a document is under the key of another"));
             }
         }
     }
     Ok((raw, leaf))
 }
 
-fn listing(id: BlockId, leaf: &Leaf) -> Result<ListedLeaf, SliceFault> {
+fn listing(id: BlockId, leaf: &Leaf) -> Result<ListedLeaf, LeafSliceError> {
     let (mut size, mut bytes, mut sealed) = (0, 0, false);
     for (key, value) in leaf.records() {
         let len = record_len(key.len(), value.len());
         if sealed || (size > 0 && boundary::is_always_boundary(len)) {
-            return Err(SliceFault::Leaves("one continues beyond its boundary"));
+            return Err(LeafSliceError::Leaves("one continues beyond its boundary"));
         }
         (size, bytes) = (size + len, bytes + value.len() as u64);
         sealed = boundary::leaf_ends(size, key, len);

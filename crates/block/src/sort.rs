@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw::{self, BsonFault};
+use headwater_oplog::raw::{self, BsonError};
 
 /// The first 16 bytes as a number, padded with zeros. If two of these differ, the keys are in the same order.
 #[inline]
@@ -120,7 +120,7 @@ pub struct SortedDocument<'a> {
 
 impl Window {
     /// Adds a piece: documents back to back, no more than fit into a frame. They are not copied.
-    pub fn push(&mut self, documents: Bytes) -> Result<(), BsonFault> {
+    pub fn push(&mut self, documents: Bytes) -> Result<(), BsonError> {
         let (mut spans, mut at) = (Vec::new(), 0);
         while at < documents.len() {
             let end = at + raw::split_document(&documents[at..])?.0.len();
@@ -131,7 +131,7 @@ impl Window {
     }
 
     /// The same for documents that lie anywhere in a buffer, such as a server's reply.
-    pub fn push_within(&mut self, documents: Bytes, spans: &[Span]) -> Result<(), BsonFault> {
+    pub fn push_within(&mut self, documents: Bytes, spans: &[Span]) -> Result<(), BsonError> {
         // The key of an ObjectId has 13 bytes.
         let (mut keys, mut index) = (Vec::with_capacity(13 * spans.len()), Vec::with_capacity(spans.len()));
         let mut memory = 0;

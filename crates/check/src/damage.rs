@@ -32,7 +32,7 @@ use headwater_head::{Image, LostRange};
 use headwater_model::{BlockId, Phase, SnapshotId, limits};
 use headwater_node::encryption::key_of;
 use headwater_node::submit::{ask_check, submit};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
 
 use super::finding::Finding;
@@ -53,7 +53,7 @@ pub(super) async fn repair_or_record(
     set: &Arc<ReplicaSetContext>,
     mut finding: Finding,
     is_partial: bool,
-) -> Result<RecordedDamage, Fault> {
+) -> Result<RecordedDamage, WorkError> {
     // Its pack is removed because no snapshot needs it.
     if finding.is_needless {
         window_images::drop_all(set).await?;
@@ -125,7 +125,7 @@ pub(super) async fn repair_or_record(
 }
 
 /// Repairs a pack, and clears its damage. `None` if something stays lost.
-async fn repaired(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<RecordedDamage>, Fault> {
+async fn repaired(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<RecordedDamage>, WorkError> {
     if !finding.kind.is_of_blocks() {
         return Ok(None);
     }
@@ -140,7 +140,7 @@ async fn repaired(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result
 
 /// Writes blocks again that other copies still have. Returns a description if nothing is lost any more; otherwise the
 /// finding lists what is.
-async fn repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<String>, Fault> {
+async fn repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<String>, WorkError> {
     let store = set.repository.blocks();
     if finding.is_needless {
         remove(set, &finding.object).await?;
@@ -183,7 +183,7 @@ async fn repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<O
 
 /// Records that a pack from which nothing is read any more will be deleted, and deletes it. The next owner must not
 /// rely on that pack, because this deletion may take effect late. If it fails here, the next groom deletes the pack.
-async fn remove(set: &Arc<ReplicaSetContext>, pack: &str) -> Result<(), Fault> {
+async fn remove(set: &Arc<ReplicaSetContext>, pack: &str) -> Result<(), WorkError> {
     let (_, record) = set.record()?;
     let packs = vec![pack.to_owned()];
     let condemn = Command::CondemnPacks {
@@ -196,7 +196,7 @@ async fn remove(set: &Arc<ReplicaSetContext>, pack: &str) -> Result<(), Fault> {
 }
 
 /// Records that an object is whole, or no longer needed.
-pub(super) async fn clear_damage(set: &Arc<ReplicaSetContext>, object: &str) -> Result<(), Fault> {
+pub(super) async fn clear_damage(set: &Arc<ReplicaSetContext>, object: &str) -> Result<(), WorkError> {
     let (_, record) = set.record()?;
     let command = Command::ClearDamage {
         set: set.id.clone(),
@@ -221,7 +221,7 @@ struct Affected {
     is_unsure: bool,
 }
 
-async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Result<Affected, Fault> {
+async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Result<Affected, WorkError> {
     let blocks: Arc<dyn Blocks> = Arc::new(set.repository.blocks().read_stored().await?);
     let mut survey = Survey::new(blocks, |id| if lost.contains(&id) { Known::Lost } else { Known::Whole });
     let state = set.state()?;
@@ -293,7 +293,7 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ran
 }
 
 /// Handles damaged blocks that readers found in daily work like those that a check finds.
-pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Result<(), Fault> {
+pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Result<(), WorkError> {
     let (store, mut repaired) = (set.repository.blocks(), Vec::new());
     for (incarnation, after) in set.copies.take_oplog_damage() {
         repaired.extend(heal_oplog(set, incarnation, after).await?.map(|key| healed_text(&key)));
@@ -324,7 +324,7 @@ pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Re
 
 /// Begins a check of the structure with these repairs as its first findings: a disk that has failed once may have lost more, and
 /// users see the repairs among the checks.
-async fn count_repairs(set: &ReplicaSetContext, findings: Vec<String>) -> Result<(), Fault> {
+async fn count_repairs(set: &ReplicaSetContext, findings: Vec<String>) -> Result<(), WorkError> {
     if findings.is_empty() {
         return Ok(());
     }

@@ -7,9 +7,9 @@ use headwater_backup::tasks::window_images;
 use headwater_cluster::ImageRef;
 use headwater_cluster::integrity::{CheckKind, DamageKind};
 use headwater_head::Image;
-use headwater_head::inspect::{BlockFault, Inspection};
+use headwater_head::inspect::{BlockError, Inspection};
 use headwater_model::{Incarnation, Phase};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 
@@ -24,7 +24,7 @@ const RECOVERY_IMAGES_MOST: u32 = 3;
 
 impl Run {
     /// Checks every image that is in use, or only that of the requested snapshot.
-    pub async fn images(&mut self) -> Result<(), Fault> {
+    pub async fn images(&mut self) -> Result<(), WorkError> {
         let (store, before) = (self.set.repository.blocks().clone(), self.standing.counts);
         // The blocks of a known pack are healed with that pack. A node that returns may show that its children are lost too.
         let findings = loop {
@@ -50,7 +50,7 @@ impl Run {
 
     /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
     /// check, and only the damaged packs are read.
-    pub async fn reassess_blocks(&mut self) -> Result<(), Fault> {
+    pub async fn reassess_blocks(&mut self) -> Result<(), WorkError> {
         let (store, state) = (self.set.repository.blocks().clone(), self.set.state()?);
         let mut findings = self.block_findings().await?;
         let known = state
@@ -74,7 +74,7 @@ impl Run {
     }
 
     /// Walks the images, and returns what is wrong with their blocks.
-    async fn block_findings(&mut self) -> Result<Vec<Finding>, Fault> {
+    async fn block_findings(&mut self) -> Result<Vec<Finding>, WorkError> {
         let store = self.set.repository.blocks().clone();
         let stored = Arc::new(store.read_stored().await?);
         let blocks: Arc<dyn Blocks> = stored.clone();
@@ -118,7 +118,7 @@ impl Run {
             self.window_images(&blocks, &mut inspection).await?;
         }
         if self.snapshot.is_some() && walked.is_empty() {
-            return Err(Fault::Blocked(
+            return Err(WorkError::Blocked(
                 "the snapshot is not complete, or was dropped".to_owned(),
             ));
         }
@@ -152,7 +152,7 @@ impl Run {
     }
 
     /// Drops the window images if one lacks something. That is no finding, since no point in time depends on them.
-    async fn window_images(&self, blocks: &Arc<dyn Blocks>, inspection: &mut Inspection) -> Result<(), Fault> {
+    async fn window_images(&self, blocks: &Arc<dyn Blocks>, inspection: &mut Inspection) -> Result<(), WorkError> {
         let known = inspection.faults.len();
         for named in self.set.record()?.1.window_images {
             let image = match self.set.repository.images(named.incarnation).get(&named.name).await {
@@ -172,7 +172,7 @@ impl Run {
     }
 
     /// Reads the manifest of an image, and compares it with the control state.
-    async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, Fault> {
+    async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, WorkError> {
         let mut read = self.set.repository.images(name.0).get(&name.1).await;
         if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_)))
             && living_images(&*self.set.state()?, &self.set.id).contains_key(name)
@@ -232,7 +232,7 @@ fn mismatch(image: &Image, named: &ImageRef) -> Option<String> {
 /// Groups faulty blocks by the pack that should have them. Unless the walk `is_partial`, every pack with an unreadable
 /// index gets a finding. If the walk `is_complete` and no block is missing, no image needs those packs.
 fn by_object(
-    faults: Vec<BlockFault>,
+    faults: Vec<BlockError>,
     pack_of: impl Fn(headwater_model::BlockId) -> Option<String>,
     damaged: &[String],
     (is_partial, is_complete): (bool, bool),

@@ -31,7 +31,7 @@ use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::{Command, Level, ReplicaSet, State};
 use headwater_model::Phase;
 use headwater_node::submit::{ask_check, submit};
-use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_store::ownership;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -90,7 +90,7 @@ impl CheckActor {
         record: &ReplicaSet,
         known: Option<&Integrity>,
         level: Level,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), WorkError> {
         if record.phase != Phase::Complete {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl CheckActor {
 
     /// Compares names, options and indexes of all collections with the source, if it is time to. A source in
     /// which they differ may have other documents too, so a full comparison follows, which also repairs them.
-    async fn compare_definitions(&mut self) -> Result<(), Fault> {
+    async fn compare_definitions(&mut self) -> Result<(), WorkError> {
         let interval = self.set.ctx.tuning.definitions_interval;
         if interval.is_zero() || self.compared.elapsed() < interval || !self.set.live_status.last_report().is_streamed()
         {
@@ -127,7 +127,9 @@ impl CheckActor {
         self.compared = Instant::now();
         match source::record_definitions(&self.set, &self.reach).await {
             // The next comparison may succeed, and the state of agent and source is reported elsewhere.
-            Err(Fault::Blocked(why) | Fault::Retry(why)) => tracing::info!("the definitions were not compared: {why}"),
+            Err(WorkError::Blocked(why) | WorkError::Retry(why)) => {
+                tracing::info!("the definitions were not compared: {why}")
+            }
             Err(fenced) => return Err(fenced),
             Ok(true) => self.ask_comparison(true).await?,
             Ok(false) => {}
@@ -136,7 +138,7 @@ impl CheckActor {
     }
 
     /// Copies the collections that have entered the backup. A failure is returned as text, since it must not hold up checks.
-    async fn copy_entered(&mut self) -> Result<Option<String>, Fault> {
+    async fn copy_entered(&mut self) -> Result<Option<String>, WorkError> {
         let live = &self.set.live_status;
         let rests = self.copied.is_some_and(|(at, pause)| at.elapsed() < pause);
         if live.uncovered().is_none() || !live.last_report().is_streamed() || rests {
@@ -146,7 +148,9 @@ impl CheckActor {
         let failure = match source::entering::copy_all(&self.set, &self.reach).await {
             Ok(false) => return Ok(None),
             Ok(true) => None,
-            Err(Fault::Blocked(why) | Fault::Retry(why)) => Some(format!("a collection cannot be copied: {why}")),
+            Err(WorkError::Blocked(why) | WorkError::Retry(why)) => {
+                Some(format!("a collection cannot be copied: {why}"))
+            }
             Err(fenced) => return Err(fenced),
         };
         let pause = recent.map_or(COPY_PAUSE.start, |(_, pause)| (2 * pause).min(COPY_PAUSE.end));
@@ -155,7 +159,7 @@ impl CheckActor {
     }
 
     /// Requests a comparison if the head has lost blocks, unless scheduled comparisons are turned off.
-    async fn request_healing(&mut self, state: &State) -> Result<(), Fault> {
+    async fn request_healing(&mut self, state: &State) -> Result<(), WorkError> {
         let may_ask = self.set.ctx.tuning.comparison_interval_s > 0
             && self.set.live_status.last_report().is_streamed()
             && self.healing_asked.is_none_or(|(asked, pause)| asked.elapsed() >= pause);
@@ -171,7 +175,7 @@ impl CheckActor {
 
     /// Checks the structure if the fence is gone, since whatever deleted it may have deleted more. A store without a claim may
     /// only be unmounted; the node reports that, and nothing is recorded as damage.
-    async fn watch_fence(&mut self) -> Result<(), Fault> {
+    async fn watch_fence(&mut self) -> Result<(), WorkError> {
         let fence = self.set.repository.fence();
         let Some(fence) = fence.filter(|_| self.fence_seen.elapsed() >= FENCE_EVERY) else {
             return Ok(());
@@ -188,12 +192,12 @@ impl CheckActor {
         Ok(())
     }
 
-    async fn ask_comparison(&self, full: bool) -> Result<(), Fault> {
+    async fn ask_comparison(&self, full: bool) -> Result<(), WorkError> {
         let kind = CheckKind::Source { full, dry_run: false };
         self.ask(kind, self.set.ctx.host.clock.now_ms()).await
     }
 
-    async fn begin_scrub_cycle(&self, record: &ReplicaSet, now_ms: i64) -> Result<(), Fault> {
+    async fn begin_scrub_cycle(&self, record: &ReplicaSet, now_ms: i64) -> Result<(), WorkError> {
         let cycle = ScrubCycle {
             begun_ms: now_ms,
             ..ScrubCycle::default()
@@ -207,7 +211,7 @@ impl CheckActor {
         Ok(())
     }
 
-    async fn ask(&self, kind: CheckKind, asked_ms: i64) -> Result<(), Fault> {
+    async fn ask(&self, kind: CheckKind, asked_ms: i64) -> Result<(), WorkError> {
         ask_check(&self.set.ctx, &self.set.id, kind, asked_ms).await?;
         Ok(())
     }
@@ -225,7 +229,7 @@ fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
 }
 
 impl Work for CheckActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         damage::record_damage_from_reads(&self.set).await?;
         if let Some(why) = self.copy_entered().await? {
             return Ok(NextStep::Retry(COPY_PAUSE.start, why));

@@ -7,7 +7,7 @@ use headwater_cluster::integrity::{CheckKind, DamageKind};
 use headwater_cluster::retention;
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_model::{Incarnation, Optime};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::Walked;
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ use super::run::Run;
 
 impl Run {
     /// Reads packs: all of them, or those of today's scrub.
-    pub async fn packs(&mut self) -> Result<(), Fault> {
+    pub async fn packs(&mut self) -> Result<(), WorkError> {
         let is_scrub = self.kind == CheckKind::Scrub;
         let store = self.set.repository.blocks().clone();
         let listed = store.packs().await?;
@@ -77,7 +77,7 @@ impl Run {
         tokio::time::sleep_until(began + due).await;
     }
 
-    async fn pack(&mut self, key: &str) -> Result<(), Fault> {
+    async fn pack(&mut self, key: &str) -> Result<(), WorkError> {
         let store = self.set.repository.blocks().clone();
         let Some(verdict) = store.verify_pack(key).await? else {
             // A groom has removed the pack meanwhile. If anything still needs it, the check of the images says so.
@@ -117,7 +117,7 @@ impl Run {
     }
 
     /// Checks the oplog of every incarnation; with `read`, every byte of it.
-    pub async fn oplog(&mut self, read: bool) -> Result<(), Fault> {
+    pub async fn oplog(&mut self, read: bool) -> Result<(), WorkError> {
         let (state, record) = self.set.record()?;
         let kept = |incarnation: &Incarnation| !retention::is_expired(&state, &self.set.id, *incarnation);
         let incarnations: Vec<_> = (1..=record.incarnation.0).map(Incarnation).filter(kept).collect();
@@ -166,7 +166,7 @@ impl Run {
         &mut self,
         incarnation: Incarnation,
         store: &std::sync::Arc<headwater_store::oplog_store::OplogStore>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), WorkError> {
         let read_before = self.cycle.as_ref().and_then(|cycle| cycle.oplog);
         let read_before = read_before.filter(|(of, _)| *of == incarnation).map(|(_, at)| at);
         let from = self.cursor.oplog.get(&incarnation.0).copied().or(read_before);
@@ -212,7 +212,7 @@ impl Run {
         Ok(())
     }
 
-    async fn walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), Fault> {
+    async fn walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), WorkError> {
         match walked {
             Walked::Sound { entries, bytes, .. } => {
                 let counts = &mut self.standing.counts;
@@ -233,7 +233,7 @@ impl Run {
     }
 
     /// Heals an object of the oplog from a copy, and returns whether that worked.
-    async fn heals(&mut self, incarnation: Incarnation, walked: &Walked) -> Result<bool, Fault> {
+    async fn heals(&mut self, incarnation: Incarnation, walked: &Walked) -> Result<bool, WorkError> {
         let Walked::Broken { key, after, .. } = walked else {
             return Ok(false);
         };
@@ -250,7 +250,7 @@ impl Run {
         object: String,
         detail: String,
         range: Option<(Optime, Optime)>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), WorkError> {
         // Retention may have removed these entries while the check ran.
         let floor = retention::oplog_floor(&*self.set.state()?, &self.set.id, incarnation);
         if floor >= Some(range.map_or(Optime::LAST, |(_, until)| until)) {

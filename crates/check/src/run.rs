@@ -9,7 +9,7 @@ use headwater_cluster::Command;
 use headwater_cluster::integrity::{Check, CheckKind, CheckProgress, CheckState, DamageKind, ScrubCycle};
 use headwater_model::{Optime, SnapshotId, limits};
 use headwater_node::submit::submit;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -52,11 +52,11 @@ pub(super) struct Run {
 
 impl Run {
     /// Begins a check, or resumes it.
-    pub fn new(set: Arc<ReplicaSetContext>, reach: Reach, number: u64, check: &Check) -> Result<Run, Fault> {
+    pub fn new(set: Arc<ReplicaSetContext>, reach: Reach, number: u64, check: &Check) -> Result<Run, WorkError> {
         let text = check.standing.cursor_json.as_str();
         let cursor = match text {
             "" => Cursor::default(),
-            text => serde_json::from_str(text).map_err(|e| Fault::Retry(format!("check {number}: {e}")))?,
+            text => serde_json::from_str(text).map_err(|e| WorkError::Retry(format!("check {number}: {e}")))?,
         };
         tracing::info!(check = number, kind = ?check.kind, "a check {}", match text {
             "" => "begins",
@@ -79,11 +79,11 @@ impl Run {
     }
 
     /// Carries the check out. After a fault that may pass, it resumes from its last report.
-    pub async fn carry_out(mut self) -> Result<(), Fault> {
+    pub async fn carry_out(mut self) -> Result<(), WorkError> {
         let outcome = self.look().await;
         match outcome {
             Ok(()) => self.standing.state = CheckState::Finished,
-            Err(Fault::Blocked(text)) => {
+            Err(WorkError::Blocked(text)) => {
                 self.standing.state = CheckState::Failed;
                 self.standing.error = Some(text);
             }
@@ -108,7 +108,7 @@ impl Run {
         Ok(())
     }
 
-    async fn look(&mut self) -> Result<(), Fault> {
+    async fn look(&mut self) -> Result<(), WorkError> {
         if let CheckKind::RestoreVerification(at) = self.kind {
             return self.prove(at).await;
         }
@@ -135,7 +135,7 @@ impl Run {
     }
 
     /// Records damage: in the control state, and in the findings of this check.
-    pub async fn find(&mut self, finding: Finding) -> Result<(), Fault> {
+    pub async fn find(&mut self, finding: Finding) -> Result<(), WorkError> {
         let object = finding.object.clone();
         let first = self.cursor.found.insert(object);
         let recorded = super::damage::repair_or_record(&self.set, finding, self.snapshot.is_some()).await?;
@@ -148,7 +148,7 @@ impl Run {
     }
 
     /// An object was read completely and is whole: clears damage that was recorded for it.
-    pub async fn sound(&mut self, object: &str) -> Result<(), Fault> {
+    pub async fn sound(&mut self, object: &str) -> Result<(), WorkError> {
         let state = self.set.state()?;
         let known = state.integrity_of(&self.set.id);
         if !self.cursor.found.contains(object) && known.is_some_and(|known| known.damage.contains_key(object)) {
@@ -158,7 +158,7 @@ impl Run {
     }
 
     /// After a check of all data, clears the damage of every object in which it found none.
-    async fn clear_repaired(&mut self) -> Result<(), Fault> {
+    async fn clear_repaired(&mut self) -> Result<(), WorkError> {
         // With this many damaged objects, some are not recorded by name.
         let too_many = self.cursor.found.len() >= limits::DAMAGE_KEPT_PER_SET;
         if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many || !self.cursor.packs_done {
@@ -179,7 +179,7 @@ impl Run {
         Ok(())
     }
 
-    async fn end_scrub_step(&mut self) -> Result<(), Fault> {
+    async fn end_scrub_step(&mut self) -> Result<(), WorkError> {
         if let Some(cycle) = &mut self.cycle {
             cycle.last_scrub_ms = Some(self.set.ctx.host.clock.now_ms());
             self.submit_scrub_cycle().await?;
@@ -188,17 +188,17 @@ impl Run {
     }
 
     /// Reports progress, if it is time to.
-    pub async fn report_progress(&mut self) -> Result<(), Fault> {
+    pub async fn report_progress(&mut self) -> Result<(), WorkError> {
         if self.last_report.elapsed() < REPORT_INTERVAL {
             return Ok(());
         }
         self.last_report = Instant::now();
-        self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|e| Fault::Retry(e.to_string()))?;
+        self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|e| WorkError::Retry(e.to_string()))?;
         self.submit_scrub_cycle().await?;
         self.submit().await
     }
 
-    async fn submit_scrub_cycle(&self) -> Result<(), Fault> {
+    async fn submit_scrub_cycle(&self) -> Result<(), WorkError> {
         let Some(cycle) = self.cycle.clone() else { return Ok(()) };
         let (_, record) = self.set.record()?;
         let command = Command::SetScrubCycle {
@@ -210,7 +210,7 @@ impl Run {
         Ok(())
     }
 
-    async fn submit(&mut self) -> Result<(), Fault> {
+    async fn submit(&mut self) -> Result<(), WorkError> {
         self.standing.took_ms = self.took_before_ms + self.began.elapsed().as_millis() as u64;
         let (_, record) = self.set.record()?;
         let command = Command::UpdateCheck {

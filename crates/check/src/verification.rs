@@ -13,8 +13,8 @@ use headwater_cluster::Level;
 use headwater_cluster::integrity::{DamageKind, VerificationBase, VerificationResult};
 use headwater_head::{Digest, HeadError};
 use headwater_model::{CollectionUuid, Ts};
-use headwater_node::work::Fault;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_node::work::WorkError;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::ONLY_ONE_WAY;
 use headwater_restore::materialize::{Extent, PointInTimeData};
 use headwater_restore::plan::Plan;
@@ -30,7 +30,7 @@ const OBJECT: &str = "proof";
 
 impl Run {
     /// Verifies the requested instant, or one chosen at random.
-    pub async fn prove(&mut self, wanted: Option<Ts>) -> Result<(), Fault> {
+    pub async fn prove(&mut self, wanted: Option<Ts>) -> Result<(), WorkError> {
         let mut found = inventory(&self.set).await.map_err(retryable)?;
         found.0.retain(|base| !base.is_damaged());
         let (bases, ranges, current) = &found;
@@ -85,17 +85,17 @@ impl Run {
     }
 }
 
-fn only_one_plan() -> Fault {
-    Fault::Blocked(format!(
+fn only_one_plan() -> WorkError {
+    WorkError::Blocked(format!(
         "{ONLY_ONE_WAY}: a restore verification needs two images of the current incarnation at or before it, with the \
          oplog from the older one on; take a snapshot, or wait for the next"
     ))
 }
 
-fn retryable(refusal: Refusal) -> Fault {
+fn retryable(refusal: RequestError) -> WorkError {
     match refusal.kind {
-        RefusalKind::Unavailable | RefusalKind::StoreFull => Fault::Retry(refusal.message),
-        _ => Fault::Blocked(refusal.message),
+        RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => WorkError::Retry(refusal.message),
+        _ => WorkError::Blocked(refusal.message),
     }
 }
 
@@ -130,7 +130,7 @@ struct Compared {
     differing: Vec<String>,
 }
 
-async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number: u64) -> Result<Compared, Fault> {
+async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number: u64) -> Result<Compared, WorkError> {
     let near = made(set, &ways.near, scratch(number, 0)).await?;
     let far = made(set, &ways.far, scratch(number, 1)).await?;
     let mut compared = Compared::default();
@@ -183,14 +183,14 @@ fn differing(one: &Digest, other: &Digest) -> String {
 
 /// Damage ends the verification, also if a block is in no pack. What is damaged, and which snapshots need it, is then
 /// found as for any other reader, or by the next check.
-fn damaged(error: HeadError) -> Fault {
+fn damaged(error: HeadError) -> WorkError {
     match error {
-        HeadError::Store(StoreError::NotFound(missing)) => Fault::Blocked(format!("{missing} is missing")),
+        HeadError::Store(StoreError::NotFound(missing)) => WorkError::Blocked(format!("{missing} is missing")),
         other => other.into(),
     }
 }
 
-async fn made(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, Fault> {
+async fn made(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, WorkError> {
     let scratch = scratch::scratch(set, scratch).await;
     let scratch = scratch.map_err(|error| retryable(error.into()))?;
     materialize(set, plan, scratch, Extent::Everything)

@@ -7,7 +7,7 @@ use headwater_host::real::{Authorities, read_pem};
 use reqwest::{Certificate, ClientBuilder};
 
 use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, file_fault};
+use crate::failure::{CommandError, Outcome, file_error};
 
 /// The PEM text of a CA file; `None` stands for the system's authorities.
 pub fn read(ca_file: Option<&Path>) -> Outcome<Option<Vec<u8>>> {
@@ -20,12 +20,12 @@ pub fn watch(ca_file: Option<&Path>, host: &Host) -> Outcome<Authorities> {
 }
 
 fn read_file(path: &Path) -> Outcome<Vec<u8>> {
-    let pem = read_pem(path).map_err(|e| file_fault("read", path, &e))?;
+    let pem = read_pem(path).map_err(|e| file_error("read", path, &e))?;
     match Certificate::from_pem_bundle(&pem) {
         Ok(found) if !found.is_empty() => Ok(pem),
         _ => {
             let message = format!("{} contains no PEM certificates", path.display());
-            Err(Failure::new(Exit::Usage, message))
+            Err(CommandError::new(Exit::Usage, message))
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use reqwest::{Method, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::ca_certificates;
 use crate::exit::Exit;
-use crate::failure::{Failure, Outcome, innermost};
+use crate::failure::{CommandError, Outcome, innermost};
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// A connection counts as broken if the service sends nothing for so long while the command waits for it. The `read_timeout` of
@@ -50,7 +50,7 @@ impl Client {
         headwater_host::real::use_ring();
         let secured = access.services.iter().any(|url| ca_certificates::is_secured(url));
         let unusable = |e: reqwest::Error| {
-            let failure = Failure::new(Exit::Failed, format!("the HTTP client cannot start: {}", innermost(&e)));
+            let failure = CommandError::new(Exit::Failed, format!("the HTTP client cannot start: {}", innermost(&e)));
             match secured {
                 true => failure.help("pass the CA certificate of the backup server with --ca-file"),
                 false => failure,
@@ -157,7 +157,8 @@ impl Client {
     }
 
     async fn send<B: Serialize>(&self, method: Method, path: &str, body: Option<&B>) -> Outcome<Response> {
-        let mut last = Failure::new(Exit::Usage, "no service address is set").help("pass --service http://HOST:PORT");
+        let mut last =
+            CommandError::new(Exit::Usage, "no service address is set").help("pass --service http://HOST:PORT");
         let services = &self.access.services;
         for (number, service) in services.iter().enumerate() {
             let has_next = number + 1 < services.len();
@@ -208,18 +209,18 @@ async fn read<T: DeserializeOwned>(response: Response) -> Outcome<T> {
 }
 
 /// The failure of an answer that is not the expected JSON.
-pub fn unreadable(e: &serde_json::Error) -> Failure {
-    let failure = Failure::new(Exit::Failed, format!("cannot read the service's response: {e}"));
+pub fn unreadable(e: &serde_json::Error) -> CommandError {
+    let failure = CommandError::new(Exit::Failed, format!("cannot read the service's response: {e}"));
     failure.help("use the same version of headwater on both sides")
 }
 
-async fn refusal_of(response: Response) -> Failure {
+async fn refusal_of(response: Response) -> CommandError {
     let status = response.status();
     let body = body(response).await.unwrap_or_default();
-    match serde_json::from_slice::<Refusal>(&body) {
+    match serde_json::from_slice::<RequestError>(&body) {
         Ok(refusal) => refusal.into(),
         Err(_) => {
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Failed,
                 format!("a response with status {status} does not come from a Headwater service"),
             );
@@ -228,7 +229,7 @@ async fn refusal_of(response: Response) -> Failure {
     }
 }
 
-fn unreachable(service: &str, error: &reqwest::Error) -> Failure {
+fn unreachable(service: &str, error: &reqwest::Error) -> CommandError {
     let reason = innermost(error);
     let help = match reason.as_str() {
         reason if reason.contains("certificate") => {
@@ -237,23 +238,23 @@ fn unreachable(service: &str, error: &reqwest::Error) -> Failure {
         reason if reason.contains("corrupt message") => "it may not use TLS: write http:// instead of https://",
         _ => "start `headwater daemon`, or pass its address with --service",
     };
-    Failure::new(Exit::Unreachable, format!("no service answers at {service}: {reason}")).help(help)
+    CommandError::new(Exit::Unreachable, format!("no service answers at {service}: {reason}")).help(help)
 }
 
 /// The failure of a connection that broke after the request was sent: it is unknown whether the service carried it out.
-fn broken(error: &reqwest::Error) -> Failure {
+fn broken(error: &reqwest::Error) -> CommandError {
     unanswered(&innermost(error))
 }
 
-fn silent() -> Failure {
+fn silent() -> CommandError {
     unanswered(&format!("no data was received for {} s", SILENCE_DEADLINE.as_secs()))
 }
 
-fn unanswered(why: &str) -> Failure {
+fn unanswered(why: &str) -> CommandError {
     let message = format!("the connection to the service was lost: {why}");
-    let failure = Failure {
+    let failure = CommandError {
         is_unanswered: true,
-        ..Failure::new(Exit::Unreachable, message)
+        ..CommandError::new(Exit::Unreachable, message)
     };
     failure.help("see `headwater status` for what was done, then run the command again if necessary")
 }
@@ -261,27 +262,27 @@ fn unanswered(why: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use actix_web::{App, HttpResponse, HttpServer, web};
-    use headwater_protocol::agent::RefusalKind;
+    use headwater_protocol::error::RequestErrorKind;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
     async fn said(path: web::Path<u16>) -> HttpResponse {
-        let refusal = |kind| HttpResponse::build(status(kind)).json(Refusal::new(kind, "reason"));
+        let refusal = |kind| HttpResponse::build(status(kind)).json(RequestError::new(kind, "reason"));
         match path.into_inner() {
             200 => HttpResponse::Ok().json([1, 2]),
-            401 => refusal(RefusalKind::Unauthorized),
-            404 => refusal(RefusalKind::NotFound),
-            409 => refusal(RefusalKind::Conflict),
-            503 => refusal(RefusalKind::Unavailable),
-            422 => refusal(RefusalKind::NotRestorable),
-            507 => refusal(RefusalKind::StoreFull),
+            401 => refusal(RequestErrorKind::Unauthorized),
+            404 => refusal(RequestErrorKind::NotFound),
+            409 => refusal(RequestErrorKind::Conflict),
+            503 => refusal(RequestErrorKind::Unavailable),
+            422 => refusal(RequestErrorKind::NotRestorable),
+            507 => refusal(RequestErrorKind::StoreFull),
             302 => HttpResponse::Found().insert_header(("location", "/200")).finish(),
             _ => HttpResponse::BadGateway().body("<html>proxy</html>"),
         }
     }
 
-    fn status(kind: RefusalKind) -> actix_web::http::StatusCode {
+    fn status(kind: RequestErrorKind) -> actix_web::http::StatusCode {
         actix_web::http::StatusCode::from_u16(kind.status()).unwrap()
     }
 

@@ -4,13 +4,13 @@ use std::fmt;
 
 use headwater_config::SettingsError;
 use headwater_model::InvalidName;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::exit::Exit;
 
 /// Why a command ends without success.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct CommandError {
     /// The exit code.
     pub exit: Exit,
     /// One sentence: what failed, and why.
@@ -24,12 +24,12 @@ pub struct Failure {
 }
 
 /// The result of a command.
-pub type Outcome<T = ()> = Result<T, Failure>;
+pub type Outcome<T = ()> = Result<T, CommandError>;
 
-impl Failure {
+impl CommandError {
     /// A failure without advice.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Failure {
+        CommandError {
             exit,
             message: message.into(),
             help: None,
@@ -40,7 +40,7 @@ impl Failure {
 
     /// Adds advice.
     pub fn help(self, help: impl Into<String>) -> Self {
-        Failure {
+        CommandError {
             help: Some(help.into()),
             ..self
         }
@@ -57,7 +57,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "error: {}", self.message)?;
         match &self.help {
@@ -78,27 +78,27 @@ pub fn innermost(error: &dyn std::error::Error) -> String {
 }
 
 /// The exit code for an error that the service returned.
-pub fn exit_of(kind: RefusalKind) -> Exit {
+pub fn exit_of(kind: RequestErrorKind) -> Exit {
     match kind {
-        RefusalKind::Unauthorized | RefusalKind::Forbidden => Exit::Auth,
-        RefusalKind::NotFound => Exit::NotFound,
-        RefusalKind::Invalid => Exit::Usage,
-        RefusalKind::Gap | RefusalKind::Stale | RefusalKind::Conflict => Exit::Conflict,
-        RefusalKind::NotRestorable => Exit::NotRestorable,
-        RefusalKind::Unavailable | RefusalKind::StoreFull => Exit::Retry,
-        RefusalKind::Internal => Exit::Failed,
+        RequestErrorKind::Unauthorized | RequestErrorKind::Forbidden => Exit::Auth,
+        RequestErrorKind::NotFound => Exit::NotFound,
+        RequestErrorKind::Invalid => Exit::Usage,
+        RequestErrorKind::Gap | RequestErrorKind::Stale | RequestErrorKind::Conflict => Exit::Conflict,
+        RequestErrorKind::NotRestorable => Exit::NotRestorable,
+        RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => Exit::Retry,
+        RequestErrorKind::Internal => Exit::Failed,
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
+impl From<RequestError> for CommandError {
+    fn from(refusal: RequestError) -> Self {
         let kind = refusal.kind;
-        let failure = Failure {
+        let failure = CommandError {
             still_planning: refusal.still_planning,
-            ..Failure::new(exit_of(kind), refusal.message)
+            ..CommandError::new(exit_of(kind), refusal.message)
         };
         match failure.exit {
-            Exit::Auth if kind == RefusalKind::Forbidden => {
+            Exit::Auth if kind == RequestErrorKind::Forbidden => {
                 failure.help("use a key that has this permission; `headwater access create` creates one")
             }
             Exit::Auth => failure.help("pass the key with --key-file or HEADWATER_KEY_FILE"),
@@ -110,21 +110,21 @@ impl From<Refusal> for Failure {
     }
 }
 
-impl From<InvalidName> for Failure {
+impl From<InvalidName> for CommandError {
     fn from(error: InvalidName) -> Self {
-        Failure::new(Exit::Usage, error.to_string())
+        CommandError::new(Exit::Usage, error.to_string())
     }
 }
 
-impl From<SettingsError> for Failure {
+impl From<SettingsError> for CommandError {
     fn from(error: SettingsError) -> Self {
-        Failure::new(Exit::Usage, error.to_string())
+        CommandError::new(Exit::Usage, error.to_string())
     }
 }
 
 /// The failure for an error with a file.
-pub fn file_fault(doing: &str, path: &std::path::Path, error: &std::io::Error) -> Failure {
-    Failure::new(Exit::Failed, format!("cannot {doing} {}: {error}", path.display()))
+pub fn file_error(doing: &str, path: &std::path::Path, error: &std::io::Error) -> CommandError {
+    CommandError::new(Exit::Failed, format!("cannot {doing} {}: {error}", path.display()))
 }
 
 #[cfg(test)]
@@ -134,20 +134,20 @@ mod tests {
     #[test]
     fn every_kind_of_refusal_has_its_exit_code() {
         for (kind, exit) in [
-            (RefusalKind::Unauthorized, 6),
-            (RefusalKind::Forbidden, 6),
-            (RefusalKind::NotFound, 4),
-            (RefusalKind::Invalid, 2),
-            (RefusalKind::Gap, 5),
-            (RefusalKind::Stale, 5),
-            (RefusalKind::Conflict, 5),
-            (RefusalKind::NotRestorable, 8),
-            (RefusalKind::Unavailable, 75),
-            (RefusalKind::StoreFull, 75),
-            (RefusalKind::Internal, 1),
+            (RequestErrorKind::Unauthorized, 6),
+            (RequestErrorKind::Forbidden, 6),
+            (RequestErrorKind::NotFound, 4),
+            (RequestErrorKind::Invalid, 2),
+            (RequestErrorKind::Gap, 5),
+            (RequestErrorKind::Stale, 5),
+            (RequestErrorKind::Conflict, 5),
+            (RequestErrorKind::NotRestorable, 8),
+            (RequestErrorKind::Unavailable, 75),
+            (RequestErrorKind::StoreFull, 75),
+            (RequestErrorKind::Internal, 1),
         ] {
             assert_eq!(
-                Failure::from(Refusal::new(kind, "reason")).exit.code(),
+                CommandError::from(RequestError::new(kind, "reason")).exit.code(),
                 exit,
                 "{kind:?}"
             );
@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn a_failure_says_what_and_how_to_go_on() {
-        let failure = Failure::new(Exit::NotFound, "there is no deployment shop").help("see headwater deployment list");
+        let failure =
+            CommandError::new(Exit::NotFound, "there is no deployment shop").help("see headwater deployment list");
         let text = "error: there is no deployment shop\nhelp: see headwater deployment list";
         assert_eq!(failure.to_string(), text);
         assert_eq!(failure.json()["error"]["exit"], 4);

@@ -127,7 +127,7 @@ fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
 
 /// The message of a refusal, for the log only: it is not sealed, so it may be forged.
 fn said(answer: &[u8]) -> String {
-    let refusal: Option<headwater_protocol::agent::Refusal> = serde_json::from_slice(answer).ok();
+    let refusal: Option<headwater_protocol::error::RequestError> = serde_json::from_slice(answer).ok();
     refusal.map_or_else(
         || "no Headwater daemon of this cluster".to_owned(),
         |refusal| refusal.message,

@@ -27,7 +27,7 @@ use headwater_model::limits;
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::history;
-use headwater_node::work::{Fault, NextStep, Work};
+use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::shared_settings::SharedSettings;
 use headwater_store::objects::StoreError;
 use headwater_store::ownership;
@@ -169,7 +169,7 @@ impl Copier {
 }
 
 impl Work for Copier {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let state = self.ctx.control.state();
         if state.level < Level::THIRD || state.cluster.is_empty() {
             return Ok(NextStep::After(PAUSE));

@@ -10,7 +10,7 @@ use headwater_oplog::raw::{self, Element, Writer, kind};
 use crate::collection::Stored;
 use crate::definition::{Definition, binary, field};
 use crate::error::Result;
-use crate::index::{Doubt, Multikey, Spec};
+use crate::index::{IndexKeyError, Multikey, Spec};
 use crate::report::{Builder, UnwrittenIndex, Written};
 use crate::seed::{Builds, build_id};
 use crate::table::{Compressor, Finished, Layout, Table, metadata, pack};
@@ -107,12 +107,12 @@ impl<'a> Catalog<'a> {
     }
 
     /// Decides who builds an index that was not written, and reports it.
-    fn leave(&mut self, of: &Definition, spec: Spec<'_>, doubt: &Doubt, members_can_build: bool) -> Builder {
+    fn leave(&mut self, of: &Definition, spec: Spec<'_>, doubt: &IndexKeyError, members_can_build: bool) -> Builder {
         let built_by = match doubt {
             _ if spec.is_on_id() => Builder::Start,
-            Doubt::Duplicate => Builder::Nobody,
+            IndexKeyError::Duplicate => Builder::Nobody,
             // The build may fail, and only a command would tell the user.
-            Doubt::Malformed => Builder::Command,
+            IndexKeyError::Malformed => Builder::Command,
             _ if members_can_build && str::from_utf8(spec.name()).is_ok() => Builder::Members,
             _ => Builder::Command,
         };

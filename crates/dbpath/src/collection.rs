@@ -6,12 +6,12 @@
 use std::ops::Range;
 
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonFault};
+use headwater_oplog::raw::{self, BsonError};
 use rayon::prelude::*;
 
 use crate::definition::{Definition, field, is_collated};
 use crate::error::{Error, Result};
-use crate::index::{Doubt, Generator, KeyString, Keys, Multikey, Pattern, Sorter, Spec, record_id};
+use crate::index::{Generator, IndexKeyError, KeyString, Keys, Multikey, Pattern, Sorter, Spec, record_id};
 use crate::stream::Batch;
 use crate::table::{Blocks, Compressor, Finished, Layout, Table, pack};
 use crate::writer::Site;
@@ -23,7 +23,7 @@ pub struct Stored {
     pub documents: u64,
     pub bytes: u64,
     /// In the order of the definition.
-    pub indexes: Vec<Result<(Finished, Multikey), Doubt>>,
+    pub indexes: Vec<Result<(Finished, Multikey), IndexKeyError>>,
 }
 
 struct Index {
@@ -36,7 +36,7 @@ struct Index {
 struct Encoded {
     leaves: Blocks,
     last_key: Vec<u8>,
-    keys: Vec<Result<Keys, Doubt>>,
+    keys: Vec<Result<Keys, IndexKeyError>>,
 }
 
 /// A collection that is being written.
@@ -45,7 +45,7 @@ pub struct Collection<'a> {
     definition: Definition,
     layout: Layout,
     table: Table,
-    indexes: Vec<Result<Index, Doubt>>,
+    indexes: Vec<Result<Index, IndexKeyError>>,
     /// The batches of the next round, each with the record id of its first document.
     waiting: Vec<(u64, Batch)>,
     last_key: Vec<u8>,
@@ -160,7 +160,7 @@ impl<'a> Collection<'a> {
                 }
                 Layout::Oplog => {
                     let ts = raw::find(document, "ts")?.and_then(|ts| ts.timestamp());
-                    pack(&mut key.bytes, ts.ok_or(BsonFault::NoField("ts"))?);
+                    pack(&mut key.bytes, ts.ok_or(BsonError::NoField("ts"))?);
                 }
                 _ => {
                     pack(&mut key.bytes, number);
@@ -176,7 +176,7 @@ impl<'a> Collection<'a> {
         leaves.seal()?;
         let mut budget = limits::DBPATH_BATCH_KEYS_BYTES;
         let keys = self.indexes.iter().map(|index| {
-            let mut generator = Generator::new(&index.as_ref().map_err(Doubt::clone)?.pattern, budget);
+            let mut generator = Generator::new(&index.as_ref().map_err(IndexKeyError::clone)?.pattern, budget);
             for (document, record_id) in &rows {
                 generator.add(document, &record_ids[record_id.clone()])?;
             }
@@ -227,7 +227,12 @@ impl<'a> Collection<'a> {
     }
 
     /// Servers do not look for duplicates at their start, so this does.
-    fn write_index(&self, index: Index, spec: Spec<'_>, ident: &str) -> Result<Result<(Finished, Multikey), Doubt>> {
+    fn write_index(
+        &self,
+        index: Index,
+        spec: Spec<'_>,
+        ident: &str,
+    ) -> Result<Result<(Finished, Multikey), IndexKeyError>> {
         let Site { claim, watch, .. } = self.site;
         let mut table = Table::create(claim, ident, spec.layout())?;
         let is_clustered = matches!(self.layout, Layout::Clustered(_));
@@ -249,7 +254,7 @@ impl<'a> Collection<'a> {
             true if is_on_id => Err(self.unwritable("two documents have the same _id".to_owned())),
             true => {
                 claim.remove(&format!("{ident}.wt"))?;
-                Ok(Err(Doubt::Duplicate))
+                Ok(Err(IndexKeyError::Duplicate))
             }
             false => Ok(Ok((table.finish()?, index.multikey))),
         }

@@ -3,7 +3,7 @@
 use bson::spec::BinarySubtype;
 use bson::{Binary, RawArrayBuf, RawDocument, RawDocumentBuf, rawdoc};
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_oplog::raw::{self, BsonFault, Element};
+use headwater_oplog::raw::{self, BsonError, Element};
 
 use crate::error::Result;
 
@@ -48,8 +48,8 @@ impl Definition {
             indexes.push(RawDocumentBuf::from_bytes(index?.value.to_vec())?);
         }
         Ok(Definition {
-            namespace: Namespace::parse(document.get_str("ns")?).ok_or(BsonFault::NoField("ns"))?,
-            uuid: CollectionUuid(uuid.ok_or(BsonFault::NoField("uuid"))?),
+            namespace: Namespace::parse(document.get_str("ns")?).ok_or(BsonError::NoField("ns"))?,
+            uuid: CollectionUuid(uuid.ok_or(BsonError::NoField("uuid"))?),
             options: document.get_document("options")?.to_owned(),
             indexes,
         })

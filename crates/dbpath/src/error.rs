@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use headwater_oplog::raw::BsonFault;
+use headwater_oplog::raw::BsonError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -47,8 +47,8 @@ pub enum Error {
     File(#[from] std::io::Error),
 }
 
-impl From<BsonFault> for Error {
-    fn from(fault: BsonFault) -> Error {
+impl From<BsonError> for Error {
+    fn from(fault: BsonError) -> Error {
         Error::Bson(fault.to_string())
     }
 }

@@ -28,7 +28,7 @@ pub use catalog::{PENDING_INDEXES, SEARCH_INDEXES};
 pub use claim::{Claim, Finished, Unfinished};
 pub use definition::{Definition, derived_id};
 pub use error::Error;
-pub use index::{Doubt, foreseen_doubt};
+pub use index::{IndexKeyError, foreseen_doubt};
 pub use report::{Builder, UnwrittenIndex, Watch, Written};
 pub use seed::{Seed, term_after};
 pub use subdirectories::Subdirectories;

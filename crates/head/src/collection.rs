@@ -10,7 +10,7 @@ use bson::RawDocument;
 use bytes::Bytes;
 use headwater_model::{BlockId, CollectionUuid, Namespace};
 use headwater_oplog::collection::{is_temporary, shows_mixed_schema};
-use headwater_oplog::diff::DiffFault;
+use headwater_oplog::diff::DiffError;
 use headwater_oplog::raw;
 use headwater_oplog::record::Record;
 use headwater_protocol::agent::CollectionMeta;
@@ -297,7 +297,7 @@ impl Collection {
 
     /// Adds a record of a document. `running` is the collection's amount with it, if that is known. Returns by how many bytes the
     /// memory grew.
-    pub(crate) fn put(&mut self, key: Bytes, record: Record, running: Option<Amount>) -> Result<isize, DiffFault> {
+    pub(crate) fn put(&mut self, key: Bytes, record: Record, running: Option<Amount>) -> Result<isize, DiffError> {
         self.running = running;
         let before = self.active.bytes();
         self.active.put(key, record)?;

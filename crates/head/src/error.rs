@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use headwater_model::{BlockId, CollectionUuid, Namespace, Optime};
-use headwater_oplog::diff::DiffFault;
-use headwater_oplog::interpret::EntryFault;
+use headwater_oplog::diff::DiffError;
+use headwater_oplog::interpret::EntryError;
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw::BsonFault;
-use headwater_oplog::record::RecordFault;
+use headwater_oplog::raw::BsonError;
+use headwater_oplog::record::RecordError;
 use headwater_oplog::version::InvalidVersion;
 use headwater_store::objects::StoreError;
 
 use crate::loss::LostRange;
-use crate::tree::{Hole, NodeFault};
+use crate::tree::{Hole, NodeError};
 
 /// Reading or writing a head failed. The head itself is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub enum HeadError {
         /// The block.
         id: BlockId,
         /// What is wrong.
-        fault: NodeFault,
+        fault: NodeError,
     },
     /// A node and its parent disagree about the number of records.
     #[error(
@@ -55,7 +55,7 @@ pub enum HeadError {
         /// The collection.
         collection: CollectionUuid,
         /// What is wrong.
-        fault: RecordFault,
+        fault: RecordError,
     },
     /// A pending change cannot be applied to its document, so this collection differs from that of the source.
     #[error("a change of {key:?} in collection {collection} cannot be applied: {fault}; resync the replica set")]
@@ -65,14 +65,14 @@ pub enum HeadError {
         /// The document.
         key: DocumentKey,
         /// What is wrong.
-        fault: DiffFault,
+        fault: DiffError,
     },
     /// The version of the source cannot be parsed.
     #[error(transparent)]
     Version(#[from] InvalidVersion),
     /// An open transaction of the image cannot be resumed.
     #[error("the image's open transactions cannot be resumed: {0}")]
-    Transactions(#[from] EntryFault),
+    Transactions(#[from] EntryError),
     /// An entry failed half-way, so the contents of this head no longer belong to one optime.
     #[error("this head failed while it applied an entry: open it again from its last image")]
     Broken,
@@ -110,7 +110,7 @@ pub enum HeadError {
 }
 
 impl HeadError {
-    pub(crate) fn change(collection: CollectionUuid, key: &Bytes, fault: DiffFault) -> HeadError {
+    pub(crate) fn change(collection: CollectionUuid, key: &Bytes, fault: DiffError) -> HeadError {
         let key = DocumentKey(key.clone());
         HeadError::Change { collection, key, fault }
     }
@@ -142,13 +142,13 @@ impl HeadError {
 
 /// An entry was not applied.
 #[derive(Debug, thiserror::Error)]
-pub enum HeadFault {
+pub enum ApplyError {
     /// The entry cannot be interpreted. The head is unchanged.
     #[error(transparent)]
-    Entry(#[from] EntryFault),
+    Entry(#[from] EntryError),
     /// The entry is not valid BSON, or has no position. The head is unchanged.
     #[error("an oplog entry cannot be read: {0}")]
-    Unreadable(BsonFault),
+    Unreadable(BsonError),
     /// An effect of the entry does not fit the head's data. The head is broken: open it again from its last image.
     #[error("the oplog entry at {at} does not fit collection {collection}: {fault}; resync the replica set")]
     Effect {
@@ -157,7 +157,7 @@ pub enum HeadFault {
         /// The collection.
         collection: CollectionUuid,
         /// What is wrong.
-        fault: DiffFault,
+        fault: DiffError,
     },
     /// The head failed at an earlier entry: open it again from its last image.
     #[error("this head failed while it applied an entry: open it again from its last image")]

@@ -31,7 +31,7 @@ use crate::audit::{self, Audited, Sample};
 use crate::build::Built;
 use crate::catalog;
 use crate::collection::{Collection, Definition, Tally};
-use crate::error::{HeadError, HeadFault};
+use crate::error::{ApplyError, HeadError};
 use crate::image::{self, Image};
 use crate::live::{Counts, Live};
 use crate::repair::Corrections;
@@ -261,22 +261,22 @@ impl Head {
 
     /// Applies the next entry of the oplog. Entries at or before [`Head::applied`] are ignored, so a stream may begin
     /// early. A gap is not detected here.
-    pub fn apply(&mut self, entry: Bytes) -> Result<Optime, HeadFault> {
+    pub fn apply(&mut self, entry: Bytes) -> Result<Optime, ApplyError> {
         if self.broken {
-            return Err(HeadFault::Broken);
+            return Err(ApplyError::Broken);
         }
         // One pass reads position and fields. An entry that is skipped needs only its position.
         let read = Entry::read(&entry).ok().filter(|read| read.position.ts != Ts::ZERO);
         let at = match &read {
             Some(read) => read.position,
-            None => entry::position(&entry).map_err(HeadFault::Unreadable)?,
+            None => entry::position(&entry).map_err(ApplyError::Unreadable)?,
         };
         if at.ts <= self.applied.ts {
             let is_same_incarnation = at.ts != self.applied.ts || at.term == self.applied.term;
             return if is_same_incarnation {
                 Ok(at)
             } else {
-                Err(HeadFault::OtherIncarnation {
+                Err(ApplyError::OtherIncarnation {
                     applied: self.applied,
                     found: at,
                 })
@@ -295,7 +295,7 @@ impl Head {
                 None => self.interpreter.interpret(&entry, &mut effects),
             };
             let applied = interpreted
-                .map_err(HeadFault::from)
+                .map_err(ApplyError::from)
                 .and_then(|_| self.apply_effects(at, &mut effects));
             effects.clear();
             self.effects = effects;
@@ -314,9 +314,9 @@ impl Head {
 
     /// Applies commits early: their entries come after [`Head::applied`], but they belong to the checkpoint to be
     /// shown. When the head reaches these entries, they do nothing. Until then, [`Head::is_ahead`] is true.
-    pub fn commit_early(&mut self, commits: &[Bytes]) -> Result<(), HeadFault> {
+    pub fn commit_early(&mut self, commits: &[Bytes]) -> Result<(), ApplyError> {
         if self.broken {
-            return Err(HeadFault::Broken);
+            return Err(ApplyError::Broken);
         }
         for entry in commits {
             let mut effects = Vec::new();

@@ -15,7 +15,7 @@ use crate::tree::{Entry, Node, Root};
 
 /// A damaged or missing block of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BlockFault {
+pub struct BlockError {
     /// The block.
     pub id: BlockId,
     /// What is wrong.
@@ -36,13 +36,13 @@ pub struct Inspection {
     /// Raw bytes read.
     pub bytes: u64,
     /// The faults, at most one per block.
-    pub faults: Vec<BlockFault>,
+    pub faults: Vec<BlockError>,
 }
 
 impl Inspection {
     fn fault(&mut self, id: BlockId, detail: impl ToString) {
         if self.faults.iter().all(|known| known.id != id) {
-            self.faults.push(BlockFault {
+            self.faults.push(BlockError {
                 id,
                 detail: detail.to_string(),
             });

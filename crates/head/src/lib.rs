@@ -39,7 +39,7 @@ pub use audit::{Audited, Sample};
 pub use build::{Builder, Built, KeyRange, SlicePayload, SortedRun};
 pub use collection::Collection;
 pub use compact::{CompactionJob, CompactionResult, MissingDocument};
-pub use error::{HeadError, HeadFault};
+pub use error::{ApplyError, HeadError};
 pub use flush::{FlushJob, FlushResult};
 pub use head::{Begin, Count, Head, Keep, Purges, UnknownCollection};
 pub use image::{Image, ImageJob, Totals};

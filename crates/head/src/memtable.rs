@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use headwater_model::limits;
-use headwater_oplog::diff::DiffFault;
+use headwater_oplog::diff::DiffError;
 use headwater_oplog::record::{CappedOrder, PLAIN_DOCUMENT, Record};
 
 use self::appended::Appended;
@@ -81,7 +81,7 @@ impl Table {
     /// Composes a copy of a new record with the one that is there.
     ///
     /// After an error the document's record is missing, so the table must not be used further.
-    pub fn put(&mut self, key: Bytes, newer: Record) -> Result<(), DiffFault> {
+    pub fn put(&mut self, key: Bytes, newer: Record) -> Result<(), DiffError> {
         if let Record::Document { doc, place } = &newer
             && *place == CappedOrder::None
             && self.appended.takes(&key, doc)

@@ -15,7 +15,7 @@ mod without;
 mod writer;
 
 pub use cursor::{Cursor, Hole, Position};
-pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
+pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeError};
 pub use read_ahead::{Expected, Leaves};
 pub use without::without;
 pub use writer::TreeWriter;

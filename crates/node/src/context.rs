@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_cluster::{Control, NodeId};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::Objects;
 use parking_lot::Mutex;
@@ -74,7 +74,7 @@ impl NodeContext {
     }
 
     /// Fails if there is no such deployment.
-    pub fn known(&self, name: &DeploymentName) -> Result<(), Refusal> {
+    pub fn known(&self, name: &DeploymentName) -> Result<(), RequestError> {
         match self.control.state().deployments.contains_key(name) {
             true => Ok(()),
             false => Err(not_found("deployment", name)),
@@ -87,7 +87,7 @@ impl NodeContext {
     }
 
     /// The replica set of a deployment that has exactly one.
-    pub fn only_set(&self, name: &DeploymentName) -> Result<ReplicaSetId, Refusal> {
+    pub fn only_set(&self, name: &DeploymentName) -> Result<ReplicaSetId, RequestError> {
         self.known(name)?;
         let message = match &self.sets_of(name)[..] {
             [only] => return Ok(only.clone()),
@@ -100,6 +100,6 @@ impl NodeContext {
                 )
             }
         };
-        Err(Refusal::new(RefusalKind::Conflict, message))
+        Err(RequestError::new(RequestErrorKind::Conflict, message))
     }
 }

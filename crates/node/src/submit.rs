@@ -4,18 +4,18 @@ use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::trash::{Requester, TrashCommand};
 use headwater_cluster::{Command, Control, ControlError, Level, Response, State};
 use headwater_model::{KeyName, ReplicaSetId};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::context::NodeContext;
 
 /// Sends a command to the leader. When this returns, the command is durable and applied on this node.
-pub async fn submit(control: &Control, command: Command) -> Result<Response, Refusal> {
+pub async fn submit(control: &Control, command: Command) -> Result<Response, RequestError> {
     let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
     accepted(response)
 }
 
 /// Submits a user's command that may leave an entry in the trash, which then names the user's key.
-pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Result<Response, Refusal> {
+pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Result<Response, RequestError> {
     if ctx.control.state().level < Level::THIRD {
         return submit(&ctx.control, command).await;
     }
@@ -28,7 +28,12 @@ pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Re
 }
 
 /// Requests a check of a whole replica set.
-pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, asked_ms: i64) -> Result<u64, Refusal> {
+pub async fn ask_check(
+    ctx: &NodeContext,
+    set: &ReplicaSetId,
+    kind: CheckKind,
+    asked_ms: i64,
+) -> Result<u64, RequestError> {
     let command = Command::AskCheck {
         set: set.clone(),
         token: ctx.host.entropy.number(),
@@ -38,7 +43,10 @@ pub async fn ask_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, a
     };
     match submit(&ctx.control, command).await? {
         Response::CheckAsked { number } => Ok(number),
-        _ => Err(Refusal::new(RefusalKind::Internal, "the check was not given a number")),
+        _ => Err(RequestError::new(
+            RequestErrorKind::Internal,
+            "the check was not given a number",
+        )),
     }
 }
 
@@ -52,32 +60,32 @@ pub async fn ask_checks(ctx: &NodeContext, kind: CheckKind) {
 }
 
 /// The control state as it would be after a command. The command is not submitted.
-pub fn attempt(control: &Control, command: &Command) -> Result<State, Refusal> {
+pub fn attempt(control: &Control, command: &Command) -> Result<State, RequestError> {
     let (state, response) = control.attempt(command).map_err(|e| refusal_of(&e))?;
     accepted(response).map(|_| state)
 }
 
-fn accepted(response: Response) -> Result<Response, Refusal> {
+fn accepted(response: Response) -> Result<Response, RequestError> {
     match response {
-        Response::Refused { kind, message } => Err(Refusal::new(kind_of(kind), message)),
+        Response::Refused { kind, message } => Err(RequestError::new(kind_of(kind), message)),
         done => Ok(done),
     }
 }
 
-fn refusal_of(error: &ControlError) -> Refusal {
+fn refusal_of(error: &ControlError) -> RequestError {
     let kind = match error {
-        ControlError::TooNew(_) => RefusalKind::Conflict,
-        _ => RefusalKind::Unavailable,
+        ControlError::TooNew(_) => RequestErrorKind::Conflict,
+        _ => RequestErrorKind::Unavailable,
     };
-    Refusal::new(kind, error.to_string())
+    RequestError::new(kind, error.to_string())
 }
 
-fn kind_of(kind: headwater_cluster::RefusalKind) -> RefusalKind {
-    use headwater_cluster::RefusalKind as R;
+fn kind_of(kind: headwater_cluster::RejectionKind) -> RequestErrorKind {
+    use headwater_cluster::RejectionKind as R;
     match kind {
-        R::NotFound => RefusalKind::NotFound,
-        R::Conflict | R::OutOfOrder | R::NotReady => RefusalKind::Conflict,
-        R::Stale => RefusalKind::Stale,
-        R::Limit => RefusalKind::Invalid,
+        R::NotFound => RequestErrorKind::NotFound,
+        R::Conflict | R::OutOfOrder | R::NotReady => RequestErrorKind::Conflict,
+        R::Stale => RequestErrorKind::Stale,
+        R::Limit => RequestErrorKind::Invalid,
     }
 }

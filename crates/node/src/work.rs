@@ -32,7 +32,7 @@ impl NextStep {
 
 /// A step failed; the work is dropped, and built again after a pause.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum Fault {
+pub enum WorkError {
     /// The cause may pass by itself: retry with back-off.
     #[error("{0}")]
     Retry(String),
@@ -84,7 +84,7 @@ impl StoreAnswers {
 /// What an actor does, one step at a time.
 pub trait Work: Unpin + 'static {
     /// Does a piece of work. All effects must be safe to repeat, since a step may be interrupted anywhere.
-    fn step(&mut self) -> impl Future<Output = Result<NextStep, Fault>>;
+    fn step(&mut self) -> impl Future<Output = Result<NextStep, WorkError>>;
 
     /// The gauge of work whose steps can be long.
     fn gauge(&self) -> Option<Gauge> {

@@ -8,14 +8,14 @@ mod series;
 
 use bytes::Bytes;
 
-use crate::raw::{self, BsonFault, Element, kind};
+use crate::raw::{self, BsonError, Element, kind};
 
 pub use canonical::Canonical;
 pub use modify::{Modified, modified, with_pre_images};
 pub use series::{BUCKETS, Converted, SeriesForm, converted, is_time_series, names_buckets, shows_mixed_schema};
 
 /// The index specs of a new collection, from its options and the spec in its `create` entry.
-pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<Bytes>, BsonFault> {
+pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<Bytes>, BsonError> {
     if let Some(spec) = id_index {
         return Ok(vec![Bytes::copy_from_slice(spec)]);
     }
@@ -41,7 +41,7 @@ fn id_index_v1() -> Bytes {
 }
 
 /// The options after a rename: without `temp`, unless the collection stays temporary.
-pub fn renamed(options: &Bytes, stay_temp: bool) -> Result<Bytes, BsonFault> {
+pub fn renamed(options: &Bytes, stay_temp: bool) -> Result<Bytes, BsonError> {
     if stay_temp {
         return Ok(options.clone());
     }
@@ -49,18 +49,18 @@ pub fn renamed(options: &Bytes, stay_temp: bool) -> Result<Bytes, BsonFault> {
 }
 
 /// Whether the collection is temporary, and so left out of a restore.
-pub fn is_temporary(options: &[u8]) -> Result<bool, BsonFault> {
+pub fn is_temporary(options: &[u8]) -> Result<bool, BsonError> {
     Ok(raw::find(options, "temp")?.is_some_and(|temp| temp.is_true()))
 }
 
 /// The name of an index spec. Servers accept any bytes as a name.
-pub fn index_name(spec: &[u8]) -> Result<&[u8], BsonFault> {
+pub fn index_name(spec: &[u8]) -> Result<&[u8], BsonError> {
     let name = raw::find(spec, "name")?.and_then(|name| name.text());
-    name.ok_or(BsonFault::NoField("name"))
+    name.ok_or(BsonError::NoField("name"))
 }
 
 /// Adds the specs whose names are not taken.
-pub fn add_indexes(indexes: &mut Vec<Bytes>, specs: &[Bytes]) -> Result<(), BsonFault> {
+pub fn add_indexes(indexes: &mut Vec<Bytes>, specs: &[Bytes]) -> Result<(), BsonError> {
     for spec in specs {
         if position(indexes, index_name(spec)?)?.is_none() {
             indexes.push(Bytes::copy_from_slice(spec));
@@ -70,14 +70,14 @@ pub fn add_indexes(indexes: &mut Vec<Bytes>, specs: &[Bytes]) -> Result<(), Bson
 }
 
 /// Removes the index with this name, if there is one.
-pub fn drop_index(indexes: &mut Vec<Bytes>, name: &[u8]) -> Result<(), BsonFault> {
+pub fn drop_index(indexes: &mut Vec<Bytes>, name: &[u8]) -> Result<(), BsonError> {
     if let Some(at) = position(indexes, name)? {
         indexes.remove(at);
     }
     Ok(())
 }
 
-fn position(indexes: &[Bytes], name: &[u8]) -> Result<Option<usize>, BsonFault> {
+fn position(indexes: &[Bytes], name: &[u8]) -> Result<Option<usize>, BsonError> {
     for (at, spec) in indexes.iter().enumerate() {
         if index_name(spec)? == name {
             return Ok(Some(at));
@@ -97,7 +97,7 @@ pub struct Capped {
 
 impl Capped {
     /// The bounds in these options; `None` when the collection is not capped.
-    pub fn of(options: &[u8]) -> Result<Option<Capped>, BsonFault> {
+    pub fn of(options: &[u8]) -> Result<Option<Capped>, BsonError> {
         if !raw::find(options, "capped")?.is_some_and(|capped| capped.is_true()) {
             return Ok(None);
         }
@@ -105,7 +105,7 @@ impl Capped {
             let number = raw::find(options, name)?
                 .and_then(|number| number.number())
                 .unwrap_or(0);
-            Ok::<_, BsonFault>(u64::try_from(number).unwrap_or(0))
+            Ok::<_, BsonError>(u64::try_from(number).unwrap_or(0))
         };
         Ok(Some(Capped {
             // The server rounds the requested size in the same way.

@@ -5,14 +5,14 @@ pub mod v2;
 
 pub use v1::NameOrder;
 
-use crate::raw::BsonFault;
+use crate::raw::BsonError;
 
 /// An update cannot be applied. The server did apply it, so the backup differs from the source and needs a new initial sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DiffFault {
+pub enum DiffError {
     /// The diff or the document is not valid BSON, or the result would be larger than a document may be.
     #[error(transparent)]
-    Bson(#[from] BsonFault),
+    Bson(#[from] BsonError),
     /// The diff has an invalid structure.
     #[error("malformed update: {0}")]
     Grammar(&'static str),

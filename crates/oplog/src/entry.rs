@@ -2,7 +2,7 @@
 
 use headwater_model::{CollectionUuid, Optime, Ts};
 
-use crate::raw::{self, BsonFault, Element};
+use crate::raw::{self, BsonError, Element};
 
 /// An oplog entry, or an operation within an `applyOps`, as slices of its bytes.
 ///
@@ -81,7 +81,7 @@ pub enum Op<'a> {
 
 impl<'a> Entry<'a> {
     /// Reads an entry or an inner operation.
-    pub fn read(bytes: &'a [u8]) -> Result<Self, BsonFault> {
+    pub fn read(bytes: &'a [u8]) -> Result<Self, BsonError> {
         let mut entry = Entry {
             position: Optime::ZERO,
             op: Op::Unknown(&[]),
@@ -104,24 +104,24 @@ impl<'a> Entry<'a> {
             entry.take(field?)?;
         }
         if entry.o.is_empty() {
-            return Err(BsonFault::NoField("o"));
+            return Err(BsonError::NoField("o"));
         }
         Ok(entry)
     }
 
-    fn take(&mut self, field: Element<'a>) -> Result<(), BsonFault> {
+    fn take(&mut self, field: Element<'a>) -> Result<(), BsonError> {
         match field.name {
             b"op" => self.op = Op::of(field.text()),
             b"ns" => self.ns = field.text().unwrap_or_default(),
             b"ui" => self.collection = field.uuid().map(CollectionUuid),
-            b"o" => self.o = field.document().ok_or(BsonFault::NoField("o"))?,
+            b"o" => self.o = field.document().ok_or(BsonError::NoField("o"))?,
             b"o2" => self.o2 = field.document(),
-            b"ts" => self.position.ts = Ts(field.timestamp().ok_or(BsonFault::NoField("ts"))?),
-            b"t" => self.position.term = field.number().ok_or(BsonFault::NoField("t"))?,
+            b"ts" => self.position.ts = Ts(field.timestamp().ok_or(BsonError::NoField("ts"))?),
+            b"t" => self.position.term = field.number().ok_or(BsonError::NoField("t"))?,
             b"lsid" => self.lsid = field.document(),
             b"txnNumber" => self.txn_number = field.number(),
             b"prevOpTime" => {
-                let inner = field.document().ok_or(BsonFault::NoField("prevOpTime"))?;
+                let inner = field.document().ok_or(BsonError::NoField("prevOpTime"))?;
                 self.previous = raw::find(inner, "ts")?.and_then(|ts| ts.timestamp()).map(Ts);
             }
             b"b" => self.upsert = field.bool(),
@@ -148,8 +148,8 @@ impl<'a> Entry<'a> {
     }
 
     /// The name of a command: the first field of `o`.
-    pub fn command(&self) -> Result<Element<'a>, BsonFault> {
-        raw::elements(self.o).next().ok_or(BsonFault::NoField("o"))?
+    pub fn command(&self) -> Result<Element<'a>, BsonError> {
+        raw::elements(self.o).next().ok_or(BsonError::NoField("o"))?
     }
 }
 
@@ -179,7 +179,7 @@ impl<'a> Op<'a> {
 }
 
 /// Reads only the optime of an entry. An entry without a term (protocol version 0) has -1.
-pub fn position(entry: &[u8]) -> Result<Optime, BsonFault> {
+pub fn position(entry: &[u8]) -> Result<Optime, BsonError> {
     let (mut ts, mut term) = (None, None);
     for field in raw::elements(entry) {
         let field = field?;
@@ -192,5 +192,5 @@ pub fn position(entry: &[u8]) -> Result<Optime, BsonFault> {
             return Ok(Optime::new(Ts(ts), term));
         }
     }
-    Ok(Optime::new(Ts(ts.ok_or(BsonFault::NoField("ts"))?), -1))
+    Ok(Optime::new(Ts(ts.ok_or(BsonError::NoField("ts"))?), -1))
 }

@@ -10,7 +10,7 @@ use headwater_model::{Namespace, NamespaceFilter};
 
 use crate::effect::Effect;
 use crate::entry::{Entry, Op};
-use crate::raw::{self, BsonFault, EMPTY_DOCUMENT, Element, Writer, kind};
+use crate::raw::{self, BsonError, EMPTY_DOCUMENT, Element, Writer, kind};
 
 /// The field of an entry that has the filter.
 pub(crate) const FIELD: &[u8] = b"headwaterFilter";
@@ -20,10 +20,10 @@ const OMITTED: &[u8] = b"\x0f\0\0\0\x08omitted\0\x01\0";
 const OMITTED_INSERT: &[u8] = b"\x14\0\0\0\x02omitted\0\x02\0\0\0i\0\0";
 /// The BSON string `n`.
 const NOOP: &[u8] = b"\x02\0\0\0n\0";
-const UNREADABLE: BsonFault = BsonFault::NoField("headwaterFilter");
+const UNREADABLE: BsonError = BsonError::NoField("headwaterFilter");
 
 /// An entry, or an operation within one, without what the filter leaves out.
-pub fn apply<'a>(filter: &NamespaceFilter, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, BsonFault> {
+pub fn apply<'a>(filter: &NamespaceFilter, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, BsonError> {
     if filter.is_empty() {
         return Ok(bytes.into());
     }
@@ -52,7 +52,7 @@ pub fn apply<'a>(filter: &NamespaceFilter, bytes: &'a [u8]) -> Result<Cow<'a, [u
 }
 
 /// The entry with the filter that holds from it on.
-pub fn announce(filter: &NamespaceFilter, entry: &[u8]) -> Result<Vec<u8>, BsonFault> {
+pub fn announce(filter: &NamespaceFilter, entry: &[u8]) -> Result<Vec<u8>, BsonError> {
     let mut out = Vec::new();
     let writer = Writer::begin(&mut out);
     for field in raw::elements(entry) {
@@ -64,7 +64,7 @@ pub fn announce(filter: &NamespaceFilter, entry: &[u8]) -> Result<Vec<u8>, BsonF
 }
 
 /// The filter that [`announce`] has added to an entry.
-pub fn announced(entry: &Entry<'_>) -> Result<Option<NamespaceFilter>, BsonFault> {
+pub fn announced(entry: &Entry<'_>) -> Result<Option<NamespaceFilter>, BsonError> {
     entry
         .filter
         .map(|filter| bson::deserialize_from_slice(filter).map_err(|_| UNREADABLE))
@@ -86,8 +86,8 @@ fn replaced<'a>(field: Element<'a>, name: &[u8], value: &'a [u8]) -> Cow<'a, [u8
 /// A copy of a document in which each field has another value of its type, or is removed.
 fn mapped<'a>(
     document: &'a [u8],
-    value: impl Fn(Element<'a>) -> Result<Option<Cow<'a, [u8]>>, BsonFault>,
-) -> Result<Vec<u8>, BsonFault> {
+    value: impl Fn(Element<'a>) -> Result<Option<Cow<'a, [u8]>>, BsonError>,
+) -> Result<Vec<u8>, BsonError> {
     let mut out = Vec::new();
     let writer = Writer::begin(&mut out);
     for field in raw::elements(document) {

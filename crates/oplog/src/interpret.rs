@@ -12,11 +12,11 @@ use bytes::Bytes;
 use headwater_model::{Namespace, Optime, Ts};
 
 use crate::collection::names_buckets;
-use crate::diff::{DiffFault, NameOrder};
+use crate::diff::{DiffError, NameOrder};
 use crate::effect::Effect;
 use crate::entry::{Entry, Op, position};
 use crate::filter::omission;
-use crate::raw::BsonFault;
+use crate::raw::BsonError;
 use crate::source::Source;
 use crate::version::SourceVersion;
 
@@ -27,7 +27,7 @@ use transactions::OpenTransactions;
 /// the replica set needs a new initial sync.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the oplog entry at {at}, from MongoDB {version} or later, cannot be interpreted: {what}")]
-pub struct EntryFault {
+pub struct EntryError {
     /// The entry; [`Optime::ZERO`] if it cannot even be read.
     pub at: Optime,
     /// The lowest version that the source can have.
@@ -41,10 +41,10 @@ pub struct EntryFault {
 pub enum EntryProblem {
     /// The entry or a document in it is damaged, or lacks a field.
     #[error(transparent)]
-    Bson(#[from] BsonFault),
+    Bson(#[from] BsonError),
     /// An update that is invalid, or that cannot be replayed.
     #[error(transparent)]
-    Update(#[from] DiffFault),
+    Update(#[from] DiffError),
     /// An operation that this version does not know.
     #[error("the unknown kind of operation {0:?}; a newer version of this program may support it")]
     UnknownOperation(String),
@@ -96,7 +96,7 @@ impl Interpreter {
     }
 
     /// Restores the state in which [`Interpreter::open_entries`] returned these entries.
-    pub fn resume(version: SourceVersion, open_entries: Vec<Bytes>) -> Result<Self, EntryFault> {
+    pub fn resume(version: SourceVersion, open_entries: Vec<Bytes>) -> Result<Self, EntryError> {
         let mut interpreter = Interpreter::new(version);
         for entry in &open_entries {
             let read = Entry::read(entry).map_err(|fault| interpreter.unreadable(entry, fault))?;
@@ -127,7 +127,7 @@ impl Interpreter {
     }
 
     /// Appends the effects of the entry to `effects`. After an error, nothing is appended and the interpreter is unchanged.
-    pub fn interpret(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<Optime, EntryFault> {
+    pub fn interpret(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<Optime, EntryError> {
         let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
         self.interpret_read(entry, &read, effects)
     }
@@ -138,7 +138,7 @@ impl Interpreter {
         entry: &Bytes,
         read: &Entry<'_>,
         effects: &mut Vec<Effect>,
-    ) -> Result<Optime, EntryFault> {
+    ) -> Result<Optime, EntryError> {
         let before = effects.len();
         let done = match read.op {
             Op::Noop | Op::Storage => {
@@ -158,7 +158,7 @@ impl Interpreter {
     }
 
     /// Records an entry whose effects the data already include. Only transactions that commit later matter.
-    pub fn remember(&mut self, entry: &Bytes) -> Result<Optime, EntryFault> {
+    pub fn remember(&mut self, entry: &Bytes) -> Result<Optime, EntryError> {
         let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
         if read.op == Op::Command {
             let recorded = transactions::is_part_of_chain(&read).and_then(|is_part| match is_part {
@@ -180,7 +180,7 @@ impl Interpreter {
 
     /// Appends the effects of a commit before its entry is reached, for a checkpoint that includes it. The entry itself
     /// then has none.
-    pub fn commit_early(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<(), EntryFault> {
+    pub fn commit_early(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<(), EntryError> {
         let before = effects.len();
         let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
         let mut done = || -> Result<(), EntryProblem> {
@@ -285,7 +285,7 @@ impl Interpreter {
 
     /// Whether updates within this `applyOps` create documents that do not exist, unless an update says otherwise. Only
     /// those of a user do, on servers before 8.1. Such an entry is in no transaction, and no other belongs to it.
-    fn upserts(&self, entry: &Entry<'_>) -> Result<bool, BsonFault> {
+    fn upserts(&self, entry: &Entry<'_>) -> Result<bool, BsonError> {
         let says = crate::raw::find(entry.o, "alwaysUpsert")?.is_none_or(|always| always.is_true());
         let is_users = entry.txn_number.is_none() && entry.previous.is_none();
         Ok(says && is_users && self.source.at_least().lets_apply_ops_upsert())
@@ -298,12 +298,12 @@ impl Interpreter {
         operation.op == Op::Update && self.source.at_least().major >= 8 && names_buckets(operation.ns)
     }
 
-    fn fault(&self, at: Optime, what: EntryProblem) -> EntryFault {
+    fn fault(&self, at: Optime, what: EntryProblem) -> EntryError {
         let version = self.source.at_least();
-        EntryFault { at, version, what }
+        EntryError { at, version, what }
     }
 
-    fn unreadable(&self, entry: &[u8], fault: BsonFault) -> EntryFault {
+    fn unreadable(&self, entry: &[u8], fault: BsonError) -> EntryError {
         self.fault(position(entry).unwrap_or(Optime::ZERO), fault.into())
     }
 }

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use headwater_model::limits;
 
 pub use self::decimal::{Decimal, floor_double};
-use crate::raw::{self, BsonFault, kind};
+use crate::raw::{self, BsonError, kind};
 
 /// The key of a document within its collection. Sorts like the server's `_id` index.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,7 +34,7 @@ pub struct DocumentKey(pub Bytes);
 
 impl DocumentKey {
     /// The key of an `_id` with this type and these value bytes.
-    pub fn of_id(kind: u8, value: &[u8]) -> Result<Self, BsonFault> {
+    pub fn of_id(kind: u8, value: &[u8]) -> Result<Self, BsonError> {
         if kind == kind::OBJECT_ID && value.len() == 12 {
             let mut bytes = [class(kind::OBJECT_ID); 13];
             bytes[1..].copy_from_slice(value);
@@ -46,14 +46,14 @@ impl DocumentKey {
     }
 
     /// The key of a document's `_id`, which can be at any position.
-    pub fn of_document(document: &[u8]) -> Result<Self, BsonFault> {
+    pub fn of_document(document: &[u8]) -> Result<Self, BsonError> {
         let id = raw::id_of(document)?;
         DocumentKey::of_id(id.kind, id.value)
     }
 
     /// Appends the key of a document, to collect many keys in one buffer. After an error, a part of the key may be there.
     #[inline]
-    pub fn append(out: &mut Vec<u8>, document: &[u8]) -> Result<(), BsonFault> {
+    pub fn append(out: &mut Vec<u8>, document: &[u8]) -> Result<(), BsonError> {
         // Most documents begin so, and an initial sync asks twice for the key of each.
         if let Some([_, _, _, _, kind::OBJECT_ID, b'_', b'i', b'd', 0, id @ .., _]) = document.first_chunk::<22>() {
             out.push(class(kind::OBJECT_ID));
@@ -110,16 +110,16 @@ pub const fn class(kind: u8) -> u8 {
     }
 }
 
-fn value_key(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonFault> {
+fn value_key(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonError> {
     // The length of the value is checked here once, so the functions below can rely on it.
     if raw::value_length(kind, value)? != value.len() {
-        return Err(BsonFault::Truncated);
+        return Err(BsonError::Truncated);
     }
     out.push(class(kind));
     payload(out, kind, value, depth)
 }
 
-fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonFault> {
+fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<(), BsonError> {
     match kind {
         kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => number::payload(out, kind, value)?,
         kind::STRING | kind::SYMBOL | kind::CODE => text(out, &value[4..value.len() - 1]),
@@ -139,10 +139,10 @@ fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<()
             out.extend_from_slice(&value[4..]);
         }
         kind::CODE_WITH_SCOPE => {
-            let code = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonFault::Truncated)?;
-            let end = code.checked_add(8).ok_or(BsonFault::Truncated)?;
-            text(out, value.get(8..end.saturating_sub(1)).ok_or(BsonFault::Truncated)?);
-            members(out, value.get(end..).ok_or(BsonFault::Truncated)?, true, depth)?;
+            let code = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonError::Truncated)?;
+            let end = code.checked_add(8).ok_or(BsonError::Truncated)?;
+            text(out, value.get(8..end.saturating_sub(1)).ok_or(BsonError::Truncated)?);
+            members(out, value.get(end..).ok_or(BsonError::Truncated)?, true, depth)?;
         }
         // For ObjectId, bool and regex the value bytes sort correctly; minKey, undefined, null and maxKey have no value.
         _ => out.extend_from_slice(value),
@@ -150,9 +150,9 @@ fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8], depth: usize) -> Result<()
     Ok(())
 }
 
-fn members(out: &mut Vec<u8>, value: &[u8], named: bool, depth: usize) -> Result<(), BsonFault> {
+fn members(out: &mut Vec<u8>, value: &[u8], named: bool, depth: usize) -> Result<(), BsonError> {
     if depth >= limits::BSON_MAX_DEPTH {
-        return Err(BsonFault::TooDeep);
+        return Err(BsonError::TooDeep);
     }
     for element in raw::elements(value) {
         let element = element?;
@@ -177,6 +177,6 @@ fn text(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&[0, 0]);
 }
 
-fn fixed<const N: usize>(value: &[u8]) -> Result<[u8; N], BsonFault> {
-    value.try_into().map_err(|_| BsonFault::Truncated)
+fn fixed<const N: usize>(value: &[u8]) -> Result<[u8; N], BsonError> {
+    value.try_into().map_err(|_| BsonError::Truncated)
 }

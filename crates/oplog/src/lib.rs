@@ -18,7 +18,7 @@ pub mod validate;
 pub mod version;
 
 pub use effect::Effect;
-pub use interpret::{EntryFault, EntryProblem, Interpreter};
+pub use interpret::{EntryError, EntryProblem, Interpreter};
 pub use key::DocumentKey;
 pub use record::{CappedOrder, Change, ChangeBody, Record, ResolvedRecord};
 pub use source::{Compatibility, Source};

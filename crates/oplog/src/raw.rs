@@ -38,7 +38,7 @@ pub mod kind {
 
 /// Why bytes are not a BSON document. The data are damaged, so they must be copied from the source again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BsonFault {
+pub enum BsonError {
     /// The bytes end before the document does.
     #[error("BSON ends too early")]
     Truncated,
@@ -142,7 +142,7 @@ impl<'a> Element<'a> {
 #[derive(Clone, Debug)]
 pub struct Elements<'a> {
     rest: &'a [u8],
-    fault: Option<BsonFault>,
+    fault: Option<BsonError>,
 }
 
 /// The elements of a document or array, which is given as all its bytes.
@@ -158,27 +158,27 @@ pub fn elements(document: &[u8]) -> Elements<'_> {
 }
 
 #[inline]
-fn body(document: &[u8]) -> Result<&[u8], BsonFault> {
+fn body(document: &[u8]) -> Result<&[u8], BsonError> {
     let length = length_at(document, 0)?;
     if document.len() < 5 || usize::try_from(length) != Ok(document.len()) {
-        return Err(BsonFault::Length(length));
+        return Err(BsonError::Length(length));
     }
     match document.split_last() {
         Some((0, front)) => Ok(&front[4..]),
-        _ => Err(BsonFault::Unterminated),
+        _ => Err(BsonError::Unterminated),
     }
 }
 
 impl<'a> Elements<'a> {
     // Inlined at every call: returning an element through memory takes longer than finding it.
     #[inline(always)]
-    fn step(&mut self) -> Result<Element<'a>, BsonFault> {
-        let (&kind, rest) = self.rest.split_first().ok_or(BsonFault::Truncated)?;
-        let end = zero_in(rest).ok_or(BsonFault::Unterminated)?;
+    fn step(&mut self) -> Result<Element<'a>, BsonError> {
+        let (&kind, rest) = self.rest.split_first().ok_or(BsonError::Truncated)?;
+        let end = zero_in(rest).ok_or(BsonError::Unterminated)?;
         let (name, rest) = (&rest[..end], &rest[end + 1..]);
         let length = value_length(kind, rest)?;
         if length > rest.len() {
-            return Err(BsonFault::Truncated);
+            return Err(BsonError::Truncated);
         }
         let (value, rest) = rest.split_at(length);
         self.rest = rest;
@@ -187,7 +187,7 @@ impl<'a> Elements<'a> {
 }
 
 impl<'a> Iterator for Elements<'a> {
-    type Item = Result<Element<'a>, BsonFault>;
+    type Item = Result<Element<'a>, BsonError>;
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
@@ -224,11 +224,11 @@ fn zero_in(bytes: &[u8]) -> Option<usize> {
 
 /// How many bytes a value of this type takes at the beginning of `bytes`. This may be more than there are.
 #[inline(always)]
-pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonFault> {
+pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonError> {
     let counted = |least: i32, extra: usize| {
         let length = length_at(bytes, 0)?;
         if length < least {
-            Err(BsonFault::Length(length))
+            Err(BsonError::Length(length))
         } else {
             Ok(length as usize + extra)
         }
@@ -244,26 +244,26 @@ pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonFault> {
         kind::BOOL => Ok(1),
         kind::REGEX => {
             let mut zeros = bytes.iter().enumerate().filter(|(_, b)| **b == 0).map(|(at, _)| at);
-            zeros.nth(1).map(|at| at + 1).ok_or(BsonFault::Unterminated)
+            zeros.nth(1).map(|at| at + 1).ok_or(BsonError::Unterminated)
         }
         kind::DB_POINTER => counted(1, 16),
         kind::INT32 => Ok(4),
         kind::DECIMAL128 => Ok(16),
-        other => Err(BsonFault::Kind(other)),
+        other => Err(BsonError::Kind(other)),
     }
 }
 
 #[inline]
-pub(crate) fn length_at(bytes: &[u8], at: usize) -> Result<i32, BsonFault> {
+pub(crate) fn length_at(bytes: &[u8], at: usize) -> Result<i32, BsonError> {
     let four = bytes
         .get(at..at + 4)
         .and_then(|b| b.try_into().ok())
-        .ok_or(BsonFault::Truncated)?;
+        .ok_or(BsonError::Truncated)?;
     Ok(i32::from_le_bytes(four))
 }
 
 /// The first element with this name.
-pub fn find<'a>(document: &'a [u8], name: &str) -> Result<Option<Element<'a>>, BsonFault> {
+pub fn find<'a>(document: &'a [u8], name: &str) -> Result<Option<Element<'a>>, BsonError> {
     for element in elements(document) {
         let element = element?;
         if element.name == name.as_bytes() {
@@ -274,17 +274,17 @@ pub fn find<'a>(document: &'a [u8], name: &str) -> Result<Option<Element<'a>>, B
 }
 
 /// The `_id` of a document, at any position.
-pub fn id_of(document: &[u8]) -> Result<Element<'_>, BsonFault> {
-    find(document, "_id")?.ok_or(BsonFault::NoField("_id"))
+pub fn id_of(document: &[u8]) -> Result<Element<'_>, BsonError> {
+    find(document, "_id")?.ok_or(BsonError::NoField("_id"))
 }
 
 /// Splits the first document from the documents that follow it, as they are stored in a slice.
 #[inline]
-pub fn split_document(bytes: &[u8]) -> Result<(&[u8], &[u8]), BsonFault> {
+pub fn split_document(bytes: &[u8]) -> Result<(&[u8], &[u8]), BsonError> {
     let length = length_at(bytes, 0)?;
     match usize::try_from(length) {
-        Ok(n) if n >= 5 => bytes.split_at_checked(n).ok_or(BsonFault::Truncated),
-        _ => Err(BsonFault::Length(length)),
+        Ok(n) if n >= 5 => bytes.split_at_checked(n).ok_or(BsonError::Truncated),
+        _ => Err(BsonError::Length(length)),
     }
 }
 

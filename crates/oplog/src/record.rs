@@ -13,10 +13,10 @@ mod layout;
 
 use bytes::Bytes;
 
-use crate::diff::{DiffFault, NameOrder, v1, v2};
-use crate::raw::{self, BsonFault, Writer};
+use crate::diff::{DiffError, NameOrder, v1, v2};
+use crate::raw::{self, BsonError, Writer};
 
-pub use layout::{DOCUMENT as PLAIN_DOCUMENT, RecordFault};
+pub use layout::{DOCUMENT as PLAIN_DOCUMENT, RecordError};
 
 /// What one layer holds for one document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +109,7 @@ pub enum ResolvedRecord {
 
 impl Change {
     /// The document after the update.
-    pub fn apply(&self, document: &[u8]) -> Result<Bytes, DiffFault> {
+    pub fn apply(&self, document: &[u8]) -> Result<Bytes, DiffError> {
         let after = match &self.body {
             ChangeBody::V2(diff) => v2::apply(document, diff)?,
             ChangeBody::V1 { modifiers, order } => v1::apply(document, modifiers, *order)?,
@@ -119,7 +119,7 @@ impl Change {
     }
 }
 
-fn replace_except_id(document: &[u8], body: &[u8]) -> Result<Vec<u8>, BsonFault> {
+fn replace_except_id(document: &[u8], body: &[u8]) -> Result<Vec<u8>, BsonError> {
     let id = raw::id_of(document)?;
     let mut out = Vec::with_capacity(body.len() + id.value.len() + 5);
     let writer = Writer::begin(&mut out);
@@ -133,7 +133,7 @@ fn replace_except_id(document: &[u8], body: &[u8]) -> Result<Vec<u8>, BsonFault>
 
 impl Record {
     /// Combines two records of the same document. Fails only if an update cannot be applied to the document.
-    pub fn compose(older: Record, newer: Record) -> Result<Record, DiffFault> {
+    pub fn compose(older: Record, newer: Record) -> Result<Record, DiffError> {
         Ok(match (older, newer) {
             (_, Record::Deleted) => Record::Deleted,
             (Record::Document { doc, place }, Record::Changes(changes)) => Record::Document {
@@ -172,7 +172,7 @@ impl Record {
     }
 
     /// The result if no older layer has the document.
-    pub fn resolve(self) -> Result<ResolvedRecord, DiffFault> {
+    pub fn resolve(self) -> Result<ResolvedRecord, DiffError> {
         Ok(match self {
             Record::Document { doc, place } => ResolvedRecord::Document {
                 doc,
@@ -245,12 +245,12 @@ impl Change {
     }
 }
 
-fn apply_all(doc: Bytes, changes: &[Change]) -> Result<Bytes, DiffFault> {
+fn apply_all(doc: Bytes, changes: &[Change]) -> Result<Bytes, DiffError> {
     changes.iter().try_fold(doc, |doc, change| change.apply(&doc))
 }
 
 /// The document that the changes create if there is none: it starts with the first upsert.
-fn begun(changes: &[Change]) -> Result<Option<(Bytes, CappedOrder)>, DiffFault> {
+fn begun(changes: &[Change]) -> Result<Option<(Bytes, CappedOrder)>, DiffError> {
     for (at, change) in changes.iter().enumerate() {
         if let Some(start) = &change.upsert {
             return Ok(Some((apply_all(start.clone(), &changes[at..])?, change.place)));

@@ -2,21 +2,21 @@
 
 use headwater_model::limits;
 
-pub use crate::raw::BsonFault;
+pub use crate::raw::BsonError;
 use crate::raw::{self, kind};
 
 /// Checks a whole document: lengths, terminators, types, names, texts, depth and size.
 ///
 /// Names and texts need not be UTF-8, only properly terminated: servers store what clients once wrote, and a backup
 /// must keep it.
-pub fn document(bytes: &[u8]) -> Result<(), BsonFault> {
+pub fn document(bytes: &[u8]) -> Result<(), BsonError> {
     if bytes.len() > limits::BSON_MAX_BYTES {
-        return Err(BsonFault::TooLarge(bytes.len()));
+        return Err(BsonError::TooLarge(bytes.len()));
     }
     elements(bytes, 1)
 }
 
-fn elements(document: &[u8], depth: usize) -> Result<(), BsonFault> {
+fn elements(document: &[u8], depth: usize) -> Result<(), BsonError> {
     for element in raw::elements(document) {
         let element = element?;
         let inner = match element.kind {
@@ -28,30 +28,30 @@ fn elements(document: &[u8], depth: usize) -> Result<(), BsonFault> {
             }
         };
         if depth >= limits::BSON_MAX_DEPTH {
-            return Err(BsonFault::TooDeep);
+            return Err(BsonError::TooDeep);
         }
         elements(inner, depth + 1)?;
     }
     Ok(())
 }
 
-fn scalar(kind: u8, value: &[u8]) -> Result<(), BsonFault> {
+fn scalar(kind: u8, value: &[u8]) -> Result<(), BsonError> {
     match kind {
-        kind::STRING | kind::CODE | kind::SYMBOL if value.last() != Some(&0) => Err(BsonFault::Unterminated),
-        kind::DB_POINTER if value.get(value.len().wrapping_sub(13)) != Some(&0) => Err(BsonFault::Unterminated),
-        kind::BOOL if value[0] > 1 => Err(BsonFault::Bool(value[0])),
+        kind::STRING | kind::CODE | kind::SYMBOL if value.last() != Some(&0) => Err(BsonError::Unterminated),
+        kind::DB_POINTER if value.get(value.len().wrapping_sub(13)) != Some(&0) => Err(BsonError::Unterminated),
+        kind::BOOL if value[0] > 1 => Err(BsonError::Bool(value[0])),
         _ => Ok(()),
     }
 }
 
 /// The scope document of a code with scope. The three lengths of such a value must agree.
-fn scope(value: &[u8]) -> Result<&[u8], BsonFault> {
+fn scope(value: &[u8]) -> Result<&[u8], BsonError> {
     let code = raw::length_at(value, 4)?;
     let end = usize::try_from(code).ok().filter(|code| *code > 0).map(|code| code + 8);
     match end.and_then(|end| Some((*value.get(end - 1)?, value.get(end..)?))) {
         Some((0, scope)) => Ok(scope),
-        Some(_) => Err(BsonFault::Unterminated),
-        None => Err(BsonFault::Length(code)),
+        Some(_) => Err(BsonError::Unterminated),
+        None => Err(BsonError::Length(code)),
     }
 }
 
@@ -85,9 +85,9 @@ mod tests {
             assert_eq!(document(&nested(limits::BSON_MAX_DEPTH, kind)), Ok(()));
             assert_eq!(
                 document(&nested(limits::BSON_MAX_DEPTH + 1, kind)),
-                Err(BsonFault::TooDeep)
+                Err(BsonError::TooDeep)
             );
-            assert_eq!(document(&nested(10_000, kind)), Err(BsonFault::TooDeep));
+            assert_eq!(document(&nested(10_000, kind)), Err(BsonError::TooDeep));
         }
     }
 
@@ -115,16 +115,16 @@ mod tests {
 
     #[test]
     fn damaged_values_are_named() {
-        assert_eq!(document(b"\x09\0\0\0\x08a\0\x02\0"), Err(BsonFault::Bool(2)));
+        assert_eq!(document(b"\x09\0\0\0\x08a\0\x02\0"), Err(BsonError::Bool(2)));
         assert_eq!(
             document(b"\x0d\0\0\0\x02a\0\x01\0\0\0\x01\0"),
-            Err(BsonFault::Unterminated)
+            Err(BsonError::Unterminated)
         );
-        assert_eq!(document(b"\x08\0\0\0\x20a\0\0"), Err(BsonFault::Kind(0x20)));
-        assert_eq!(document(b"\x08\0\0\0\x0aab\0"), Err(BsonFault::Unterminated));
+        assert_eq!(document(b"\x08\0\0\0\x20a\0\0"), Err(BsonError::Kind(0x20)));
+        assert_eq!(document(b"\x08\0\0\0\x0aab\0"), Err(BsonError::Unterminated));
         assert_eq!(
             document(b"\x0c\0\0\0\x02a\0\xff\xff\xff\x7f\0"),
-            Err(BsonFault::Truncated)
+            Err(BsonError::Truncated)
         );
     }
 }

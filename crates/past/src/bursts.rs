@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::{Namespace, Ts, limits};
 use headwater_oplog::record::Record;
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::incidents::{Incident, IncidentPart};
 use headwater_protocol::past::{Burst, DocumentDiff, Operation};
 use headwater_protocol::undo::Selection;
@@ -150,7 +150,7 @@ pub struct Bursts {
 
 impl Bursts {
     /// Counts a change.
-    pub fn add(&mut self, event: Event, runs: &Runs) -> Result<(), Refusal> {
+    pub fn add(&mut self, event: Event, runs: &Runs) -> Result<(), RequestError> {
         if event.operation == Operation::Drop {
             self.drops.push((event.namespace, event.at));
         } else {
@@ -175,7 +175,7 @@ impl Bursts {
         start: &Dataset,
         selector: &Selector,
         runs: &Runs,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let (mut reader, names) = (histories.read(), start.names_by_uuid());
         for (uuid, trail) in &histories.trails {
             let mut documents = start.by_key_of(names.get(uuid).copied())?;
@@ -203,7 +203,7 @@ impl Bursts {
         Ok(())
     }
 
-    fn limit_memory(&mut self) -> Result<(), Refusal> {
+    fn limit_memory(&mut self) -> Result<(), RequestError> {
         if self.bytes > limits::PAST_MEMORY_MAX_BYTES / 2 && !std::mem::replace(&mut self.is_coarse, true) {
             self.forget_paths(|kind| kind.has_session);
         }

@@ -9,7 +9,7 @@ use headwater_head::difference::Lookup;
 use headwater_head::{Collection, Count, HeadError, Scan};
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 use headwater_restore::materialize::PointInTimeData;
@@ -44,7 +44,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    pub fn lookup(&self) -> Result<Lookup<'_>, Refusal> {
+    pub fn lookup(&self) -> Result<Lookup<'_>, RequestError> {
         self.data.head().lookup(self.uuid).map_err(unreadable)
     }
 
@@ -52,9 +52,9 @@ impl Part {
         self.data.head().collection(self.uuid)
     }
 
-    fn owns(&self, document: &[u8]) -> Result<bool, Refusal> {
+    fn owns(&self, document: &[u8]) -> Result<bool, RequestError> {
         let Some(table) = &self.table else { return Ok(true) };
-        Ok(table.owner(document).map_err(Refusal::internal)? == Some(&self.shard))
+        Ok(table.owner(document).map_err(RequestError::internal)? == Some(&self.shard))
     }
 }
 
@@ -113,7 +113,7 @@ impl Dataset {
     }
 
     /// Sends the instant and the warnings about it.
-    pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
+    pub async fn announce(&self, out: &Lines) -> Result<(), RequestError> {
         out.send(PastLine::At(self.at.into())).await?;
         for doubt in self.doubts.iter().chain(&self.remarks) {
             out.remark(doubt.clone()).await?;
@@ -122,7 +122,7 @@ impl Dataset {
     }
 
     /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
-    pub(super) async fn size(&self, name: &Namespace) -> Result<Count, Refusal> {
+    pub(super) async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
         self.require_whole(name)?;
         let mut sum = Count {
             is_exact: true,
@@ -163,7 +163,7 @@ impl Dataset {
     }
 
     /// Fails if the backup lacks the documents of a collection, on any shard.
-    pub(super) fn require_whole(&self, name: &Namespace) -> Result<(), Refusal> {
+    pub(super) fn require_whole(&self, name: &Namespace) -> Result<(), RequestError> {
         let mut parts = self.parts(name).iter().filter_map(Part::collection);
         if parts.any(Collection::is_partial) {
             return Err(unreadable(HeadError::Partial(name.clone())));
@@ -177,18 +177,18 @@ impl Dataset {
     }
 
     /// Like [`Dataset::definition`], with a refusal that says what else has the name.
-    pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, Refusal> {
+    pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, RequestError> {
         self.require_whole(name)?;
         if let Some(collection) = self.definition(name) {
             return Ok(collection);
         }
         for member in &self.members {
-            let found = views(&**member).await.map_err(Refusal::internal)?;
+            let found = views(&**member).await.map_err(RequestError::internal)?;
             if let Some((_, lost)) = found.lost.iter().find(|(db, _)| *db == name.db) {
-                return Err(Refusal::new(RefusalKind::NotRestorable, lost.to_string()));
+                return Err(RequestError::new(RequestErrorKind::NotRestorable, lost.to_string()));
             }
             if let Some(view) = found.views.iter().find(|view| view.namespace == *name) {
-                return Err(Refusal::invalid(format!(
+                return Err(RequestError::invalid(format!(
                     "{name} is a view or a time series; its data are in {}.{}, and `headwater open` computes views",
                     name.db, view.view_on
                 )));
@@ -198,17 +198,17 @@ impl Dataset {
             "there is no collection {name} at {}; `headwater changes --op create,drop,rename` shows when it existed",
             self.at
         );
-        Err(Refusal::new(RefusalKind::NotFound, message))
+        Err(RequestError::new(RequestErrorKind::NotFound, message))
     }
 
     /// Reads documents of a collection by key. A collection that does not exist has none.
-    pub fn by_key(&self, name: &Namespace) -> Result<ByKey<'_>, Refusal> {
+    pub fn by_key(&self, name: &Namespace) -> Result<ByKey<'_>, RequestError> {
         let parts = self.parts(name).iter().map(|part| Ok((part, part.lookup()?)));
         parts.collect::<Result<_, _>>().map(ByKey)
     }
 
     /// Like [`Dataset::by_key`]; without a name there are no documents.
-    pub(super) fn by_key_of(&self, name: Option<&Namespace>) -> Result<ByKey<'_>, Refusal> {
+    pub(super) fn by_key_of(&self, name: Option<&Namespace>) -> Result<ByKey<'_>, RequestError> {
         name.map_or(Ok(ByKey(Vec::new())), |name| self.by_key(name))
     }
 
@@ -218,7 +218,7 @@ impl Dataset {
         name: &Namespace,
         mut range: KeyRange,
         after: Option<Place>,
-    ) -> Result<InOrder<'_>, Refusal> {
+    ) -> Result<InOrder<'_>, RequestError> {
         range.from = range.from.max(after.as_ref().map(|(key, _)| key.clone()));
         let is_done = range.to.is_some() && range.to < range.from;
         let mut scans = Vec::new();
@@ -241,7 +241,7 @@ pub struct ByKey<'a>(Vec<(&'a Part, Lookup<'a>)>);
 
 impl ByKey<'_> {
     /// The documents with this key. There can be several, because `_id` is unique only within a shard.
-    pub async fn get(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, Refusal> {
+    pub async fn get(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, RequestError> {
         let mut found = Vec::new();
         for (part, lookup) in &mut self.0 {
             if let Some(document) = lookup.get(key).await.map_err(unreadable)?
@@ -269,7 +269,7 @@ pub(super) struct InOrder<'a> {
 }
 
 impl InOrder<'_> {
-    pub async fn next(&mut self) -> Result<Option<(Place, Bytes)>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<(Place, Bytes)>, RequestError> {
         // A block has many documents, and a filter can take long for each.
         tokio::task::coop::consume_budget().await;
         while let Some(number) = self.behind.pop() {

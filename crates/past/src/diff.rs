@@ -8,7 +8,7 @@ use headwater_head::difference::Candidates;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Canonical;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
 use headwater_restore::naming::Namespaces;
 
@@ -57,7 +57,7 @@ pub(super) struct Differences<'a> {
 }
 
 impl<'a> Differences<'a> {
-    pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, Refusal> {
+    pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, RequestError> {
         let (old, new) = (from.parts(name), to.parts(name));
         let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
         let has_same_chunks = from.chunks(name) == to.chunks(name);
@@ -92,7 +92,7 @@ impl<'a> Differences<'a> {
         !self.found.is_empty()
     }
 
-    pub async fn next(&mut self) -> Result<Option<Difference>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<Difference>, RequestError> {
         while self.found.is_empty()
             && let Some(key) = self.candidates.next().await.map_err(unreadable)?
         {
@@ -119,7 +119,7 @@ pub async fn run(
     show: bool,
     progress: &mut Progress,
     out: &Lines,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let (mut chosen, lacking) = chosen(names, from.names().chain(to.names()), &[from, to])?;
     if let Some((reached, ..)) = &progress.0 {
         chosen.retain(|name| *name >= reached);
@@ -172,11 +172,11 @@ pub(super) fn chosen<'a>(
     names: &Namespaces,
     all: impl Iterator<Item = &'a Namespace>,
     sides: &[&Dataset],
-) -> Result<(BTreeSet<&'a Namespace>, Option<String>), Refusal> {
+) -> Result<(BTreeSet<&'a Namespace>, Option<String>), RequestError> {
     let mut chosen: BTreeSet<&Namespace> = all.filter(|name| names.contains(name)).collect();
     if chosen.is_empty() && *names != Namespaces::OfUsers {
         let message = "--ns matches no collection on either side; check its spelling";
-        return Err(Refusal::new(RefusalKind::NotFound, message));
+        return Err(RequestError::new(RequestErrorKind::NotFound, message));
     }
     let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_whole(name));
     let lacking = Vec::from_iter(chosen.extract_if(.., |name| require(name).is_err()));
@@ -210,7 +210,7 @@ impl<'a> Report<'a> {
         Report { summary, show, out }
     }
 
-    pub async fn add(&mut self, difference: &Difference) -> Result<(), Refusal> {
+    pub async fn add(&mut self, difference: &Difference) -> Result<(), RequestError> {
         match difference.operation() {
             Operation::Insert => self.summary.added += 1,
             Operation::Delete => self.summary.removed += 1,
@@ -227,7 +227,7 @@ impl<'a> Report<'a> {
         self.out.send(PastLine::Difference(shown)).await
     }
 
-    pub async fn finish(self) -> Result<(), Refusal> {
+    pub async fn finish(self) -> Result<(), RequestError> {
         let summary = self.summary;
         if summary.added + summary.removed + summary.changed == 0 && summary.definition.is_empty() {
             return Ok(());

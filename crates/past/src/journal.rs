@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_restore::naming::Namespaces;
 use headwater_store::blocks::Blocks;
@@ -61,13 +61,15 @@ pub(super) struct Step {
 
 impl Step {
     /// The document afterwards.
-    pub fn apply(&self, before: &Option<Bytes>) -> Result<Option<Bytes>, Refusal> {
+    pub fn apply(&self, before: &Option<Bytes>) -> Result<Option<Bytes>, RequestError> {
         match &self.record {
             Record::Document { doc, .. } => Ok(Some(doc.clone())),
             Record::Deleted => Ok(None),
             Record::Changes(changes) => changes.iter().try_fold(before.clone(), |old, change| {
                 let old = old.as_ref().or(change.upsert.as_ref());
-                old.map(|old| change.apply(old)).transpose().map_err(Refusal::internal)
+                old.map(|old| change.apply(old))
+                    .transpose()
+                    .map_err(RequestError::internal)
             }),
         }
     }
@@ -88,7 +90,7 @@ impl Step {
         out
     }
 
-    fn decode(key: &[u8], mut value: Bytes) -> Result<Step, Refusal> {
+    fn decode(key: &[u8], mut value: Bytes) -> Result<Step, RequestError> {
         Ok(Step {
             at: Ts((&key[key.len() - TIME_BYTES..]).get_u64()),
             operation: OPERATIONS[usize::from(value.get_u8())],
@@ -100,7 +102,7 @@ impl Step {
                 number: value.get_i64(),
                 is_transaction: value.get_u8() == 1,
             }),
-            record: Record::decode_shared(&value).map_err(Refusal::internal)?,
+            record: Record::decode_shared(&value).map_err(RequestError::internal)?,
         })
     }
 }
@@ -139,7 +141,7 @@ impl Journal {
     }
 
     /// Adds a change. Those of one replica set must come in their order.
-    pub async fn add(&mut self, event: Event, member: u32, is_candidate: bool) -> Result<(), Refusal> {
+    pub async fn add(&mut self, event: Event, member: u32, is_candidate: bool) -> Result<(), RequestError> {
         let Event {
             at,
             operation,
@@ -202,7 +204,7 @@ pub struct Histories {
 
 impl Histories {
     /// The collections whose documents are needed, by all names that they had.
-    pub fn names(&self) -> Result<Namespaces, Refusal> {
+    pub fn names(&self) -> Result<Namespaces, RequestError> {
         named(self.trails.values().flat_map(|trail| &trail.names))
     }
 
@@ -216,10 +218,10 @@ impl Histories {
 }
 
 /// A choice that has these names. A star in one of them only widens it.
-pub(super) fn named<'a>(names: impl Iterator<Item = &'a Namespace>) -> Result<Namespaces, Refusal> {
+pub(super) fn named<'a>(names: impl Iterator<Item = &'a Namespace>) -> Result<Namespaces, RequestError> {
     match &Vec::from_iter(names.map(Namespace::to_string).collect::<BTreeSet<_>>())[..] {
         [] => Ok(Namespaces::Nothing),
-        names => Namespaces::parse(names).map_err(Refusal::internal),
+        names => Namespaces::parse(names).map_err(RequestError::internal),
     }
 }
 
@@ -234,7 +236,7 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Goes to the next document of a collection.
-    pub async fn next_document(&mut self, collection: CollectionUuid) -> Result<Option<DocumentKey>, Refusal> {
+    pub async fn next_document(&mut self, collection: CollectionUuid) -> Result<Option<DocumentKey>, RequestError> {
         self.ahead.clear();
         let previous = self.prefix.take();
         while let Some(key) = self.rows.peek().await? {
@@ -251,7 +253,7 @@ impl Reader<'_> {
     }
 
     /// Whether the document has a candidate, or too many changes to tell. If not, it need not be read.
-    pub async fn may_be_selected(&mut self) -> Result<bool, Refusal> {
+    pub async fn may_be_selected(&mut self) -> Result<bool, RequestError> {
         let mut bytes = 0;
         while let Some(step) = self.read().await? {
             bytes += step.record.weight();
@@ -264,14 +266,14 @@ impl Reader<'_> {
         Ok(false)
     }
 
-    async fn read(&mut self) -> Result<Option<Step>, Refusal> {
+    async fn read(&mut self) -> Result<Option<Step>, RequestError> {
         let Some(prefix) = &self.prefix else { return Ok(None) };
         let row = self.rows.next_with(prefix).await?;
         row.map(|(key, value)| Step::decode(&key, value)).transpose()
     }
 
     /// The next change of the document.
-    pub async fn next_step(&mut self) -> Result<Option<Step>, Refusal> {
+    pub async fn next_step(&mut self) -> Result<Option<Step>, RequestError> {
         match self.ahead.pop_front() {
             None => self.read().await,
             step => Ok(step),
@@ -279,7 +281,7 @@ impl Reader<'_> {
     }
 
     /// The next changes of the document that became visible together; empty after the last.
-    pub async fn next_commit(&mut self) -> Result<Vec<Step>, Refusal> {
+    pub async fn next_commit(&mut self) -> Result<Vec<Step>, RequestError> {
         let (mut steps, mut bytes) = (Vec::<Step>::new(), 0);
         while let Some(step) = self.next_step().await? {
             if steps.first().is_some_and(|first| first.at != step.at) {

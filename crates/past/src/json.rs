@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_oplog::raw::{self, Element, kind};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::DocumentDiff;
 use headwater_restore::definitions;
 use headwater_restore::dump::json;
@@ -17,14 +17,14 @@ const BRIEF_CHARACTERS: usize = 100;
 const EXAMPLE_FIELDS: usize = 10;
 
 /// A document in the relaxed form, which has plain numbers and readable dates.
-pub(super) fn relaxed(document: &[u8]) -> Result<String, Refusal> {
+pub(super) fn relaxed(document: &[u8]) -> Result<String, RequestError> {
     text(document, false)
 }
 
 /// A document in the canonical or the relaxed form.
-pub(super) fn text(document: &[u8], canonical: bool) -> Result<String, Refusal> {
+pub(super) fn text(document: &[u8], canonical: bool) -> Result<String, RequestError> {
     let mut out = String::with_capacity(document.len());
-    value(&mut out, whole(document), canonical).map_err(Refusal::internal)?;
+    value(&mut out, whole(document), canonical).map_err(RequestError::internal)?;
     Ok(out)
 }
 
@@ -102,7 +102,7 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
     }
 }
 
-fn value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), raw::BsonFault> {
+fn value(out: &mut String, element: Element<'_>, canonical: bool) -> Result<(), raw::BsonError> {
     match element.kind {
         kind::DOCUMENT | kind::ARRAY => {
             let is_array = element.kind == kind::ARRAY;

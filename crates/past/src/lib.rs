@@ -9,7 +9,7 @@
 //! * [`writer`]: the writes of undo and rewind; [`runs`]: how those are found in the oplog.
 //! * [`meter`]: counts what a request reads.
 //!
-//! Every error here ends a user's request and is never retried, so errors are [`Refusal`]s.
+//! Every error here ends a user's request and is never retried, so errors are [`RequestError`]s.
 
 pub mod bursts;
 pub mod dataset;
@@ -41,7 +41,7 @@ use headwater_head::HeadError;
 use headwater_model::{Namespace, limits, readable};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw::{Element, kind};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{BsonBatch, PastLine};
 use headwater_query::Filter;
 use headwater_restore::naming::Namespaces;
@@ -59,7 +59,7 @@ pub trait Resumable: Send + Sync {
     fn keys(&self, dataset: Option<&Dataset>) -> Option<BTreeSet<DocumentKey>>;
 
     /// Does the remaining work. After an error of the stores it can be called with another dataset of the same instant.
-    fn resume(&mut self, dataset: &Dataset, out: &Lines) -> impl Future<Output = Result<(), Refusal>> + Send;
+    fn resume(&mut self, dataset: &Dataset, out: &Lines) -> impl Future<Output = Result<(), RequestError>> + Send;
 }
 
 /// Takes the lines of an answer.
@@ -68,7 +68,7 @@ pub struct Lines(pub mpsc::Sender<PastLine>);
 impl Lines {
     /// Sends a line; waits while the reader is behind. Small documents queue up, so that threads need not switch for each. Any other
     /// line may have 16 MiB, and so waits until the queue is empty.
-    pub async fn send(&self, line: PastLine) -> Result<(), Refusal> {
+    pub async fn send(&self, line: PastLine) -> Result<(), RequestError> {
         const SMALL_BYTES: usize = 16 << 10;
         let is_small = matches!(&line, PastLine::Document(text) if text.len() <= SMALL_BYTES);
         let places = self
@@ -79,10 +79,10 @@ impl Lines {
             .ok()
             .and_then(|mut places| places.next())
             .map(|place| place.send(line));
-        sent.ok_or_else(|| Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end"))
+        sent.ok_or_else(|| RequestError::new(RequestErrorKind::Conflict, "the reader disconnected before the end"))
     }
 
-    async fn batch(&self, documents: Vec<u8>, resume_token: Option<String>) -> Result<(), Refusal> {
+    async fn batch(&self, documents: Vec<u8>, resume_token: Option<String>) -> Result<(), RequestError> {
         let batch = BsonBatch {
             bytes: documents.len() as u64,
             resume_token,
@@ -92,15 +92,15 @@ impl Lines {
     }
 
     /// Sends a remark.
-    pub async fn remark(&self, text: String) -> Result<(), Refusal> {
+    pub async fn remark(&self, text: String) -> Result<(), RequestError> {
         self.send(PastLine::Remark(text)).await
     }
 }
 
 /// Parses the name of one collection.
-pub fn namespace(text: &str) -> Result<Namespace, Refusal> {
+pub fn namespace(text: &str) -> Result<Namespace, RequestError> {
     Namespace::parse(text)
-        .ok_or_else(|| Refusal::invalid(format!("{text:?} is not a collection name; write db.collection")))
+        .ok_or_else(|| RequestError::invalid(format!("{text:?} is not a collection name; write db.collection")))
 }
 
 /// The keys of all documents that can match, if a filter names a few values of `_id`.
@@ -123,23 +123,23 @@ fn whole(document: &[u8]) -> Element<'_> {
     }
 }
 
-fn unreadable(error: HeadError) -> Refusal {
+fn unreadable(error: HeadError) -> RequestError {
     match error {
         HeadError::Store(error) => error.into(),
         lost @ (HeadError::Lost { .. } | HeadError::Partial(_)) => {
-            Refusal::new(RefusalKind::NotRestorable, lost.to_string())
+            RequestError::new(RequestErrorKind::NotRestorable, lost.to_string())
         }
-        other => Refusal::internal(other),
+        other => RequestError::internal(other),
     }
 }
 
 /// Refuses a request that holds too much in memory.
-fn check_memory(bytes: usize, what: &str, cure: &str) -> Result<(), Refusal> {
+fn check_memory(bytes: usize, what: &str, cure: &str) -> Result<(), RequestError> {
     if bytes <= limits::PAST_MEMORY_MAX_BYTES {
         return Ok(());
     }
     let most = readable::bytes(limits::PAST_MEMORY_MAX_BYTES as u64);
-    Err(Refusal::invalid(format!(
+    Err(RequestError::invalid(format!(
         "{what} need more than {most} of memory; {cure}"
     )))
 }

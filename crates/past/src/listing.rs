@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bson::{Uuid, doc};
 use headwater_head::Count;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 use headwater_restore::definitions;
@@ -32,7 +32,7 @@ impl Resumable for Listing {
     }
 
     /// It sends nothing before it has read everything, so it can begin again.
-    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         let mut all = Vec::new();
         let mut add = |definition: &[u8]| {
             all.extend_from_slice(definition);
@@ -58,7 +58,7 @@ impl Resumable for Listing {
             } else {
                 Count::default()
             };
-            let collection = described(found, size).map_err(Refusal::internal)?;
+            let collection = described(found, size).map_err(RequestError::internal)?;
             if collection.is_temporary() {
                 continue;
             }
@@ -70,7 +70,9 @@ impl Resumable for Listing {
                 "count": collection.documents as i64,
                 "size": collection.bytes as i64,
             };
-            add(definitions::encode(&definition).map_err(Refusal::internal)?.as_bytes())?;
+            add(definitions::encode(&definition)
+                .map_err(RequestError::internal)?
+                .as_bytes())?;
             if name.coll == "system.views" {
                 let mut views = dataset.in_order(name, KeyRange::ALL, None)?;
                 while let Some((_, view)) = views.next().await? {

@@ -9,10 +9,10 @@ use futures::stream::BoxStream;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, DeploymentName, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::definitions;
 use headwater_restore::load::data_collection::DataCollection;
-use headwater_restore::load::{LoadFault, Server, Target};
+use headwater_restore::load::{LoadError, Server, Target};
 use headwater_restore::naming::Namespaces;
 
 use super::diff::Defined;
@@ -58,10 +58,10 @@ impl LiveDatabase {
         uri: &str,
         is_cluster: bool,
         role: &'static str,
-    ) -> Result<LiveDatabase, Refusal> {
+    ) -> Result<LiveDatabase, RequestError> {
         let target = Target::connect_to_inspect(deployment, uri)
             .await
-            .map_err(Refusal::invalid)?;
+            .map_err(RequestError::invalid)?;
         let live = LiveDatabase {
             target,
             role,
@@ -73,8 +73,8 @@ impl LiveDatabase {
             (false, true) => "is a router, and one replica set is read; pass its address in --to-uri",
             _ => return Ok(live),
         };
-        Err(Refusal::new(
-            RefusalKind::Conflict,
+        Err(RequestError::new(
+            RequestErrorKind::Conflict,
             format!("{} {cure}", live.target.shown()),
         ))
     }
@@ -85,17 +85,17 @@ impl LiveDatabase {
     }
 
     /// Asks who answers.
-    pub async fn server(&self) -> Result<Server, Refusal> {
+    pub async fn server(&self) -> Result<Server, RequestError> {
         self.target.server().await.map_err(|fault| self.explained(fault))
     }
 
-    pub(super) async fn hello(&self) -> Result<Document, Refusal> {
+    pub(super) async fn hello(&self) -> Result<Document, RequestError> {
         let reply = self.target.try_run("admin", &doc! { "hello": 1 }).await;
         reply.map_err(|error| self.refusal("a connection", &error))
     }
 
     /// The UUID of a collection; `None` if it does not exist.
-    pub async fn uuid(&self, Namespace { db, coll }: &Namespace) -> Result<Option<CollectionUuid>, Refusal> {
+    pub async fn uuid(&self, Namespace { db, coll }: &Namespace) -> Result<Option<CollectionUuid>, RequestError> {
         let listed = self
             .list(db, doc! { "listCollections": 1, "filter": { "name": coll } })
             .await?;
@@ -103,7 +103,7 @@ impl LiveDatabase {
     }
 
     /// The position of the last write of the replica sets that have the documents of a collection.
-    pub async fn last_write(&self, name: &Namespace) -> Result<Ts, Refusal> {
+    pub async fn last_write(&self, name: &Namespace) -> Result<Ts, RequestError> {
         let last = if self.is_cluster {
             // A router asks every shard with a chunk for the count, and answers with the latest of their positions.
             let reply = self.target.try_run(&name.db, &doc! { "count": &name.coll }).await;
@@ -118,18 +118,18 @@ impl LiveDatabase {
         };
         last.map(Ts::from).map_err(|_| {
             let message = "the server at --to-uri is not a member of a replica set; pass the address of the source";
-            Refusal::new(RefusalKind::Conflict, message)
+            RequestError::new(RequestErrorKind::Conflict, message)
         })
     }
 
     /// The collections of users that have these names.
-    pub(super) async fn collections(&self, names: &Namespaces) -> Result<BTreeMap<Namespace, Listed>, Refusal> {
+    pub(super) async fn collections(&self, names: &Namespaces) -> Result<BTreeMap<Namespace, Listed>, RequestError> {
         // Without the last field, a database that the user may not read would look like a dropped one.
         let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
         let reply = self.target.try_run("admin", &command).await;
         let reply = reply.map_err(|error| self.refusal("listDatabases", &error))?;
         let mut found = BTreeMap::new();
-        for database in reply.get_array("databases").map_err(Refusal::internal)? {
+        for database in reply.get_array("databases").map_err(RequestError::internal)? {
             let name = database
                 .as_document()
                 .and_then(|database| database.get_str("name").ok());
@@ -145,13 +145,13 @@ impl LiveDatabase {
         Ok(found)
     }
 
-    pub(super) async fn defined(&self, collection: &Listed) -> Result<Defined, Refusal> {
+    pub(super) async fn defined(&self, collection: &Listed) -> Result<Defined, RequestError> {
         let Listed { uuid, data, options } = collection;
         let indexes = self
             .list(&data.name.db, data.reading(doc! { "listIndexes": &data.name.coll }))
             .await?;
         let indexes: Result<Vec<RawDocumentBuf>, String> = indexes.iter().map(definitions::encode).collect();
-        let indexes = indexes.map_err(Refusal::internal)?;
+        let indexes = indexes.map_err(RequestError::internal)?;
         Ok((
             *uuid,
             Canonical::of(options.as_bytes(), indexes.iter().map(|index| index.as_bytes())),
@@ -163,7 +163,7 @@ impl LiveDatabase {
         &'a self,
         collection: &'a Listed,
         meter: &'a Meter,
-    ) -> Result<BoxStream<'a, Result<Bytes, Refusal>>, Refusal> {
+    ) -> Result<BoxStream<'a, Result<Bytes, RequestError>>, RequestError> {
         let name = &collection.data.name;
         let find = doc! {
             "find": &name.coll, "sort": { "_id": 1 }, "collation": { "locale": "simple" }, "allowDiskUse": true,
@@ -183,31 +183,31 @@ impl LiveDatabase {
         Ok(documents.boxed())
     }
 
-    pub(super) async fn list(&self, db: &str, command: Document) -> Result<Vec<Document>, Refusal> {
+    pub(super) async fn list(&self, db: &str, command: Document) -> Result<Vec<Document>, RequestError> {
         let listed = self.target.listed(db, &command).await;
         listed.map_err(|error| self.refusal(&format!("a listing of {db}"), &error))
     }
 
-    pub(super) fn refusal(&self, what: &str, error: &mongodb::error::Error) -> Refusal {
+    pub(super) fn refusal(&self, what: &str, error: &mongodb::error::Error) -> RequestError {
         self.explained(self.target.fault(what, error))
     }
 
-    pub(super) fn explained(&self, fault: LoadFault) -> Refusal {
+    pub(super) fn explained(&self, fault: LoadError) -> RequestError {
         match fault {
-            LoadFault::Unreachable { target, detail } => {
+            LoadError::Unreachable { target, detail } => {
                 let message =
                     format!("{target} cannot be reached: {detail}; the daemon must reach the address in --to-uri");
-                Refusal::new(RefusalKind::Unavailable, message)
+                RequestError::new(RequestErrorKind::Unavailable, message)
             }
             // The advice of a load names roles that a reader does not need.
-            LoadFault::Unauthorized { what, detail, .. } => {
+            LoadError::Unauthorized { what, detail, .. } => {
                 let role = self.role;
                 let message = format!(
                     "the server does not allow {what}: {detail}; specify a user with the role {role} in --to-uri"
                 );
-                Refusal::new(RefusalKind::Conflict, message)
+                RequestError::new(RequestErrorKind::Conflict, message)
             }
-            other => Refusal::new(RefusalKind::Conflict, other.to_string()),
+            other => RequestError::new(RequestErrorKind::Conflict, other.to_string()),
         }
     }
 }

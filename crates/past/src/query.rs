@@ -6,7 +6,7 @@ use bson::{RawDocument, RawDocumentBuf};
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{PastLine, QueryRequest};
 use headwater_query::{Collation, Context, Filter, Projection, QueryError, Sort, Sorted, parse_document};
 use headwater_restore::naming::Namespaces;
@@ -36,14 +36,14 @@ pub(super) fn parsed<T>(
     what: &str,
     text: &str,
     parse: impl FnOnce(&RawDocumentBuf) -> Result<T, QueryError>,
-) -> Result<T, Refusal> {
+) -> Result<T, RequestError> {
     let parsed = parse_document(text).and_then(|document| parse(&document));
-    parsed.map_err(|error| Refusal::invalid(format!("the {what} cannot be used: {error}")))
+    parsed.map_err(|error| RequestError::invalid(format!("the {what} cannot be used: {error}")))
 }
 
 impl Query {
     /// Checks a request before anything is read.
-    pub fn new(request: QueryRequest) -> Result<Query, Refusal> {
+    pub fn new(request: QueryRequest) -> Result<Query, RequestError> {
         let query = Query {
             namespace: namespace(&request.namespace)?,
             place: None,
@@ -56,20 +56,19 @@ impl Query {
     }
 
     /// `dataset` gives the default collation and the version of MongoDB.
-    fn compile(&self, dataset: Option<&Dataset>) -> Result<Compiled, Refusal> {
+    fn compile(&self, dataset: Option<&Dataset>) -> Result<Compiled, RequestError> {
         let collection = dataset.and_then(|dataset| dataset.definition(&self.namespace));
         let default = collection.and_then(|known| raw::find(known.options(), "collation").ok()??.document());
         let request = &self.request;
         let collation = match (&request.collation, default) {
             (Some(text), _) => parsed("collation", text, |spec| Collation::parse(spec))?,
-            (None, Some(spec)) => {
-                Collation::parse(RawDocument::from_bytes(spec).map_err(Refusal::internal)?).map_err(|error| {
+            (None, Some(spec)) => Collation::parse(RawDocument::from_bytes(spec).map_err(RequestError::internal)?)
+                .map_err(|error| {
                     let name = &self.namespace;
-                    Refusal::invalid(format!(
+                    RequestError::invalid(format!(
                         "the collation of {name} cannot be used: {error}; pass another one with --collation"
                     ))
-                })?
-            }
+                })?,
             (None, None) => Collation::simple(),
         };
         let member = dataset.and_then(|dataset| dataset.members.first());
@@ -85,7 +84,7 @@ impl Query {
         })
     }
 
-    async fn send(&self, document: &[u8], out: &Lines) -> Result<(), Refusal> {
+    async fn send(&self, document: &[u8], out: &Lines) -> Result<(), RequestError> {
         out.send(PastLine::Document(json::text(document, self.request.canonical)?))
             .await
     }
@@ -101,19 +100,23 @@ impl Resumable for Query {
     }
 
     /// Sends the documents, and then their number.
-    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         let options = dataset.require(&self.namespace).await?.options();
         let Compiled {
             filter,
             projection,
             sort,
         } = self.compile(Some(dataset))?;
-        if raw::find(options, "timeseries").map_err(Refusal::internal)?.is_some() && self.place.is_none() {
+        if raw::find(options, "timeseries")
+            .map_err(RequestError::internal)?
+            .is_some()
+            && self.place.is_none()
+        {
             out.remark("these documents are the buckets of a time series, not its measurements".to_owned())
                 .await?;
         }
         let project = |document: &[u8]| match &projection {
-            Some(projection) => projection.apply(document).map_err(Refusal::invalid),
+            Some(projection) => projection.apply(document).map_err(RequestError::invalid),
             None => Ok(document.to_vec()),
         };
         let limit = self.request.limit.unwrap_or(u64::MAX);
@@ -123,14 +126,16 @@ impl Resumable for Query {
                 && let Some((place, document)) = documents.next().await?
             {
                 self.place = Some(place);
-                if !filter.matches(&document).map_err(Refusal::invalid)? {
+                if !filter.matches(&document).map_err(RequestError::invalid)? {
                     continue;
                 }
                 self.found += 1;
                 match &sort {
                     Some(sort) => {
-                        self.sorted
-                            .add(sort.key(&document).map_err(Refusal::invalid)?, &project(&document)?);
+                        self.sorted.add(
+                            sort.key(&document).map_err(RequestError::invalid)?,
+                            &project(&document)?,
+                        );
                         check_sorted(&self.sorted)?;
                     }
                     None if self.request.count => {}
@@ -138,14 +143,14 @@ impl Resumable for Query {
                 }
             }
         }
-        while let Some(document) = self.sorted.pop().map_err(Refusal::invalid)? {
+        while let Some(document) = self.sorted.pop().map_err(RequestError::invalid)? {
             self.send(&document, out).await?;
         }
         out.send(PastLine::Count(self.found.min(limit))).await
     }
 }
 
-fn check_sorted(sorted: &Sorted) -> Result<(), Refusal> {
+fn check_sorted(sorted: &Sorted) -> Result<(), RequestError> {
     check_memory(
         sorted.bytes(),
         "the documents to sort",

@@ -13,7 +13,7 @@ use headwater_oplog::interpret::Interpreter;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_oplog::record::{CappedOrder, Record};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_restore::definitions;
 use headwater_restore::materialize::{PointInTimeData, described, limit_memtable};
@@ -261,7 +261,7 @@ impl<'a> Replay<'a> {
     }
 
     /// The next change of interest.
-    pub async fn next(&mut self) -> Result<Option<Event>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<Event>, RequestError> {
         loop {
             tokio::task::coop::consume_budget().await;
             while let Some(effect) = self.effects.pop_front() {
@@ -300,7 +300,7 @@ impl<'a> Replay<'a> {
     }
 
     /// A document that is followed, as the last event left it.
-    pub async fn document(&mut self, name: &Namespace, key: &DocumentKey) -> Result<Option<Bytes>, Refusal> {
+    pub async fn document(&mut self, name: &Namespace, key: &DocumentKey) -> Result<Option<Bytes>, RequestError> {
         let found = self.head.collections().find(|found| found.namespace() == name);
         match found.map(Collection::uuid) {
             Some(uuid) => self.get(uuid, Some(key)).await,
@@ -308,16 +308,16 @@ impl<'a> Replay<'a> {
         }
     }
 
-    async fn get(&mut self, uuid: CollectionUuid, key: Option<&DocumentKey>) -> Result<Option<Bytes>, Refusal> {
+    async fn get(&mut self, uuid: CollectionUuid, key: Option<&DocumentKey>) -> Result<Option<Bytes>, RequestError> {
         let Some(key) = key else { return Ok(None) };
         self.head.get(uuid, key).await.map_err(unreadable)
     }
 
     /// Returns whether there is another slice.
-    async fn read_slice(&mut self) -> Result<bool, Refusal> {
+    async fn read_slice(&mut self) -> Result<bool, RequestError> {
         limit_memtable(&mut self.head).await.map_err(unreadable)?;
         let Some(slice) = self.entries.next().await? else {
-            let ended = |tip| Refusal::internal(format!("the stored oplog ends at {tip}, before {}", self.until));
+            let ended = |tip| RequestError::internal(format!("the stored oplog ends at {tip}, before {}", self.until));
             return self.entries.early_end().map(ended).map_or(Ok(false), Err);
         };
         self.meter.add(slice.bytes() as u64).await;
@@ -325,8 +325,8 @@ impl<'a> Replay<'a> {
         Ok(true)
     }
 
-    fn read_entry(&mut self, bytes: &Bytes) -> Result<(), Refusal> {
-        let entry = Entry::read(bytes).map_err(Refusal::internal)?;
+    fn read_entry(&mut self, bytes: &Bytes) -> Result<(), RequestError> {
+        let entry = Entry::read(bytes).map_err(RequestError::internal)?;
         self.position = entry.position;
         self.visible_at = commit_time(&entry).unwrap_or(entry.position.ts);
         (self.origin, self.is_migration) = (Origin::of(&entry), entry.from_migrate);
@@ -334,11 +334,11 @@ impl<'a> Replay<'a> {
             let name = String::from_utf8_lossy(entry.ns);
             self.databases.end(name.trim_end_matches(".$cmd"), entry.position.ts);
         }
-        self.head.follow_filter(&entry).map_err(Refusal::internal)?;
+        self.head.follow_filter(&entry).map_err(RequestError::internal)?;
         let mut effects = Vec::new();
         self.interpreter
             .interpret(bytes, &mut effects)
-            .map_err(Refusal::internal)?;
+            .map_err(RequestError::internal)?;
         for effect in effects {
             // A collection that a rename replaces is lost like a dropped one.
             if let Effect::Rename {
@@ -355,7 +355,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, Refusal> {
+    async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, RequestError> {
         let (operation, uuid, key) = classify(&effect);
         let drops_partial = operation == Operation::Drop && self.lacks(uuid);
         if drops_partial || matches!(effect, Effect::Omitted { .. }) {
@@ -379,15 +379,17 @@ impl<'a> Replay<'a> {
                 let old = before.as_ref().or(change.upsert.as_ref());
                 old.map(|old| change.apply(old))
                     .transpose()
-                    .map_err(Refusal::internal)?
+                    .map_err(RequestError::internal)?
             }
             _ => None,
         };
-        self.head.apply_one(self.position, effect).map_err(Refusal::internal)?;
+        self.head
+            .apply_one(self.position, effect)
+            .map_err(RequestError::internal)?;
         Ok(event.map(|event| Event { after, ..event }))
     }
 
-    async fn warn_of_omission(&mut self, uuid: CollectionUuid) -> Result<(), Refusal> {
+    async fn warn_of_omission(&mut self, uuid: CollectionUuid) -> Result<(), RequestError> {
         let is_wanted = self
             .head
             .collection(uuid)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::raw;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{Operation, PastLine, RewindView};
 use headwater_store::blocks::Blocks;
 
@@ -45,14 +45,14 @@ struct Steps<'a> {
 }
 
 impl Steps<'_> {
-    async fn next(&mut self) -> Result<Option<(Difference, bool)>, Refusal> {
+    async fn next(&mut self) -> Result<Option<(Difference, bool)>, RequestError> {
         let Some(difference) = self.differences.next().await? else {
             return Ok(None);
         };
         if self.differences.repeats_key() {
             let message = "documents on several shards have the same _id and differ, so their versions cannot be paired; \
                            `headwater diff --show` prints them";
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
         if is_undone && let Some(then) = &mut self.keep_newer {
@@ -67,7 +67,7 @@ impl Steps<'_> {
 }
 
 impl Rewind {
-    fn steps(&self) -> Result<Steps<'_>, Refusal> {
+    fn steps(&self) -> Result<Steps<'_>, RequestError> {
         Ok(Steps {
             differences: Differences::new(&self.namespace, &self.wanted, &self.present)?,
             keep_newer: self
@@ -81,12 +81,12 @@ impl Rewind {
 
     /// Refuses what cannot be rewound, and returns remarks for the user. `live` is the UUID of the collection that would be
     /// written to.
-    pub async fn check(&self, live: Option<CollectionUuid>) -> Result<Vec<String>, Refusal> {
+    pub async fn check(&self, live: Option<CollectionUuid>) -> Result<Vec<String>, RequestError> {
         let (name, at) = (&self.namespace, self.wanted.at);
-        let conflict = |message: String| Err(Refusal::new(RefusalKind::Conflict, message));
+        let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         let restore = format!("`headwater restore --at {at} --ns-include {name}` restores the whole collection");
         if self.keep_newer.as_ref().is_some_and(|then| then.at < at) {
-            return Err(Refusal::invalid(
+            return Err(RequestError::invalid(
                 "--keep-newer is before --to; pass the time at which the mistake ended",
             ));
         }
@@ -140,7 +140,7 @@ impl Rewind {
     }
 
     /// What the rewind would write.
-    pub async fn plan(&self, scratch: &Arc<dyn Blocks>) -> Result<(RewindView, Writes), Refusal> {
+    pub async fn plan(&self, scratch: &Arc<dyn Blocks>) -> Result<(RewindView, Writes), RequestError> {
         let (mut view, mut steps, mut planner) = (RewindView::default(), self.steps()?, Planner::new(scratch));
         let destination = planner.destination(Destination::new(
             self.namespace.clone(),
@@ -176,7 +176,7 @@ pub async fn write(
     session: &mut Session<'_>,
     view: &mut RewindView,
     out: &Lines,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let mut rewinding = Rewinding { view, out };
     rewinding.report().await?;
     writes.carry_out(session, &mut rewinding).await
@@ -197,7 +197,7 @@ impl Purpose for Rewinding<'_> {
         Err(())
     }
 
-    async fn record(&mut self, _: &Namespace, _: &Write, outcome: Outcome<()>) -> Result<(), Refusal> {
+    async fn record(&mut self, _: &Namespace, _: &Write, outcome: Outcome<()>) -> Result<(), RequestError> {
         match outcome {
             Outcome::Written => self.view.written += 1,
             Outcome::Rejected(reason) => {
@@ -215,7 +215,7 @@ impl Purpose for Rewinding<'_> {
         Ok(())
     }
 
-    async fn report(&mut self) -> Result<(), Refusal> {
+    async fn report(&mut self) -> Result<(), RequestError> {
         self.out.send(PastLine::Rewind(self.view.clone())).await
     }
 }

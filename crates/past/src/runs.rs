@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use headwater_model::{Namespace, Ts};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 
 use super::incidents::{hash, operation_code};
@@ -34,12 +34,13 @@ impl fmt::Display for RunId {
 }
 
 impl FromStr for RunId {
-    type Err = Refusal;
+    type Err = RequestError;
 
-    fn from_str(text: &str) -> Result<RunId, Refusal> {
+    fn from_str(text: &str) -> Result<RunId, RequestError> {
         let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-        id.map(RunId)
-            .ok_or_else(|| Refusal::invalid(format!("{text:?} is not a run id; `headwater access log` shows them")))
+        id.map(RunId).ok_or_else(|| {
+            RequestError::invalid(format!("{text:?} is not a run id; `headwater access log` shows them"))
+        })
     }
 }
 

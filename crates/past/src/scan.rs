@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{PastLine, ScanRequest};
 use headwater_query::Filter;
 use headwater_restore::naming::Namespaces;
@@ -34,13 +34,15 @@ pub struct Scan {
 
 impl Scan {
     /// Checks a request before anything is read.
-    pub fn new(request: &ScanRequest) -> Result<Scan, Refusal> {
+    pub fn new(request: &ScanRequest) -> Result<Scan, RequestError> {
         let selection = BASE64_STANDARD.decode(&request.selection);
-        let selection = selection.map_err(|error| Refusal::invalid(format!("the selection is not base64: {error}")))?;
-        let place = |token| place_of(token).ok_or_else(|| Refusal::invalid("resume_after is not a valid batch token"));
+        let selection =
+            selection.map_err(|error| RequestError::invalid(format!("the selection is not base64: {error}")))?;
+        let place =
+            |token| place_of(token).ok_or_else(|| RequestError::invalid("resume_after is not a valid batch token"));
         Ok(Scan {
             namespace: namespace(&request.namespace)?,
-            filter: Filter::of_selection(&selection).map_err(Refusal::invalid)?,
+            filter: Filter::of_selection(&selection).map_err(RequestError::invalid)?,
             limit: request.limit.unwrap_or(u64::MAX),
             only_counts: request.count,
             place: request.resume_after.as_deref().map(place).transpose()?,
@@ -50,7 +52,7 @@ impl Scan {
         })
     }
 
-    async fn by_key(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+    async fn by_key(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         for range in self.filter.id_ranges() {
             let mut documents = dataset.in_order(&self.namespace, range, self.place.clone())?;
             while self.found < self.limit
@@ -62,11 +64,11 @@ impl Scan {
         Ok(())
     }
 
-    async fn by_insertion(&mut self, part: &Part, out: &Lines) -> Result<(), Refusal> {
+    async fn by_insertion(&mut self, part: &Part, out: &Lines) -> Result<(), RequestError> {
         let after = self.place.clone().map(|(key, _)| key.0);
-        let mut rows = part.data.rows(part.uuid, after).await.map_err(Refusal::internal)?;
+        let mut rows = part.data.rows(part.uuid, after).await.map_err(RequestError::internal)?;
         loop {
-            let batch = rows.next_batch().await.map_err(Refusal::internal)?;
+            let batch = rows.next_batch().await.map_err(RequestError::internal)?;
             if batch.is_empty() {
                 return Ok(());
             }
@@ -79,10 +81,10 @@ impl Scan {
         }
     }
 
-    async fn examine(&mut self, place: Place, document: &[u8], out: &Lines) -> Result<(), Refusal> {
+    async fn examine(&mut self, place: Place, document: &[u8], out: &Lines) -> Result<(), RequestError> {
         self.place = Some(place);
         self.examined += document.len();
-        if self.filter.matches(document).map_err(Refusal::invalid)? {
+        if self.filter.matches(document).map_err(RequestError::invalid)? {
             self.found += 1;
             if !self.only_counts {
                 self.batch.extend_from_slice(document);
@@ -94,7 +96,7 @@ impl Scan {
         Ok(())
     }
 
-    async fn flush(&mut self, out: &Lines) -> Result<(), Refusal> {
+    async fn flush(&mut self, out: &Lines) -> Result<(), RequestError> {
         self.examined = 0;
         if self.batch.is_empty() {
             return Ok(());
@@ -114,7 +116,7 @@ impl Resumable for Scan {
     }
 
     /// Sends the documents, and then their number.
-    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), Refusal> {
+    async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         let is_capped = dataset.require(&self.namespace).await?.is_capped();
         if self.only_counts && self.filter.is_empty() && self.place.is_none() {
             let size = dataset.size(&self.namespace).await?;

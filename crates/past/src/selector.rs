@@ -9,7 +9,7 @@ use bytes::Bytes;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::raw;
 use headwater_oplog::record::{ChangeBody, Record};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 use headwater_query::{Collation, Filter};
@@ -76,7 +76,7 @@ pub struct Selector {
 
 impl Selector {
     /// Checks a selection before anything is read.
-    pub fn new(selection: &Selection) -> Result<Selector, Refusal> {
+    pub fn new(selection: &Selection) -> Result<Selector, RequestError> {
         let mut filters = Vec::new();
         for (text, sides) in [
             (&selection.filter, [true, true]),
@@ -92,12 +92,12 @@ impl Selector {
         }
         if selection.written_by.len() > limits::UNDONE_RUNS_MAX {
             let most = limits::UNDONE_RUNS_MAX;
-            return Err(Refusal::invalid(format!(
+            return Err(RequestError::invalid(format!(
                 "--written-by takes at most {most} runs; begin with the newest"
             )));
         }
         if selection.incident.is_some() && !selection.written_by.is_empty() {
-            return Err(Refusal::invalid(
+            return Err(RequestError::invalid(
                 "an incident has no writes of runs; pass either --incident or --written-by",
             ));
         }
@@ -106,16 +106,17 @@ impl Selector {
             "any" => Ok(Sessions::Any),
             id => session_id(id)
                 .map(Sessions::One)
-                .ok_or_else(|| Refusal::invalid("--session takes none, any, or the UUID of a session")),
+                .ok_or_else(|| RequestError::invalid("--session takes none, any, or the UUID of a session")),
         };
         let transaction = |text: &str| {
             let parsed = text
                 .split_once(':')
                 .and_then(|(id, number)| session_id(id).zip(number.parse().ok()));
-            parsed.ok_or_else(|| Refusal::invalid("--transaction takes the UUID of a session and a number, as ID:N"))
+            parsed
+                .ok_or_else(|| RequestError::invalid("--transaction takes the UUID of a session and a number, as ID:N"))
         };
         Ok(Selector {
-            namespaces: Namespaces::parse(&selection.namespaces).map_err(Refusal::invalid)?,
+            namespaces: Namespaces::parse(&selection.namespaces).map_err(RequestError::invalid)?,
             written_by: selection
                 .written_by
                 .iter()
@@ -189,11 +190,11 @@ impl Selector {
     }
 
     /// Whether the document before and after a change meets the filters.
-    pub(super) fn matches(&self, states: [&Option<Bytes>; 2]) -> Result<bool, Refusal> {
+    pub(super) fn matches(&self, states: [&Option<Bytes>; 2]) -> Result<bool, RequestError> {
         'filters: for (filter, sides) in &self.filters {
             for (state, counts) in states.iter().zip(sides) {
                 if let (Some(document), true) = (state, counts)
-                    && filter.matches(document).map_err(Refusal::invalid)?
+                    && filter.matches(document).map_err(RequestError::invalid)?
                 {
                     continue 'filters;
                 }

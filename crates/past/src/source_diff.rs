@@ -6,7 +6,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use headwater_head::live::is_users;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 use headwater_restore::naming::Namespaces;
@@ -25,7 +25,7 @@ pub async fn run(
     show: bool,
     meter: &Meter,
     out: &Lines,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let listed = live.collections(names).await?;
     let (chosen, lacking) = chosen(
         names,
@@ -62,28 +62,28 @@ fn lowest_key(one: &Side<'_>, other: &Side<'_>) -> Option<DocumentKey> {
 
 /// Documents in the order of their keys, with the next one read ahead.
 struct Side<'a> {
-    documents: BoxStream<'a, Result<Bytes, Refusal>>,
+    documents: BoxStream<'a, Result<Bytes, RequestError>>,
     next: Option<(DocumentKey, Bytes)>,
 }
 
 impl<'a> Side<'a> {
-    async fn new(documents: BoxStream<'a, Result<Bytes, Refusal>>) -> Result<Self, Refusal> {
+    async fn new(documents: BoxStream<'a, Result<Bytes, RequestError>>) -> Result<Self, RequestError> {
         let mut side = Side { documents, next: None };
         side.advance().await?;
         Ok(side)
     }
 
-    async fn advance(&mut self) -> Result<(), Refusal> {
+    async fn advance(&mut self) -> Result<(), RequestError> {
         if let Some(document) = self.documents.try_next().await? {
             self.next = Some((
-                DocumentKey::of_document(&document).map_err(Refusal::internal)?,
+                DocumentKey::of_document(&document).map_err(RequestError::internal)?,
                 document,
             ));
         }
         Ok(())
     }
 
-    async fn take(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, Refusal> {
+    async fn take(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, RequestError> {
         let mut found = Vec::new();
         while let Some((_, document)) = self.next.take_if(|(next, _)| next == key) {
             found.push(document);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{BlockId, limits};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_store::blocks::Blocks;
 
 /// A sort key and a value.
@@ -40,7 +40,7 @@ impl Spool {
         }
     }
 
-    pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), Refusal> {
+    pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), RequestError> {
         self.bytes += key.capacity() + value.capacity() + ROW_OVERHEAD;
         self.sorted.rows.push((key.into(), value.into()));
         if self.bytes < limits::SPOOL_RUN_BYTES {
@@ -97,7 +97,7 @@ pub(super) struct Rows<'a> {
 
 impl Rows<'_> {
     /// The next key or value of a stored run.
-    async fn part(&mut self, run: usize) -> Result<Option<Bytes>, Refusal> {
+    async fn part(&mut self, run: usize) -> Result<Option<Bytes>, RequestError> {
         let (blocks, rest) = &mut self.runs[run];
         if rest.is_empty()
             && let Some(block) = blocks.next()
@@ -108,7 +108,7 @@ impl Rows<'_> {
     }
 
     /// The key of the next row.
-    pub async fn peek(&mut self) -> Result<Option<&Bytes>, Refusal> {
+    pub async fn peek(&mut self) -> Result<Option<&Bytes>, RequestError> {
         while let Some(run) = self.behind.pop() {
             tokio::task::coop::consume_budget().await;
             let key = match run < self.runs.len() {
@@ -121,7 +121,7 @@ impl Rows<'_> {
     }
 
     /// The next row, if its key has this prefix.
-    pub async fn next_with(&mut self, prefix: &[u8]) -> Result<Option<Row>, Refusal> {
+    pub async fn next_with(&mut self, prefix: &[u8]) -> Result<Option<Row>, RequestError> {
         let is_wanted = self.peek().await?.is_some_and(|key| key.starts_with(prefix));
         let Some((key, run)) = is_wanted.then(|| self.next.pop_first()).flatten() else {
             return Ok(None);
@@ -133,7 +133,7 @@ impl Rows<'_> {
         })
     }
 
-    pub async fn next(&mut self) -> Result<Option<Row>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<Row>, RequestError> {
         self.next_with(&[]).await
     }
 }

@@ -7,7 +7,7 @@ use bson::raw::cstr;
 use headwater_model::Ts;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw::{self, Element};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{DocumentVersion, Operation};
 
 use super::replay::Origin;
@@ -18,15 +18,15 @@ use super::{check_memory, json};
 const STATE_OVERHEAD: usize = 128;
 
 /// The key of an `_id` in the syntax of mongosh.
-pub fn key(id: &str) -> Result<DocumentKey, Refusal> {
+pub fn key(id: &str) -> Result<DocumentKey, RequestError> {
     let value = headwater_query::parse_value(id).map_err(|error| {
-        Refusal::invalid(format!(
+        RequestError::invalid(format!(
             "the _id cannot be used: {error}; write 7, '\"text\"' or 'ObjectId(\"…\")'"
         ))
     })?;
     let mut document = RawDocumentBuf::new();
     document.append(cstr!("_id"), value);
-    DocumentKey::of_document(document.as_bytes()).map_err(Refusal::invalid)
+    DocumentKey::of_document(document.as_bytes()).map_err(RequestError::invalid)
 }
 
 struct State {
@@ -50,7 +50,7 @@ impl Versions {
         member: usize,
         (operation, origin): (Option<Operation>, Option<Origin>),
         document: Option<&[u8]>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         self.bytes += document.map_or(0, <[u8]>::len) + STATE_OVERHEAD;
         let states = self.states.entry(at).or_default();
         states.retain(|(other, _)| *other != member);
@@ -66,7 +66,7 @@ impl Versions {
     }
 
     /// The states that differ from the one before, oldest first.
-    pub fn finish(self) -> impl Iterator<Item = Result<DocumentVersion, Refusal>> + Send {
+    pub fn finish(self) -> impl Iterator<Item = Result<DocumentVersion, RequestError>> + Send {
         let mut previous: Option<Vec<u8>> = None;
         self.states.into_iter().filter_map(move |(at, states)| {
             // A new shard key deletes the document on one shard and inserts it on another, at one instant.
@@ -79,7 +79,7 @@ impl Versions {
     }
 }
 
-fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVersion, Refusal> {
+fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVersion, RequestError> {
     let (mut fields, mut operation) = (Vec::new(), state.operation);
     if let (Some(old), Some(new)) = (previous, &state.document) {
         differing(old, new, "", &mut fields);

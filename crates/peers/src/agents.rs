@@ -8,7 +8,7 @@ use headwater_cluster::State;
 use headwater_cluster::alerts::Problem;
 use headwater_cluster::leases::{AGENT_LOST_MS, AgentContact};
 use headwater_model::{BackupState, DeploymentName, eviction};
-use headwater_protocol::agent::{DeploymentFault, OrdersRequest, SourceTrial};
+use headwater_protocol::agent::{DeploymentProblem, OrdersRequest, SourceTrial};
 use tokio::time::Instant;
 
 use crate::sharding;
@@ -100,7 +100,7 @@ impl KnownAgents {
         leads_for: Option<Duration>,
         now_ms: i64,
     ) -> BTreeMap<DeploymentName, Vec<Problem>> {
-        let (faults, heard) = (self.deployment_faults(state), self.contacts());
+        let (faults, heard) = (self.deployment_problems(state), self.contacts());
         let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
         let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
         let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
@@ -110,7 +110,7 @@ impl KnownAgents {
             }
             if let Some(known) = faults.iter().find(|fault| fault.deployment == *name) {
                 let since_ms = self.fault_since(name).map(|since| since.max(deployment.created_ms));
-                return Some((name, health::of_fault(&known.fault, since_ms).into_iter().collect()));
+                return Some((name, health::of_stream(&known.fault, since_ms).into_iter().collect()));
             }
             if state.sets_of(name).next().is_some() {
                 // The owners of its replica sets know whether an agent streams it.
@@ -157,7 +157,7 @@ impl KnownAgents {
 
     /// The faults that keep agents from finding the replica set of a deployment. If another agent has the lease of the
     /// deployment, a fault is ignored.
-    pub fn deployment_faults(&self, state: &State) -> Vec<DeploymentFault> {
+    pub fn deployment_problems(&self, state: &State) -> Vec<DeploymentProblem> {
         let streams =
             |agent: &str, name: &DeploymentName| state.leases.get(name).is_none_or(|lease| lease.agent == agent);
         let agents = &self.agents;

@@ -17,7 +17,8 @@ use headwater_cluster::alerts::Directory;
 use headwater_cluster::{NodeId, Program};
 use headwater_host::{Transport, TransportError};
 use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId, Ts};
-use headwater_protocol::agent::{OpenRequest, OrdersRequest, PollRequest, Refusal, RefusalKind, SourceTrial, SyncEnd};
+use headwater_protocol::agent::{OpenRequest, OrdersRequest, PollRequest, SourceTrial, SyncEnd};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -132,7 +133,7 @@ pub enum Answer<T> {
     /// It was carried out.
     Done(T),
     /// It was rejected.
-    Refused(Refusal),
+    Refused(RequestError),
 }
 
 /// Sends a request to `peer` and waits at most `patience` for the answer.
@@ -142,7 +143,7 @@ pub async fn ask<T: DeserializeOwned>(
     ask: &PeerRequest,
     frame: &[u8],
     patience: Duration,
-) -> Result<T, Refusal> {
+) -> Result<T, RequestError> {
     let kind = if matches!(ask, PeerRequest::Join(..)) {
         KIND_JOIN
     } else {
@@ -173,17 +174,17 @@ pub async fn ping(transport: &dyn Transport, own: NodeId, peer: NodeId, patience
     }
 }
 
-fn unavailable(why: String) -> Refusal {
-    Refusal::new(RefusalKind::Unavailable, why)
+fn unavailable(why: String) -> RequestError {
+    RequestError::new(RequestErrorKind::Unavailable, why)
 }
 
-fn encode(request: &PeerRequest, frame: &[u8]) -> Result<Vec<u8>, Refusal> {
-    let json = serde_json::to_vec(request).map_err(Refusal::internal)?;
+fn encode(request: &PeerRequest, frame: &[u8]) -> Result<Vec<u8>, RequestError> {
+    let json = serde_json::to_vec(request).map_err(RequestError::internal)?;
     Ok([&(json.len() as u32).to_le_bytes()[..], &json[..], frame].concat())
 }
 
 /// Reads an [`Answer`].
-pub fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, Refusal> {
+pub fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, RequestError> {
     match serde_json::from_slice(answer) {
         Ok(Answer::Done(done)) => Ok(done),
         Ok(Answer::Refused(refusal)) => Err(refusal),
@@ -198,7 +199,7 @@ pub async fn join(
     token: u64,
     address: &str,
     program: Program,
-) -> Result<JoinReply, Refusal> {
+) -> Result<JoinReply, RequestError> {
     let program = serde_json::to_vec(&program).unwrap_or_default();
     let question = PeerRequest::Join(token, address.to_owned());
     ask(transport, peer, &question, &program, Duration::from_secs(15)).await

@@ -8,7 +8,8 @@ use headwater_cluster::{Deployment, Response, Sharding, State, apply};
 use headwater_model::ReplicaSetId;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
-use headwater_protocol::agent::{ClusterReport, MemberOrder, OrdersRequest, Refusal, RefusalKind};
+use headwater_protocol::agent::{ClusterReport, MemberOrder, OrdersRequest};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 fn found(report: &ClusterReport) -> Sharding {
     let members = report.members.iter().map(|member| {
@@ -38,8 +39,8 @@ pub fn orders(deployment: &Deployment) -> Vec<MemberOrder> {
 }
 
 /// Refuses a stream of a replica set that does not belong to its deployment.
-pub fn check_belongs(state: &State, deployment: &Deployment, set: &ReplicaSetId) -> Result<(), Refusal> {
-    let conflict = |message: String| Err(Refusal::new(RefusalKind::Conflict, message));
+pub fn check_belongs(state: &State, deployment: &Deployment, set: &ReplicaSetId) -> Result<(), RequestError> {
+    let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
     if let Some(sharding) = &deployment.sharding {
         return match sharding.members.get(set.set()) {
             Some(member) if !member.removed => Ok(()),

@@ -12,7 +12,7 @@
 //! | `POST /agent/v1/{deployment}/{set}/poll` | [`PollRequest`] → [`PollReply`], twice a second |
 //! | `POST /agent/v1/polls` | [`PollBatch`] → [`PollReplies`], for the idle streams of an agent that has many |
 //!
-//! Every request has the header `Authorization: Bearer KEY`. An answer other than 2xx contains a [`Refusal`]. An acknowledgement
+//! Every request has the header `Authorization: Bearer KEY`. An answer other than 2xx contains a [`RequestError`]. An acknowledgement
 //! means that the data are durable. Repeating a request is harmless and gives the same answer.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub struct OrdersRequest {
     pub version: String,
     /// Why the replica set of a deployment cannot even be found; empty if there is no such fault.
     #[serde(default)]
-    pub faults: Vec<DeploymentFault>,
+    pub faults: Vec<DeploymentProblem>,
     /// The sharded clusters that it has read.
     #[serde(default)]
     pub clusters: Vec<ClusterReport>,
@@ -86,11 +86,11 @@ pub struct MemberReport {
 
 /// A fault that occurs before the name of the replica set is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeploymentFault {
+pub struct DeploymentProblem {
     /// The deployment.
     pub deployment: DeploymentName,
     /// The fault.
-    pub fault: StreamFault,
+    pub fault: StreamProblem,
 }
 
 /// What the agent must back up.
@@ -135,7 +135,7 @@ pub struct SourceTried {
     /// `config.version.clusterId` of a sharded cluster, in hexadecimal.
     pub cluster: Option<String>,
     /// Why it cannot be streamed, or cannot be continued after the last stored entry.
-    pub fault: Option<StreamFault>,
+    pub fault: Option<StreamProblem>,
 }
 
 /// One deployment to stream.
@@ -231,7 +231,7 @@ pub struct SyncBegun {
 }
 
 /// Where the stream of oplog entries continues. The source's oplog must still have the entry with exactly this timestamp and
-/// term. Otherwise the agent reports [`StreamFault::OplogLost`], and the service starts a new incarnation.
+/// term. Otherwise the agent reports [`StreamProblem::OplogLost`], and the service starts a new incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TailOrder {
     /// The last stored entry, or the start of the sync.
@@ -337,7 +337,7 @@ pub struct PollRequest {
     /// Documents and bytes of BSON scanned so far, with estimates of the totals.
     pub scan: Option<ScanProgress>,
     /// A fault that the service or the user must handle.
-    pub fault: Option<StreamFault>,
+    pub fault: Option<StreamProblem>,
     /// The last no-op entry that was written for a checkpoint.
     #[serde(default)]
     #[serde(rename = "noted")]
@@ -496,7 +496,7 @@ pub struct ScanProgress {
 /// Why a stream cannot continue by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum StreamFault {
+pub enum StreamProblem {
     /// The source's oplog no longer has the last stored entry, or has another one in its place.
     #[serde(rename = "history_lost")]
     OplogLost {
@@ -517,17 +517,17 @@ pub enum StreamFault {
     },
 }
 
-impl std::fmt::Display for StreamFault {
+impl std::fmt::Display for StreamProblem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            StreamFault::OplogLost { detail } => {
+            StreamProblem::OplogLost { detail } => {
                 write!(
                     f,
                     "the source's oplog does not continue where the backup ended: {detail}"
                 )
             }
-            StreamFault::Unreachable { detail } => write!(f, "source not reachable: {detail}"),
-            StreamFault::Refused { detail, cure } => {
+            StreamProblem::Unreachable { detail } => write!(f, "source not reachable: {detail}"),
+            StreamProblem::Refused { detail, cure } => {
                 write!(f, "source refuses: {}; {cure}", detail.trim_end_matches('.'))
             }
         }
@@ -571,89 +571,4 @@ pub struct FetchRequest {
     /// The position at which the documents are read if the source can. The answer then has it as `observed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Optime>,
-}
-
-/// The reason for every answer whose status is not 2xx.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Refusal {
-    /// The kind of error, for programs.
-    pub kind: RefusalKind,
-    /// What happened, why, and what to do, for people.
-    pub message: String,
-    /// For `gap`: where the oplog must continue.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "schema", schemars(skip))]
-    pub tail: Option<TailOrder>,
-    /// For `unavailable`: the daemon is reading much oplog for this request and goes on with that, so repeat it at once.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub still_planning: bool,
-}
-
-/// The kinds of errors, with the HTTP status of each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum RefusalKind {
-    /// 401: there is no API key, or it is unknown.
-    Unauthorized,
-    /// 403: the API key does not have the right, or is for other deployments.
-    Forbidden,
-    /// 404: what the request names does not exist.
-    NotFound,
-    /// 400: the request is malformed or over a limit.
-    Invalid,
-    /// 409, for agents only: the oplog slice does not follow the last one that is stored.
-    Gap,
-    /// 409, for agents only: another incarnation is current.
-    Stale,
-    /// 409: not possible in the present state.
-    Conflict,
-    /// 422: that point in time cannot be restored.
-    NotRestorable,
-    /// 503: the service is busy, starting, or without a majority of its nodes. Try again after the seconds in `Retry-After`.
-    Unavailable,
-    /// 507: the store is full. Try again when it has space.
-    StoreFull,
-    /// 500: a bug in the service; its log has the details.
-    Internal,
-}
-
-impl RefusalKind {
-    /// The HTTP status.
-    pub fn status(self) -> u16 {
-        match self {
-            RefusalKind::Unauthorized => 401,
-            RefusalKind::Forbidden => 403,
-            RefusalKind::NotFound => 404,
-            RefusalKind::Invalid => 400,
-            RefusalKind::Gap | RefusalKind::Stale | RefusalKind::Conflict => 409,
-            RefusalKind::NotRestorable => 422,
-            RefusalKind::Unavailable => 503,
-            RefusalKind::StoreFull => 507,
-            RefusalKind::Internal => 500,
-        }
-    }
-}
-
-impl Refusal {
-    /// Creates a refusal.
-    pub fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
-        Refusal {
-            kind,
-            message: message.into(),
-            tail: None,
-            still_planning: false,
-        }
-    }
-
-    /// The request is malformed, for this reason.
-    pub fn invalid(reason: impl std::fmt::Display) -> Self {
-        Refusal::new(RefusalKind::Invalid, reason.to_string())
-    }
-
-    /// The service has a bug, which showed as this error.
-    pub fn internal(error: impl std::fmt::Display) -> Self {
-        Refusal::new(RefusalKind::Internal, error.to_string())
-    }
 }

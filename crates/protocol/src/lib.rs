@@ -17,6 +17,7 @@ pub mod agent;
 pub mod comparison;
 pub mod copies;
 pub mod diagnosis;
+pub mod error;
 pub mod frame;
 pub mod incidents;
 pub mod integrity;

@@ -5,7 +5,7 @@ use headwater_model::{BackupState, DeploymentName};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{AgentView, At, Position, Range, RestoreRequest, StorageView};
-use crate::agent::Refusal;
+use crate::error::RequestError;
 
 /// A part of a list.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,10 +22,10 @@ pub struct Page {
 
 impl Page {
     /// The items of this page, and how many match the search on all pages.
-    pub fn of<T>(&self, mut items: Vec<T>, name: impl Fn(&T) -> &str) -> Result<(Vec<T>, usize), Refusal> {
+    pub fn of<T>(&self, mut items: Vec<T>, name: impl Fn(&T) -> &str) -> Result<(Vec<T>, usize), RequestError> {
         let limit = self.limit.unwrap_or(PAGE_DEFAULT_ITEMS);
         if limit > PAGE_MAX_ITEMS {
-            return Err(Refusal::invalid(format!(
+            return Err(RequestError::invalid(format!(
                 "a page has at most {PAGE_MAX_ITEMS} items, not {limit}; request the rest with `offset`"
             )));
         }

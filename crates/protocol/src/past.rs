@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, Position};
-use crate::agent::Refusal;
+use crate::error::RequestError;
 use crate::incidents::Incident;
 use crate::undo::{Selection, UndoConflict, UndoView};
 
@@ -341,7 +341,7 @@ pub enum PastLine {
     /// The answer is complete, after this many bytes were read from the backup.
     End(u64),
     /// The request has failed.
-    Error(Refusal),
+    Error(RequestError),
 }
 
 /// Changes of one kind in one collection, close together in time.

@@ -12,9 +12,10 @@ use headwater_protocol::admin::{
     RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView, SourceChanged, Status, TakeSnapshotQuery,
     Timeline,
 };
-use headwater_protocol::agent::{Accepted, Refusal};
+use headwater_protocol::agent::Accepted;
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::error::RequestError;
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
@@ -118,7 +119,7 @@ fn schemas() -> Map<String, Value> {
             CreatedKey,
             AuditView,
             Accepted,
-            Refusal,
+            RequestError,
         ]
     );
     for (name, request) in requests {

@@ -10,10 +10,10 @@ use bson::RawDocument;
 use headwater_model::limits;
 use headwater_oplog::DocumentKey;
 use headwater_oplog::key::class;
-use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 
 pub(crate) use self::bounds::Bounds;
-use self::bounds::Doubt;
+use self::bounds::KeyBounds;
 use self::root::Options;
 use crate::error::{QueryError, Result, invalid, quoted, unsupported};
 use crate::value;
@@ -141,7 +141,7 @@ impl Collation {
         };
         let (low, error) = bound(false)?;
         let doubt = match error {
-            Some(error) => Some(Box::new(Doubt {
+            Some(error) => Some(Box::new(KeyBounds {
                 high: bound(true)?.0,
                 simple: simple()?,
                 error,
@@ -184,7 +184,7 @@ fn replace_texts(
         out.push(0);
     } else if let Some(container) = value::container(value) {
         if depth >= limits::BSON_MAX_DEPTH {
-            return Err(BsonFault::TooDeep.into());
+            return Err(BsonError::TooDeep.into());
         }
         let writer = Writer::begin(out);
         for member in raw::elements(container) {

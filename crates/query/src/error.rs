@@ -1,6 +1,6 @@
 //! Why a query has no answer.
 
-use headwater_oplog::raw::BsonFault;
+use headwater_oplog::raw::BsonError;
 
 pub(crate) type Result<T> = std::result::Result<T, QueryError>;
 
@@ -34,7 +34,7 @@ pub enum QueryError {
     Limit(String),
     /// The query or a document is not valid BSON.
     #[error(transparent)]
-    Bson(#[from] BsonFault),
+    Bson(#[from] BsonError),
 }
 
 /// The cure for what only a server evaluates.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::DocumentKey;
-use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 
 use crate::collation::Bounds;
 use crate::error::{Result, at_most, invalid};
@@ -123,7 +123,7 @@ impl Value {
 
     pub fn text(&self) -> Result<&str> {
         let text = self.element().text().ok_or_else(|| self.is_not("a string"))?;
-        Ok(str::from_utf8(text).map_err(|_| BsonFault::Text)?)
+        Ok(str::from_utf8(text).map_err(|_| BsonError::Text)?)
     }
 
     /// A number of any type that is a 32-bit integer.

@@ -1,7 +1,7 @@
 //! Dotted paths. Filters, projections and sorts each have their own rules for arrays on a path.
 
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonFault, Element, kind};
+use headwater_oplog::raw::{self, BsonError, Element, kind};
 
 use crate::error::{Result, at_most, invalid, quoted, unsupported};
 
@@ -14,7 +14,7 @@ pub fn parse(path: &[u8]) -> Result<Vec<String>> {
         // The server ignores the dot after an array, but not after a document.
         return Err(unsupported(format!("the final dot of {}", quoted(path)), "omit it"));
     }
-    let parts = str::from_utf8(path).map_err(|_| BsonFault::Text)?.split('.');
+    let parts = str::from_utf8(path).map_err(|_| BsonError::Text)?.split('.');
     at_most(parts.clone().count(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
     let positions = parts.clone().filter(|part| part.parse::<u32>().is_ok());
     at_most(positions.count(), limits::FIELD_PATH_MAX_POSITIONS, "numbers in a path")?;

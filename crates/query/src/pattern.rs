@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use headwater_model::limits;
-use headwater_oplog::raw::{BsonFault, Element};
+use headwater_oplog::raw::{BsonError, Element};
 use pcre2::bytes::{Regex, RegexBuilder};
 
 use crate::error::{Result, at_most, invalid, quoted, unsupported};
@@ -41,7 +41,7 @@ pub struct Pattern {
 impl Pattern {
     pub fn compile(source: &[u8], flags: &[u8]) -> Result<Pattern> {
         at_most(source.len(), limits::PATTERN_MAX_BYTES, "bytes in a regular expression")?;
-        let source = str::from_utf8(source).map_err(|_| BsonFault::Text)?;
+        let source = str::from_utf8(source).map_err(|_| BsonError::Text)?;
         let wrong = |problem: &str| {
             invalid(format!(
                 "the regular expression {} is invalid: {problem}",

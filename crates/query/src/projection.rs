@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bson::RawDocument;
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 
 pub(crate) use self::computed::Computed;
 use crate::error::Result;
@@ -135,7 +135,7 @@ impl Plain {
     ) -> Result<()> {
         place.depth += 1;
         if place.depth >= limits::BSON_MAX_DEPTH {
-            return Err(BsonFault::TooDeep.into());
+            return Err(BsonError::TooDeep.into());
         }
         let writer = Writer::begin(out);
         match container.kind {
@@ -179,7 +179,7 @@ impl Plain {
 fn write_array<'a>(
     out: &mut Vec<u8>,
     name: &[u8],
-    elements: impl IntoIterator<Item = std::result::Result<Element<'a>, BsonFault>>,
+    elements: impl IntoIterator<Item = std::result::Result<Element<'a>, BsonError>>,
 ) -> Result<()> {
     raw::name(out, kind::ARRAY, name);
     let writer = Writer::begin(out);

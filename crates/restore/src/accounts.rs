@@ -6,7 +6,7 @@ use bson::RawDocument;
 use bytes::Bytes;
 
 use crate::naming::{Chosen, Item, Kind};
-use crate::source::{Source, SourceFault, all_documents};
+use crate::source::{Source, SourceError, all_documents};
 
 /// Whether a document of an item is restored. Of the version documents, only the schema version of users is. Of users and roles,
 /// those in its scope are.
@@ -56,7 +56,7 @@ fn needed_roles<'a>(accounts: impl Iterator<Item = &'a Bytes>, roles: &[&Bytes])
 
 /// Adds the roles that the chosen accounts need, and lists all that will be restored. Adds remarks about accounts that are left
 /// out, and about rights that still refer to the old name of a renamed database.
-pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceFault> {
+pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceError> {
     let mut stored = Vec::new();
     for (at, item) in chosen.items.iter().enumerate().filter(|(_, item)| item.is_account()) {
         let Some(uuid) = item.uuid() else { continue };

@@ -10,7 +10,7 @@
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, RawDocument, RawDocumentBuf};
-use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 
 /// The subtype of sealed values. They contain the type byte of the value, then its bytes. If a user stored a binary value of this
 /// subtype, it is sealed as well.
@@ -123,7 +123,7 @@ fn scalar(element: Element<'_>) -> Option<Bson> {
     value.cloned()
 }
 
-fn write(out: &mut Vec<u8>, document: &Document) -> Result<(), WriteFault> {
+fn write(out: &mut Vec<u8>, document: &Document) -> Result<(), EncodeError> {
     let writer = Writer::begin(out);
     for (name, value) in document {
         write_value(out, name.as_bytes(), value)?;
@@ -131,7 +131,7 @@ fn write(out: &mut Vec<u8>, document: &Document) -> Result<(), WriteFault> {
     Ok(writer.end(out)?)
 }
 
-fn write_value(out: &mut Vec<u8>, name: &[u8], value: &Bson) -> Result<(), WriteFault> {
+fn write_value(out: &mut Vec<u8>, name: &[u8], value: &Bson) -> Result<(), EncodeError> {
     match value {
         Bson::Document(document) => {
             raw::name(out, kind::DOCUMENT, name);
@@ -161,9 +161,9 @@ fn write_value(out: &mut Vec<u8>, name: &[u8], value: &Bson) -> Result<(), Write
 }
 
 #[derive(Debug, thiserror::Error)]
-enum WriteFault {
+enum EncodeError {
     #[error(transparent)]
-    Raw(#[from] BsonFault),
+    Raw(#[from] BsonError),
     #[error(transparent)]
     Bson(#[from] bson::error::Error),
 }

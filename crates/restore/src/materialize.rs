@@ -13,7 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
-use headwater_head::{CompactionJob, Count, Head, HeadError, HeadFault, Image, Keep};
+use headwater_head::{ApplyError, CompactionJob, Count, Head, HeadError, Image, Keep};
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
@@ -24,14 +24,14 @@ use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 
 use crate::definitions;
 use crate::naming::Namespaces;
-use crate::source::{PointInTimeCollection, Rows, Source, SourceFault};
+use crate::source::{PointInTimeCollection, Rows, Source, SourceError};
 use rows::{CappedRows, KeyedRows, backup};
 
 pub use detached::{Detached, Recorder};
 
 /// Why an instant cannot be built.
 #[derive(Debug, thiserror::Error)]
-pub enum MaterializeFault {
+pub enum MaterializeError {
     /// The image shows a state from the middle of an initial sync.
     #[error("the image at {0} is not consistent and must not be restored; choose a later point in time")]
     Inconsistent(Optime),
@@ -61,7 +61,7 @@ pub enum MaterializeFault {
     },
     /// An entry cannot be applied.
     #[error(transparent)]
-    Apply(#[from] HeadFault),
+    Apply(#[from] ApplyError),
     /// The head failed.
     #[error(transparent)]
     Head(#[from] HeadError),
@@ -226,7 +226,7 @@ pub async fn materialize(
     repository: Arc<dyn Blocks>,
     scratch: Arc<dyn Blocks>,
     instant: Instant<'_>,
-) -> Result<PointInTimeData, MaterializeFault> {
+) -> Result<PointInTimeData, MaterializeError> {
     let Instant {
         image,
         oplog,
@@ -235,10 +235,10 @@ pub async fn materialize(
         extent,
     } = instant;
     if image.consistent_from.is_none_or(|from| image.applied < from) {
-        return Err(MaterializeFault::Inconsistent(image.applied));
+        return Err(MaterializeError::Inconsistent(image.applied));
     }
     if image.applied.ts > until {
-        return Err(MaterializeFault::ImageTooNew {
+        return Err(MaterializeError::ImageTooNew {
             at: image.applied,
             until,
         });
@@ -277,10 +277,10 @@ pub async fn materialize(
         }
     };
     if at.ts < until {
-        let oplog = oplog.ok_or(MaterializeFault::OplogEnds { tip: at.ts, until })?;
+        let oplog = oplog.ok_or(MaterializeError::OplogEnds { tip: at.ts, until })?;
         let tip = oplog.range().map_or(at.ts, |(_, tip)| tip.ts);
         if tip < until {
-            return Err(MaterializeFault::OplogEnds { tip, until });
+            return Err(MaterializeError::OplogEnds { tip, until });
         }
         apply(&mut head, oplog.read(at).skipping(skips), until).await?;
     }
@@ -313,7 +313,7 @@ pub async fn materialize(
     })
 }
 
-async fn apply(head: &mut Head, reader: OplogReader, until: Ts) -> Result<(), MaterializeFault> {
+async fn apply(head: &mut Head, reader: OplogReader, until: Ts) -> Result<(), MaterializeError> {
     let mut entries = reader.entries(head.applied().ts, until);
     while let Some(slice) = entries.next().await? {
         for entry in slice {
@@ -322,13 +322,13 @@ async fn apply(head: &mut Head, reader: OplogReader, until: Ts) -> Result<(), Ma
         limit_memtable(head).await?;
     }
     match entries.early_end() {
-        Some(tip) => Err(MaterializeFault::OplogEnds { tip, until }),
+        Some(tip) => Err(MaterializeError::OplogEnds { tip, until }),
         None => Ok(()),
     }
 }
 
 /// Reads on after `until`, until every transaction that was prepared by then is decided, or the stored oplog ends.
-pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts) -> Result<(), MaterializeFault> {
+pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts) -> Result<(), MaterializeError> {
     let after = reader.position();
     let mut entries = reader.entries(until, Ts::MAX);
     while outlook.undecided() > 0
@@ -336,7 +336,7 @@ pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts)
     {
         for entry in slice {
             let detail = outlook.observe(&entry).map_err(|e| e.to_string());
-            detail.map_err(|detail| MaterializeFault::Entry { after, detail })?;
+            detail.map_err(|detail| MaterializeError::Entry { after, detail })?;
         }
     }
     Ok(())
@@ -344,11 +344,11 @@ pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts)
 
 /// Applies the transactions that were prepared at or before `until` and have a commit timestamp up to there, wherever their
 /// commit entries are in the oplog. Returns those whose outcome is not in the stored oplog; they count as not committed.
-async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<Option<Undecided>, MaterializeFault> {
+async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<Option<Undecided>, MaterializeError> {
     let mut outlook = head.outlook(until);
     match look_ahead(&mut outlook, oplog.read(head.applied()), until).await {
         // A damaged or removed slice says as little about the outcome as a missing one.
-        Err(MaterializeFault::Oplog(StoreError::Damaged { .. } | StoreError::Refused { .. })) => {}
+        Err(MaterializeError::Oplog(StoreError::Damaged { .. } | StoreError::Refused { .. })) => {}
         outcome => outcome?,
     }
     let undecided = Undecided::of(&outlook);
@@ -398,10 +398,10 @@ fn mark_clustered(index: &mut Document) {
 pub fn described(
     collection: &headwater_head::Collection,
     count: Count,
-) -> Result<PointInTimeCollection, MaterializeFault> {
+) -> Result<PointInTimeCollection, MaterializeError> {
     let namespace = collection.namespace().clone();
     let document = |raw: &Bytes| {
-        definitions::decode(raw).map_err(|detail| MaterializeFault::Definition {
+        definitions::decode(raw).map_err(|detail| MaterializeError::Definition {
             namespace: namespace.clone(),
             detail,
         })
@@ -473,11 +473,11 @@ impl Source for PointInTimeData {
         self.collections.clone()
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let capped = self
             .head
             .collection(uuid)
-            .ok_or(SourceFault::Unknown(uuid))?
+            .ok_or(SourceError::Unknown(uuid))?
             .is_capped();
         if capped {
             return Ok(Box::new(CappedRows::new(&self.head, uuid, after)));

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::definitions;
 use crate::naming::{Chosen, Item, UNCOPIED};
-use crate::source::{Source, SourceFault, all_documents};
+use crate::source::{Source, SourceError, all_documents};
 
 /// How the name of a search index begins in lists for people.
 pub const SEARCH_INDEX: &str = "search index ";
@@ -110,7 +110,7 @@ impl SearchIndex {
 }
 
 /// Adds the search indexes of the chosen collections and views.
-pub async fn choose(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceFault> {
+pub async fn choose(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceError> {
     let (mut catalogs, mut rows) = (source.collections(), Vec::new());
     catalogs.retain(|one| one.namespace.is_search_catalog());
     for catalog in &catalogs {
@@ -121,7 +121,7 @@ pub async fn choose(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sour
             continue;
         }
         for row in all_documents(source, catalog.uuid).await? {
-            rows.push(definitions::decode(&row).map_err(|e| SourceFault::malformed(&catalog.namespace, e))?);
+            rows.push(definitions::decode(&row).map_err(|e| SourceError::malformed(&catalog.namespace, e))?);
         }
     }
     if !rows.is_empty() {

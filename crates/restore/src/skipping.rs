@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::naming::Selection;
 use crate::rules::is_of_id;
-use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
+use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// What a restore leaves out, and what it warns of. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -121,7 +121,7 @@ impl Source for Skipping {
         self.source.collections()
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let rows = self.source.rows(uuid, after).await?;
         Ok(match self.unneeded.contains(&uuid) {
             true => rows,
@@ -137,10 +137,10 @@ struct SkippingRows<'a> {
 
 #[async_trait]
 impl Rows for SkippingRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             match self.rows.next_batch().await {
-                Err(SourceFault::Lost { range, .. }) => self.of.skipped.add(&self.of.shard, *range),
+                Err(SourceError::Lost { range, .. }) => self.of.skipped.add(&self.of.shard, *range),
                 batch => return batch,
             }
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
 use headwater_oplog::collection::BUCKETS;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::definitions;
 
@@ -149,7 +149,7 @@ pub struct Row {
 
 /// Why data of the backup cannot be read.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum SourceFault {
+pub enum SourceError {
     /// The collection is not in the backup at this instant.
     #[error("collection {0} is not in the backup at this point in time")]
     Unknown(CollectionUuid),
@@ -180,33 +180,33 @@ pub enum SourceFault {
     Backup(String),
 }
 
-impl SourceFault {
-    pub(crate) fn malformed(namespace: &Namespace, detail: impl ToString) -> SourceFault {
-        SourceFault::Document {
+impl SourceError {
+    pub(crate) fn malformed(namespace: &Namespace, detail: impl ToString) -> SourceError {
+        SourceError::Document {
             namespace: namespace.clone(),
             detail: detail.to_string(),
         }
     }
 }
 
-impl From<SourceFault> for Refusal {
-    fn from(fault: SourceFault) -> Refusal {
+impl From<SourceError> for RequestError {
+    fn from(fault: SourceError) -> RequestError {
         let kind = match fault {
-            SourceFault::Away(_) => RefusalKind::Unavailable,
-            SourceFault::Lost { .. } => RefusalKind::NotRestorable,
-            SourceFault::Rule(_) => RefusalKind::Invalid,
-            _ => RefusalKind::Internal,
+            SourceError::Away(_) => RequestErrorKind::Unavailable,
+            SourceError::Lost { .. } => RequestErrorKind::NotRestorable,
+            SourceError::Rule(_) => RequestErrorKind::Invalid,
+            _ => RequestErrorKind::Internal,
         };
-        Refusal::new(kind, fault.to_string())
+        RequestError::new(kind, fault.to_string())
     }
 }
 
 /// Reads the documents of one collection in batches.
 #[async_trait]
 pub trait Rows: Send {
-    /// The next documents. An empty batch means the end of the collection. After [`SourceFault::Lost`], the rows of one
+    /// The next documents. An empty batch means the end of the collection. After [`SourceError::Lost`], the rows of one
     /// replica set go on behind that range.
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault>;
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError>;
 }
 
 /// All collections at one instant.
@@ -224,14 +224,14 @@ pub trait Source: Send + Sync {
     }
 
     /// The documents of a collection after the given key, or from the first.
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault>;
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError>;
 }
 
 /// All documents of the collection with a name; `None` if there is none.
 pub(crate) async fn rows_by_name<'a>(
     source: &'a (impl Source + ?Sized),
     name: &Namespace,
-) -> Result<Option<Box<dyn Rows + 'a>>, SourceFault> {
+) -> Result<Option<Box<dyn Rows + 'a>>, SourceError> {
     match source.collections().into_iter().find(|one| one.namespace == *name) {
         Some(found) => source.rows(found.uuid, None).await.map(Some),
         None => Ok(None),
@@ -239,7 +239,7 @@ pub(crate) async fn rows_by_name<'a>(
 }
 
 /// All documents of a collection that is known to be small, such as accounts or settings.
-pub(crate) async fn all_documents(source: &dyn Source, uuid: CollectionUuid) -> Result<Vec<Bytes>, SourceFault> {
+pub(crate) async fn all_documents(source: &dyn Source, uuid: CollectionUuid) -> Result<Vec<Bytes>, SourceError> {
     let (mut rows, mut all) = (source.rows(uuid, None).await?, Vec::new());
     loop {
         let batch = rows.next_batch().await?;
@@ -260,23 +260,23 @@ pub struct Views {
     pub views: Vec<PointInTimeView>,
     /// The views whose definition is malformed, by their `_id`.
     pub unreadable: Vec<Namespace>,
-    /// The databases of which some views are lost, each with its [`SourceFault::Lost`].
-    pub lost: Vec<(String, SourceFault)>,
+    /// The databases of which some views are lost, each with its [`SourceError::Lost`].
+    pub lost: Vec<(String, SourceError)>,
 }
 
 /// Reads the views of all databases.
-pub async fn views(source: &dyn Source) -> Result<Views, SourceFault> {
+pub async fn views(source: &dyn Source) -> Result<Views, SourceError> {
     let mut found = Views::default();
     for collection in source
         .collections()
         .iter()
         .filter(|c| c.namespace.coll == "system.views")
     {
-        let damaged = |detail: String| SourceFault::malformed(&collection.namespace, detail);
+        let damaged = |detail: String| SourceError::malformed(&collection.namespace, detail);
         let mut rows = source.rows(collection.uuid, None).await?;
         loop {
             let batch = match rows.next_batch().await {
-                Err(lost @ SourceFault::Lost { .. }) => {
+                Err(lost @ SourceError::Lost { .. }) => {
                     found.lost.push((collection.namespace.db.clone(), lost));
                     break;
                 }
@@ -330,7 +330,7 @@ struct InMemoryRows<'a> {
 
 #[async_trait]
 impl Rows for InMemoryRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let end = self.documents.len().min(self.next + InMemoryCollections::BATCH);
         let batch = (self.next..end)
             .map(|n| Row {
@@ -349,12 +349,12 @@ impl Source for InMemoryCollections {
         self.collections.iter().map(|(c, _)| c.clone()).collect()
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let (_, documents) = self
             .collections
             .iter()
             .find(|(c, _)| c.uuid == uuid)
-            .ok_or(SourceFault::Unknown(uuid))?;
+            .ok_or(SourceError::Unknown(uuid))?;
         let next = match after.as_deref().and_then(|k| k.first_chunk::<8>()) {
             Some(key) => u64::from_be_bytes(*key) as usize + 1,
             None => 0,

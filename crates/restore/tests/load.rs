@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bson::{Bson, DateTime, Document, Timestamp, doc};
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_protocol::admin::Rename;
-use headwater_restore::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
+use headwater_restore::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, load};
 use headwater_restore::naming::{Chosen, Selection, choose};
 use headwater_restore::source::{self, InMemoryCollections, PointInTimeCollection, Source};
 
@@ -69,7 +69,7 @@ async fn loaded(
     source: &InMemoryCollections,
     chosen: &Chosen,
     settings: &Settings,
-) -> Result<Loaded, LoadFault> {
+) -> Result<Loaded, LoadError> {
     let target = Target::new(&mongod.uri, 8).await?;
     load(source, chosen, &target, settings, Cursor::default(), &Kept::default()).await
 }
@@ -291,7 +291,7 @@ async fn a_load_that_was_interrupted_goes_on_at_its_cursor() {
         let result = load(&source, &chosen, &target, &settings(), cursor.clone(), &kept).await;
         cursor = kept.cursors.into_inner().unwrap().pop().unwrap();
         match result {
-            Err(LoadFault::Keep(_)) => interruptions += 1,
+            Err(LoadError::Keep(_)) => interruptions += 1,
             other => assert_eq!(other.unwrap().collections.len(), 2),
         }
     }
@@ -339,7 +339,7 @@ async fn what_is_at_the_target_is_refused_before_anything_is_written_or_dropped_
 
     let fault = loaded(&mongod, &source, &chosen, &settings()).await.unwrap_err();
     assert!(
-        matches!(&fault, LoadFault::Exists { names } if names.len() == 1),
+        matches!(&fault, LoadError::Exists { names } if names.len() == 1),
         "{fault}"
     );
     assert_eq!(mongod.database("shop").await.len(), 1, "nothing was written");

@@ -12,7 +12,7 @@ use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_node::submit::submit;
 use headwater_protocol::admin::Destination;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::dump;
 use headwater_restore::reconcile::{Written, reconcile};
 use headwater_restore::skipping::Skipped;
@@ -35,11 +35,11 @@ const REPORT_END_FOR: Duration = Duration::from_secs(50);
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Streams the archive of a restore. If it cannot be completed, the stream ends with an error.
-pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -> Result<ArchiveStream, Refusal> {
+pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -> Result<ArchiveStream, RequestError> {
     let kept = stored_request(id, restore)?;
     if !kept.request.to.is_streamed() {
-        return Err(Refusal::new(
-            RefusalKind::Conflict,
+        return Err(RequestError::new(
+            RequestErrorKind::Conflict,
             format!("restore {id} goes to a server, not to an archive"),
         ));
     }
@@ -94,7 +94,7 @@ async fn write_archive(
     restore: &Restore,
     (kept, skipped): (&StoredRequest, &Skipped),
     out: &ArchiveWriter,
-) -> Result<(Vec<String>, Vec<String>), Refusal> {
+) -> Result<(Vec<String>, Vec<String>), RequestError> {
     let (left_out, remarks) = if let Destination::Dbpath(topology) = &kept.request.to {
         let (sender, frames) = mpsc::channel(1);
         let made = dbpath::send(set, (id, restore), (kept, topology), skipped, sender);
@@ -108,7 +108,7 @@ async fn write_archive(
             Arc::new(Mutex::new(Written::default())),
         );
         let chunks = dump::archive(opened.source.clone(), chosen.clone(), &opened.version, written.clone());
-        forward(set, id, chunks.map_err(Refusal::internal), out).await?;
+        forward(set, id, chunks.map_err(RequestError::internal), out).await?;
         let left_out = reconcile(&chosen, &written.lock(), Vec::new());
         (left_out, [opened.counts().await?, chosen.remarks.clone()].concat())
     };
@@ -119,9 +119,9 @@ async fn write_archive(
 async fn forward(
     set: &ReplicaSetContext,
     id: u64,
-    chunks: impl Stream<Item = Result<Bytes, Refusal>>,
+    chunks: impl Stream<Item = Result<Bytes, RequestError>>,
     out: &ArchiveWriter,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let mut chunks = std::pin::pin!(chunks);
     let (mut read, mut reported) = (0, Instant::now());
     while let Some(chunk) = chunks.try_next().await? {
@@ -136,15 +136,15 @@ async fn forward(
     Ok(())
 }
 
-fn reader_closed(_: ReaderClosed) -> Refusal {
-    Refusal::new(RefusalKind::Conflict, "the reader disconnected before the end")
+fn reader_closed(_: ReaderClosed) -> RequestError {
+    RequestError::new(RequestErrorKind::Conflict, "the reader disconnected before the end")
 }
 
-async fn record_end(set: &ReplicaSetContext, id: u64, end: impl Fn(&mut RestoreProgress)) -> Result<(), Refusal> {
+async fn record_end(set: &ReplicaSetContext, id: u64, end: impl Fn(&mut RestoreProgress)) -> Result<(), RequestError> {
     let since = Instant::now();
     loop {
         match update_progress(set, id, &end).await {
-            Err(refused) if refused.kind != RefusalKind::NotFound && since.elapsed() < REPORT_END_FOR => {}
+            Err(refused) if refused.kind != RequestErrorKind::NotFound && since.elapsed() < REPORT_END_FOR => {}
             reported => return reported,
         }
         tokio::time::sleep(REPORT_RETRY_DELAY).await;
@@ -155,7 +155,7 @@ async fn update_progress(
     set: &ReplicaSetContext,
     id: u64,
     change: impl Fn(&mut RestoreProgress),
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     // With the epoch of the present owner: the replica set may have moved to another node since the archive was begun.
     let control = set.ctx.control.state();
     let Some(record) = control.replica_sets.get(&set.id) else {

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{CollectionUuid, ReplicaSetId, Ts, limits};
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::materialize::PointInTimeData;
 use headwater_restore::plan::Plan;
 use headwater_restore::routing::Routing;
@@ -22,7 +22,7 @@ use super::history::{History, steps};
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
-use super::refusals::instant;
+use crate::not_restorable::instant;
 
 /// What is read of a member.
 #[derive(Clone, Copy)]
@@ -42,13 +42,17 @@ pub trait Opener: Sync {
     type Data: Source + ?Sized + 'static;
 
     /// The image and the oplog for the instant.
-    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestError> {
         plan_at(set, at).await
     }
 
     /// Opens as much of a member as is needed.
-    async fn open(&self, set: &Arc<ReplicaSetContext>, plan: &Plan, need: Need<'_>)
-    -> Result<Arc<Self::Data>, Refusal>;
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        need: Need<'_>,
+    ) -> Result<Arc<Self::Data>, RequestError>;
 }
 
 /// A cluster at one cluster time.
@@ -75,7 +79,7 @@ impl<'a, D: Source + ?Sized> Shard<'a, D> {
         (name, set): (&str, &'a Arc<ReplicaSetContext>),
         (routing, at): (&Routing, &At),
         (config, of_config): (&ReplicaSetId, &Plan),
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, RequestError> {
         // Config servers that are a shard too have their plan already.
         let plan = if set.id == *config {
             of_config.clone()
@@ -96,7 +100,7 @@ impl<'a, D: Source + ?Sized> Shard<'a, D> {
 type Histories = BTreeMap<ReplicaSetId, History>;
 
 /// Resolves the catalog of a snapshot or a position. Incomplete collections are marked; see [`reject_incomplete`].
-pub async fn resolve<O: Opener>(members: &Members, at: &At, opener: &O) -> Result<Instant<O::Data>, Refusal> {
+pub async fn resolve<O: Opener>(members: &Members, at: &At, opener: &O) -> Result<Instant<O::Data>, RequestError> {
     let of_config = opener.plan(&members.config, at).await?;
     let config = opener.open(&members.config, &of_config, Need::Config).await?;
     let mut routing = Routing::read(&*config).await?;
@@ -186,7 +190,7 @@ async fn go_back_for(
     coordinator: &ReplicaSetId,
     config: &ReplicaSetId,
     histories: &mut Histories,
-) -> Result<Option<Ts>, Refusal> {
+) -> Result<Option<Ts>, RequestError> {
     let Some(own) = histories.get_mut(coordinator) else {
         return Ok(None);
     };
@@ -210,7 +214,7 @@ async fn parts<O: Opener>(
     routing: &Routing,
     (histories, begun): (&Histories, &[(Operation, Ts)]),
     opener: &O,
-) -> Result<Vec<Part<O::Data>>, Refusal> {
+) -> Result<Vec<Part<O::Data>>, RequestError> {
     let mut positions: BTreeMap<Option<Ts>, BTreeSet<CollectionUuid>> = BTreeMap::new();
     for (uuid, at) in bindings(routing, &shard.data.collections(), steps_of(shard, histories), begun) {
         positions.entry(at).or_default().insert(uuid);
@@ -268,7 +272,12 @@ struct Definitions;
 impl Opener for Definitions {
     type Data = PointInTimeData;
 
-    async fn open(&self, set: &Arc<ReplicaSetContext>, plan: &Plan, _: Need<'_>) -> Result<Arc<Self::Data>, Refusal> {
+    async fn open(
+        &self,
+        set: &Arc<ReplicaSetContext>,
+        plan: &Plan,
+        _: Need<'_>,
+    ) -> Result<Arc<Self::Data>, RequestError> {
         definitions_at(set, plan).await.map(Arc::new)
     }
 }
@@ -278,7 +287,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
     members: &Members,
     plans: &[(Arc<ReplicaSetContext>, Plan)],
     needed: Option<&Resolved<D>>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let Some((resolved, why)) = needed.and_then(|resolved| Some((resolved, resolved.incomplete.as_ref()?))) else {
         return Ok(());
     };

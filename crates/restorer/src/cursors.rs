@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::limits;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::Cursor;
 use headwater_store::objects::{StoreError, tidied, unless_immutable};
 use headwater_store::repository;
@@ -40,10 +40,10 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
 }
 
 /// Reads a cursor, given the text in the control state; the empty one if there is none.
-pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<Cursor, Refusal> {
+pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<Cursor, RequestError> {
     let damaged = |e: serde_json::Error| {
         let message = format!("the cursor of restore {restore} cannot be read: {e}; start the restore again");
-        Refusal::new(RefusalKind::Internal, message)
+        RequestError::new(RequestErrorKind::Internal, message)
     };
     match kept.strip_prefix(IN_THE_STORE) {
         Some(suffix) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use headwater_head::LostRange;
 use headwater_protocol::admin::RestoreRequest;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::naming::{Chosen, Item};
 use headwater_restore::skipping::Skipped;
 use headwater_restore::source::Source;
@@ -35,7 +35,7 @@ pub(super) fn left_out<'a>(
     chosen: &Chosen,
     request: &RestoreRequest,
     skipped: &Skipped,
-) -> Result<Vec<String>, Refusal> {
+) -> Result<Vec<String>, RequestError> {
     let needed: BTreeSet<_> = chosen.items.iter().filter_map(Item::uuid).collect();
     for (shard, ranges) in lost {
         for range in ranges.iter().filter(|range| needed.contains(&range.collection)) {
@@ -54,5 +54,5 @@ pub(super) fn left_out<'a>(
          `headwater timeline`",
         lines.join("; ")
     );
-    Err(Refusal::new(RefusalKind::NotRestorable, message))
+    Err(RequestError::new(RequestErrorKind::NotRestorable, message))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_cluster::{Restore, State};
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_protocol::admin::Topology;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 pub(super) use headwater_restore::dbpath::with_pauses;
 use headwater_restore::dbpath::{Frames, Sender};
 use headwater_restore::skipping::Skipped;
@@ -31,7 +31,7 @@ pub(super) async fn send(
     (kept, topology): (&StoredRequest, &Topology),
     skipped: &Skipped,
     frames: Frames,
-) -> Result<(Vec<String>, Vec<String>), Refusal> {
+) -> Result<(Vec<String>, Vec<String>), RequestError> {
     let term = newest_term(&set.ctx.control.state(), set.id.deployment());
     let mut sender = Sender::new(frames, kept.view.at, term);
     if let Topology::Cluster(new) = topology {

@@ -9,7 +9,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{Incarnation, Ts};
 use headwater_node::eras::Era;
 use headwater_protocol::admin::{At, Range};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::plan::{Base, ContiguousRange, Plan, Restorable, Wanted, plan, restorable};
 use headwater_restore::routing::Shards;
 use headwater_restore::routing::history::Watched;
@@ -20,11 +20,11 @@ use super::is_overtaken;
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
-use super::refusals::not_restorable;
 use super::shared::{joined, shared};
+use crate::not_restorable::not_restorable;
 
 /// The shards of a cluster at an instant of its config servers.
-async fn shards_at(config: &ReplicaSetContext, plan: &Plan) -> Result<Shards, Refusal> {
+async fn shards_at(config: &ReplicaSetContext, plan: &Plan) -> Result<Shards, RequestError> {
     Ok(Shards::read(&definitions_at(config, plan).await?).await?)
 }
 
@@ -37,17 +37,17 @@ struct Stored<'a> {
 }
 
 impl Stored<'_> {
-    fn plan(&self, at: Ts) -> Result<Plan, Refusal> {
+    fn plan(&self, at: Ts) -> Result<Plan, RequestError> {
         plan(&self.bases, &self.ranges, self.incarnation, &Wanted::Position(at)).map_err(not_restorable)
     }
 
-    async fn shards(&self, at: Ts) -> Result<Shards, Refusal> {
+    async fn shards(&self, at: Ts) -> Result<Shards, RequestError> {
         shards_at(self.config, &self.plan(at)?).await
     }
 
     /// Continues eras up to an instant. Where the shards differ between two images, a bisection finds the neighbouring ones,
     /// so that only the oplog between those is read.
-    async fn continue_to(&self, eras: &mut Vec<Era>, end: Ts) -> Result<(), Refusal> {
+    async fn continue_to(&self, eras: &mut Vec<Era>, end: Ts) -> Result<(), RequestError> {
         let mut ahead = vec![(end, self.shards(end).await?)];
         while let (Some(last), Some((to, shards))) = (eras.last_mut(), ahead.last()) {
             let (from, to) = (last.to, *to);
@@ -93,7 +93,7 @@ fn extend(eras: &mut Vec<Era>, at: Ts, shards: Shards) {
 }
 
 /// The eras within a range that can be restored of the config servers.
-async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, Refusal> {
+async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
     let mut eras = match find(config, range).await {
         // The recovery image may have been replaced meanwhile.
         Err(refusal) if is_overtaken(&refusal) => find(config, range).await,
@@ -105,10 +105,10 @@ async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>,
 }
 
 /// Like [`eras`], without the begin of the range if damage hides its shards. Each further attempt has half as many images.
-pub async fn readable_eras(config: &ReplicaSetContext, mut range: Restorable) -> Result<Vec<Era>, Refusal> {
+pub async fn readable_eras(config: &ReplicaSetContext, mut range: Restorable) -> Result<Vec<Era>, RequestError> {
     loop {
         match eras(config, range).await {
-            Err(refusal) if refusal.kind != RefusalKind::Unavailable => {
+            Err(refusal) if refusal.kind != RequestErrorKind::Unavailable => {
                 tracing::warn!(set = %config.id, from = %range.from, "the shards cannot be read: {}", refusal.message);
             }
             found => return found,
@@ -122,7 +122,7 @@ pub async fn readable_eras(config: &ReplicaSetContext, mut range: Restorable) ->
 }
 
 /// The instants of the images in a range, but for its first one.
-async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Ts>, Refusal> {
+async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Ts>, RequestError> {
     let (bases, ..) = inventory(config).await?;
     let own = bases.iter().filter(|base| base.incarnation == range.incarnation);
     Ok(own
@@ -132,7 +132,7 @@ async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<V
 }
 
 /// The eras from the begin of a range, at least up to its end.
-async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, Refusal> {
+async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
     let (key, incarnation) = (
         (config.repository.replica_set().clone(), range.incarnation),
         range.incarnation,
@@ -170,7 +170,7 @@ pub fn whole(eras: &[Era], ranges_of: impl Fn(&str) -> Vec<Range>) -> Vec<Range>
 }
 
 /// Translates an instant into the one snapshot or cluster time that all members are restored to.
-pub async fn cluster_time(members: &Members, at: &At) -> Result<At, Refusal> {
+pub async fn cluster_time(members: &Members, at: &At) -> Result<At, RequestError> {
     match at {
         At::Position(_) => Ok(at.clone()),
         At::Snapshot(id) => {
@@ -203,7 +203,7 @@ pub async fn cluster_time(members: &Members, at: &At) -> Result<At, Refusal> {
     }
 }
 
-async fn latest(members: &Members) -> Result<At, Refusal> {
+async fn latest(members: &Members) -> Result<At, RequestError> {
     let mut all = Vec::new();
     let listing = Vec::from_iter(members.sets.values().map(|set| inventory(set).boxed()));
     for (name, (bases, ranges, _)) in members.sets.keys().zip(concurrently(listing).await?) {

@@ -10,7 +10,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::admin::{At, Range, TimelineRange};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::routing::history::{Change, Step, Watched};
 use headwater_restore::routing::operations::Operation;
 
@@ -24,7 +24,7 @@ pub async fn offered(
     mut whole: Vec<Range>,
     config: &ReplicaSetContext,
     members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
-) -> Result<Vec<Range>, Refusal> {
+) -> Result<Vec<Range>, RequestError> {
     let state = config.ctx.control.state();
     // A checkpoint has waited for all operations, unless it says otherwise.
     let snapshots = state.snapshots_of(&config.id).map(|(_, snapshot)| snapshot);
@@ -46,7 +46,7 @@ pub async fn offered(
                 for (own, set) in members.iter().filter(|(own, _)| has_it(&own.range)) {
                     match operations_end(set, begin, until.min(own.range.to.into())).await {
                         Ok(end) => resumes = resumes.max(end),
-                        Err(refusal) if refusal.kind == RefusalKind::Unavailable => return Err(refusal),
+                        Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => return Err(refusal),
                         // A restore names the damage, and an image that has expired begins no range any more.
                         Err(_) => is_final = false,
                     }
@@ -78,7 +78,7 @@ fn horizon(begin: Ts) -> Ts {
 
 /// When the operations end that a member coordinates at `begin`: `begin` itself if there are none, and [`Ts::MAX`] if one has not
 /// ended by `until`.
-async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result<Ts, Refusal> {
+async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result<Ts, RequestError> {
     let plan = plan_at(set, &At::Position(begin.into())).await?;
     let known = Operation::needing_history(&definitions_at(set, &plan).await?).await?;
     let known = || known.iter().map(|operation| operation.key.clone());

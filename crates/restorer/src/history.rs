@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{Ts, limits};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::plan::{Base, Plan, restorable};
 use headwater_restore::routing::history::{self, Change, Step, Watched};
 use headwater_restore::routing::operations::Operation;
@@ -13,7 +13,7 @@ use super::inventory::inventory;
 use super::materialize::definitions_at;
 
 /// The steps after an image, up to a position.
-pub(super) async fn steps(set: &ReplicaSetContext, base: &Base, until: Ts) -> Result<Vec<Step>, Refusal> {
+pub(super) async fn steps(set: &ReplicaSetContext, base: &Base, until: Ts) -> Result<Vec<Step>, RequestError> {
     if until <= base.at.ts {
         return Ok(Vec::new());
     }
@@ -42,7 +42,7 @@ pub(super) struct History {
 
 impl History {
     /// The steps since the image of a plan.
-    pub async fn of(set: &Arc<ReplicaSetContext>, plan: &Plan) -> Result<History, Refusal> {
+    pub async fn of(set: &Arc<ReplicaSetContext>, plan: &Plan) -> Result<History, RequestError> {
         let (mut earlier, ranges, _) = inventory(set).await?;
         earlier.retain(|base| {
             let reach = restorable(std::slice::from_ref(base), &ranges);
@@ -63,7 +63,7 @@ impl History {
     }
 
     /// Begins one image earlier; `false` if there is none.
-    async fn go_back(&mut self) -> Result<bool, Refusal> {
+    async fn go_back(&mut self) -> Result<bool, RequestError> {
         let Some(base) = self.earlier.pop() else {
             return Ok(false);
         };
@@ -73,13 +73,13 @@ impl History {
     }
 
     /// Goes back to a position, as far as possible. Returns whether every step after it is known.
-    pub async fn reach(&mut self, since: Ts) -> Result<bool, Refusal> {
+    pub async fn reach(&mut self, since: Ts) -> Result<bool, RequestError> {
         while self.base.at.ts > since && self.go_back().await? {}
         Ok(self.base.at.ts <= since)
     }
 
     /// Goes back to the begin of an operation that this member coordinates, and returns the position before it.
-    pub async fn begin_of(&mut self, operation: &Operation) -> Result<Option<Ts>, Refusal> {
+    pub async fn begin_of(&mut self, operation: &Operation) -> Result<Option<Ts>, RequestError> {
         let begin = Change::Inserted(Watched::Operations, operation.key.clone());
         loop {
             let found = self.steps.iter().rfind(|step| step.change == begin).map(Step::before);

@@ -3,7 +3,7 @@
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot, State as ControlState, retention};
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::plan::{Base, ContiguousRange, Plan};
 use headwater_store::objects::StoreError;
 
@@ -71,7 +71,7 @@ fn base_of(id: &SnapshotId, snapshot: &Snapshot, image: &ImageRef) -> Base {
 
 /// The base for an image that is kept for a restore. If it belongs to a checkpoint, it counts as an image of the
 /// checkpoint time; otherwise oplog up to that time would be needed.
-pub(super) fn base_of_restore(set: &ReplicaSetContext, image: &ImageRef) -> Result<Base, Refusal> {
+pub(super) fn base_of_restore(set: &ReplicaSetContext, image: &ImageRef) -> Result<Base, RequestError> {
     let state = set.state()?;
     let mut snapshots = state.snapshots_of(&set.id);
     let snapshot = snapshots.find(|(_, snapshot)| snapshot.image.as_ref() == Some(image));
@@ -99,7 +99,7 @@ pub async fn oplog_range(
     set: &ReplicaSetContext,
     state: &ControlState,
     incarnation: Incarnation,
-) -> Result<Option<ContiguousRange>, Refusal> {
+) -> Result<Option<ContiguousRange>, RequestError> {
     if retention::is_expired(state, &set.id, incarnation) {
         return Ok(None);
     }
@@ -121,7 +121,9 @@ pub async fn oplog_range(
 }
 
 /// The images and gapless stretches of oplog of a replica set, over all incarnations.
-pub async fn inventory(set: &ReplicaSetContext) -> Result<(Vec<Base>, Vec<ContiguousRange>, Incarnation), Refusal> {
+pub async fn inventory(
+    set: &ReplicaSetContext,
+) -> Result<(Vec<Base>, Vec<ContiguousRange>, Incarnation), RequestError> {
     let (state, record) = set.record()?;
     let mut ranges = Vec::new();
     for incarnation in (1..=record.incarnation.0).map(Incarnation) {
@@ -132,7 +134,7 @@ pub async fn inventory(set: &ReplicaSetContext) -> Result<(Vec<Base>, Vec<Contig
 }
 
 /// The image that a plan begins with, as the control state names it. Refused as a conflict if it has expired since.
-pub fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, Refusal> {
+pub fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, RequestError> {
     let (state, record) = set.record()?;
     let snapshots = state.snapshots_of(&set.id);
     let images = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
@@ -143,7 +145,7 @@ pub fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, Refus
             "the image {} expired while the restore was planned; try again",
             base.name
         );
-        Refusal::new(RefusalKind::Conflict, message)
+        RequestError::new(RequestErrorKind::Conflict, message)
     })
 }
 

@@ -4,7 +4,7 @@ use headwater_cluster::restores::kept_remarks;
 use headwater_cluster::{Level, Restore};
 use headwater_model::limits;
 use headwater_protocol::admin::{RestorePlanView, RestoreRequest};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::{Deserialize, Serialize};
 
 /// How many bytes of names a stored view may list.
@@ -93,9 +93,9 @@ pub fn kept_lists(level: Level, left_out: &[String], remarks: &[String]) -> (Vec
 }
 
 /// Reads the stored request of a restore.
-pub fn stored_request(id: u64, restore: &Restore) -> Result<StoredRequest, Refusal> {
+pub fn stored_request(id: u64, restore: &Restore) -> Result<StoredRequest, RequestError> {
     serde_json::from_str(&restore.request_json)
-        .map_err(|e| Refusal::new(RefusalKind::Internal, format!("restore {id} cannot be read: {e}")))
+        .map_err(|e| RequestError::new(RequestErrorKind::Internal, format!("restore {id} cannot be read: {e}")))
 }
 
 /// Whether a restore is streamed, as an archive is. One whose request cannot be read does not: the Restore task ends it with an error.

@@ -13,7 +13,7 @@
 //! - [`mod@dbpath`]: the stream from which a command writes data directories.
 //! - [`mod@target`]: checks the target server before the restore.
 //! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
-//! - [`mod@refusals`]: explains to users why an instant cannot be restored.
+//! - [`mod@not_restorable`]: explains to users why an instant cannot be restored.
 //! - [`mod@runner`]: carries out restores to servers; [`mod@cursors`] lets them resume.
 
 mod archive;
@@ -28,11 +28,11 @@ pub mod inventory;
 mod kept;
 pub mod materialize;
 pub mod members;
+mod not_restorable;
 mod open;
 pub mod pipe;
 pub mod plan;
 mod planner;
-mod refusals;
 mod request;
 pub mod runner;
 mod shared;
@@ -48,7 +48,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 pub use archive::archive;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
@@ -65,7 +65,7 @@ pub use target::RestoreTarget;
 const PLANS: usize = 5;
 
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
-pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, Refusal> {
+pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
     let needs = [
         (
             "--to-dbpath",
@@ -84,7 +84,7 @@ pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreR
     ];
     if let Some((option, _, needed)) = needs.into_iter().find(|(_, is_set, needed)| *is_set && level < *needed) {
         let message = format!("{option}: {}", ControlError::TooNew(needed));
-        return Err(Refusal::new(RefusalKind::Conflict, message));
+        return Err(RequestError::new(RequestErrorKind::Conflict, message));
     }
     if level >= Level::SECOND {
         return Ok(request);
@@ -95,7 +95,7 @@ pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreR
     ];
     if let Some((option, _)) = newer.into_iter().find(|(_, is_set)| *is_set) {
         let message = format!("{option} needs every node of the cluster to run 0.2.0: see `headwater cluster status`");
-        return Err(Refusal::new(RefusalKind::Conflict, message));
+        return Err(RequestError::new(RequestErrorKind::Conflict, message));
     }
     // Those nodes restore all accounts, whichever databases are included.
     let all_users = request.with_users;
@@ -103,21 +103,21 @@ pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreR
 }
 
 /// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
-pub async fn resume(ctx: &NodeContext, id: u64, plan: FixedPlan) -> Result<(), Refusal> {
+pub async fn resume(ctx: &NodeContext, id: u64, plan: FixedPlan) -> Result<(), RequestError> {
     submit(&ctx.control, Command::ResumeRestore { id, uses: plan.uses })
         .await
         .map(drop)
 }
 
-fn is_overtaken(refusal: &Refusal) -> bool {
-    matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound)
+fn is_overtaken(refusal: &RequestError) -> bool {
+    matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound)
 }
 
 /// Acts on a plan, and plans again if one of its images expired before the control state named it.
 pub async fn replan_if_overtaken<P, T>(
-    plan: impl AsyncFn() -> Result<P, Refusal>,
-    act: impl AsyncFn(P) -> Result<T, Refusal>,
-) -> Result<T, Refusal> {
+    plan: impl AsyncFn() -> Result<P, RequestError>,
+    act: impl AsyncFn(P) -> Result<T, RequestError>,
+) -> Result<T, RequestError> {
     for _ in 1..PLANS {
         match act(plan().await?).await {
             Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
@@ -132,7 +132,7 @@ pub fn ordered_before(
     ctx: &NodeContext,
     name: &DeploymentName,
     order: &RestoreOrder,
-) -> Result<Result<RestoreView, u64>, Refusal> {
+) -> Result<Result<RestoreView, u64>, RequestError> {
     let Some(token) = order.token else {
         return Ok(Err(ctx.host.entropy.number()));
     };
@@ -145,20 +145,20 @@ pub fn ordered_before(
 }
 
 /// The restore, if the request matches. The instant is not compared, since planning fixed it.
-fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, Refusal> {
+fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, RequestError> {
     let there = stored_request(id, restore)?.request;
     let at = wanted.at.clone();
     if (RestoreRequest { at, ..there }) == *wanted {
         return view_of(id, restore);
     }
     let message = "that token belongs to another restore; choose a new one at random";
-    Err(Refusal::new(RefusalKind::Conflict, message))
+    Err(RequestError::new(RequestErrorKind::Conflict, message))
 }
 
 /// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
-pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, Refusal> {
+pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, RequestError> {
     let FixedPlan { kept, uses } = plan;
-    let request_json = serde_json::to_string(&kept).map_err(Refusal::invalid)?;
+    let request_json = serde_json::to_string(&kept).map_err(RequestError::invalid)?;
     let command = Command::CreateRestore {
         token,
         set: kept.view.replica_set.clone(),
@@ -167,7 +167,7 @@ pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<Re
         uses,
     };
     let Response::RestoreCreated { id } = submit(&ctx.control, command).await? else {
-        return Err(Refusal::internal("the restore was not given a number"));
+        return Err(RequestError::internal("the restore was not given a number"));
     };
     let state = ctx.control.state();
     let restore = state.restores.get(&id);
@@ -202,7 +202,7 @@ fn seconds(restore: &Restore) -> Option<u64> {
 }
 
 /// A restore as users see it.
-pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, Refusal> {
+pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, RequestError> {
     let kept = stored_request(id, restore)?;
     let listed: u64 = kept.view.namespaces.iter().map(|n| n.bytes).sum();
     let expected = listed + kept.view.bytes_left_out;
@@ -235,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_plan_whose_image_ends_before_it_is_stored_is_made_again_and_what_stays_missing_is_said() {
-        use RefusalKind::{Conflict, Invalid, NotFound};
+        use RequestErrorKind::{Conflict, Invalid, NotFound};
         for (overtaken, then, planned) in [
             (vec![NotFound, Conflict], Ok(7), 3),
             (vec![Invalid], Err(Invalid), 1),
@@ -247,7 +247,7 @@ mod tests {
                 async |()| {
                     times.set(times.get() + 1);
                     match overtaken.get(times.get() - 1) {
-                        Some(kind) => Err(Refusal::new(*kind, "overtaken")),
+                        Some(kind) => Err(RequestError::new(*kind, "overtaken")),
                         None => Ok(7),
                     }
                 },

@@ -9,15 +9,15 @@ use headwater_backup::replica_set::scratch::scratch_in_memory;
 use headwater_cluster::{State, checkpoints, retention};
 use headwater_head::{HeadError, Image};
 use headwater_model::ReplicaSetId;
-use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::materialize::{Extent, Instant, MaterializeFault, PointInTimeData, Prepared};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restore::materialize::{Extent, Instant, MaterializeError, PointInTimeData, Prepared};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::plan::{Base, Plan};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::OplogStore;
 
-use super::refusals::refuse_undecided;
+use crate::not_restorable::refuse_undecided;
 
 /// Opens the base image and applies the oplog up to the plan's instant. `scratch` stores what does not fit in memory.
 pub async fn materialize(
@@ -25,7 +25,7 @@ pub async fn materialize(
     plan: &Plan,
     scratch: Arc<dyn Blocks>,
     extent: Extent,
-) -> Result<PointInTimeData, Refusal> {
+) -> Result<PointInTimeData, RequestError> {
     materialize_from(set, plan, blocks(set), scratch, extent).await
 }
 
@@ -36,7 +36,7 @@ pub async fn materialize_from(
     repository: Arc<dyn Blocks>,
     scratch: Arc<dyn Blocks>,
     extent: Extent,
-) -> Result<PointInTimeData, Refusal> {
+) -> Result<PointInTimeData, RequestError> {
     let image = image(set, &plan.base).await?;
     let state = set.ctx.control.state();
     // The image of a checkpoint was written after all of its transactions were decided.
@@ -71,7 +71,7 @@ pub async fn materialize_from(
 
 /// The names at a plan's instant, and the documents that define something. No transaction is waited for, since none over
 /// several shards changes those.
-pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, Refusal> {
+pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
     let image = image(set, &plan.base).await?;
     let (oplog, until) = match plan.is_whole_image() {
         true => (None, image.applied.ts),
@@ -96,7 +96,7 @@ fn is_of_checkpoint(state: &State, set: &ReplicaSetId, base: &Base) -> bool {
 }
 
 /// The oplog after an image with open transactions, if it is stored: it shows which of them belong to the image's instant.
-async fn oplog_to_decide(set: &ReplicaSetContext, image: &Image) -> Result<Option<Arc<OplogStore>>, Refusal> {
+async fn oplog_to_decide(set: &ReplicaSetContext, image: &Image) -> Result<Option<Arc<OplogStore>>, RequestError> {
     let state = set.ctx.control.state();
     if image.open_transactions.is_none() || retention::is_expired(&state, &set.id, image.incarnation) {
         return Ok(None);
@@ -112,22 +112,22 @@ async fn oplog_to_decide(set: &ReplicaSetContext, image: &Image) -> Result<Optio
     Ok(covers.then_some(oplog))
 }
 
-async fn image(set: &ReplicaSetContext, base: &Base) -> Result<Image, Refusal> {
+async fn image(set: &ReplicaSetContext, base: &Base) -> Result<Image, RequestError> {
     let bytes = headwater_backup::replica_set::blocks::manifest(set, base.incarnation, &base.name).await?;
-    Image::decode(&bytes).map_err(Refusal::internal)
+    Image::decode(&bytes).map_err(RequestError::internal)
 }
 
-fn materialize_refusal(fault: MaterializeFault) -> Refusal {
+fn materialize_refusal(fault: MaterializeError) -> RequestError {
     match fault {
-        MaterializeFault::Oplog(e) => e.into(),
-        MaterializeFault::Head(e) => head_refusal(e),
-        other => Refusal::new(RefusalKind::Internal, other.to_string()),
+        MaterializeError::Oplog(e) => e.into(),
+        MaterializeError::Head(e) => head_error(e),
+        other => RequestError::new(RequestErrorKind::Internal, other.to_string()),
     }
 }
 
-pub(super) fn head_refusal(error: HeadError) -> Refusal {
+pub(super) fn head_error(error: HeadError) -> RequestError {
     match error {
         HeadError::Store(e) => e.into(),
-        other => Refusal::internal(other),
+        other => RequestError::internal(other),
     }
 }

@@ -9,7 +9,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 /// The replica sets of a cluster, opened for reading. Only [`super::eras`] says which of them it had at an instant.
 pub struct Members {
@@ -44,7 +44,7 @@ impl Names {
     }
 
     /// The members; `opened` has those that can be read.
-    pub fn members(self, opened: Vec<Arc<ReplicaSetContext>>) -> Result<Members, Refusal> {
+    pub fn members(self, opened: Vec<Arc<ReplicaSetContext>>) -> Result<Members, RequestError> {
         let config = opened.iter().find(|set| set.id == self.config).cloned();
         let config = config.ok_or_else(|| refused(format!("there is no backup of {} yet", self.config)))?;
         let sets = opened.into_iter().map(|set| (set.id.set().to_owned(), set));
@@ -57,7 +57,7 @@ impl Names {
 
 impl Members {
     /// Opens the members for reading, whichever node owns them.
-    pub(super) async fn open(anchor: &ReplicaSetContext) -> Result<Members, Refusal> {
+    pub(super) async fn open(anchor: &ReplicaSetContext) -> Result<Members, RequestError> {
         let (ctx, name) = (&anchor.ctx, anchor.id.deployment());
         let state = ctx.control.state();
         let names = Names::of(&state, name).ok_or_else(|| refused(format!("{name} is not a sharded cluster")))?;
@@ -69,7 +69,7 @@ impl Members {
     }
 
     /// The backup behind a row of `config.shards`. The name of a shard may pass from one replica set to another.
-    pub(super) fn behind(&self, shard: &str, set: &str) -> Result<&Arc<ReplicaSetContext>, Refusal> {
+    pub(super) fn behind(&self, shard: &str, set: &str) -> Result<&Arc<ReplicaSetContext>, RequestError> {
         self.sets.get(set).ok_or_else(|| {
             refused(format!(
                 "shard {shard} was in the cluster then, and there is no backup of it; choose a point in time from \
@@ -80,12 +80,12 @@ impl Members {
 }
 
 /// The error for a point in time that cannot be restored.
-pub fn refused(message: String) -> Refusal {
-    Refusal::new(RefusalKind::NotRestorable, message)
+pub fn refused(message: String) -> RequestError {
+    RequestError::new(RequestErrorKind::NotRestorable, message)
 }
 
 /// The results of work on members, in their order. Several run at once, so that their waits for the store overlap.
-pub(super) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, Refusal>>>) -> Result<Vec<T>, Refusal> {
+pub(super) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, RequestError>>>) -> Result<Vec<T>, RequestError> {
     let running = futures::stream::iter(work).buffered(limits::MEMBERS_OPENED_AT_ONCE);
     running.try_collect().await
 }

@@ -8,7 +8,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::scratch::scratch;
 use headwater_cluster::Restore;
 use headwater_protocol::admin::{At, Destination, RestoreRequest};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::materialize::Extent;
 use headwater_restore::naming::{Chosen, Item};
 use headwater_restore::plan::Plan;
@@ -17,7 +17,7 @@ use headwater_restore::routing::catalog::Catalog;
 use headwater_restore::routing::{Merged, Repeats};
 use headwater_restore::rules::{RuleSet, Ruled};
 use headwater_restore::skipping::Skipped;
-use headwater_restore::source::{Source, SourceFault};
+use headwater_restore::source::{Source, SourceError};
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
@@ -44,7 +44,7 @@ pub struct RestoreSource {
 
 impl RestoreSource {
     /// What the rules have kept and changed, for people. The restore must have ended.
-    pub async fn counts(&self) -> Result<Vec<String>, SourceFault> {
+    pub async fn counts(&self) -> Result<Vec<String>, SourceError> {
         match &self.ruled {
             Some(ruled) => ruled.counts().await,
             None => Ok(Vec::new()),
@@ -58,7 +58,7 @@ pub async fn source_of(
     id: u64,
     restore: &Restore,
     skipped: &Skipped,
-) -> Result<RestoreSource, Refusal> {
+) -> Result<RestoreSource, RequestError> {
     let kept = stored_request(id, restore)?;
     let (request, subject) = (&kept.request, Subject::of_restore(set, kept.whole).await?);
     skipped.follow(request);
@@ -89,7 +89,7 @@ pub async fn source_of(
     let (mut source, version) = opening.source(extent, repeats).await?;
     let (mut all, mut ruled) = (chosen(&*source, request).await?, None);
     if let Some(rules) = &request.rules {
-        let set = RuleSet::new(rules, &source.collections(), &all, &version).map_err(Refusal::invalid)?;
+        let set = RuleSet::new(rules, &source.collections(), &all, &version).map_err(RequestError::invalid)?;
         let with_rules = Arc::new(Ruled::new(source, set).await?);
         (source, ruled) = (with_rules.clone(), Some(with_rules));
         all = chosen(&*source, request).await?;
@@ -108,14 +108,14 @@ pub async fn old_cluster(
     id: u64,
     restore: &Restore,
     skipped: &Skipped,
-) -> Result<(OldCluster, String), Refusal> {
+) -> Result<(OldCluster, String), RequestError> {
     let (request, subject) = (
         &stored_request(id, restore)?.request,
         Subject::of_restore(set, true).await?,
     );
     whole::check(&subject, request)?;
     let Subject::Cluster(members) = &subject else {
-        return Err(Refusal::internal("a cluster was opened as a replica set"));
+        return Err(RequestError::internal("a cluster was opened as a replica set"));
     };
     let opening = Opening {
         subject: &subject,
@@ -141,7 +141,7 @@ pub(super) struct Opening<'a> {
 
 impl Opening<'_> {
     /// A replica set, or a cluster as its routers would show it, and the version of its servers.
-    pub async fn source(&self, extent: Extent, repeats: Repeats) -> Result<(Arc<dyn Source>, String), Refusal> {
+    pub async fn source(&self, extent: Extent, repeats: Repeats) -> Result<(Arc<dyn Source>, String), RequestError> {
         match self.subject {
             Subject::Set(set) => {
                 let plan = plan_kept_at(set, &self.request.at, self.restore).await?;
@@ -156,7 +156,7 @@ impl Opening<'_> {
         }
     }
 
-    async fn catalog(&self, members: &Members, extent: Extent) -> Result<(Catalog<dyn Source>, String), Refusal> {
+    async fn catalog(&self, members: &Members, extent: Extent) -> Result<(Catalog<dyn Source>, String), RequestError> {
         let builder = Builder {
             opening: self,
             extent,
@@ -181,7 +181,7 @@ struct Builder<'a> {
 impl Opener for Builder<'_> {
     type Data = dyn Source;
 
-    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+    async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestError> {
         plan_kept_at(set, at, self.opening.restore).await
     }
 
@@ -190,7 +190,7 @@ impl Opener for Builder<'_> {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         need: Need<'_>,
-    ) -> Result<Arc<dyn Source>, Refusal> {
+    ) -> Result<Arc<dyn Source>, RequestError> {
         let Opening { request, skipped, .. } = *self.opening;
         let built = |extent| materialize(set, plan, self.opening.scratch.clone(), extent);
         let (shard, data) = match (need, &self.extent) {

@@ -2,14 +2,14 @@
 //! writer panics or is dropped, the stream ends with an error, and never looks complete.
 
 use bytes::Bytes;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use tokio::sync::mpsc;
 
 enum ArchiveChunk {
     Bytes(Bytes),
-    Failed(Refusal),
+    Failed(RequestError),
     End,
-    Last(Bytes, Result<(), RefusalKind>),
+    Last(Bytes, Result<(), RequestErrorKind>),
 }
 
 /// The writer's end of the pipe.
@@ -18,7 +18,7 @@ pub struct ArchiveWriter(mpsc::Sender<ArchiveChunk>);
 /// The reader's end of the pipe.
 pub struct ArchiveStream {
     pieces: mpsc::Receiver<ArchiveChunk>,
-    outcome: Option<Result<(), RefusalKind>>,
+    outcome: Option<Result<(), RequestErrorKind>>,
 }
 
 /// The reader has closed the stream.
@@ -42,7 +42,7 @@ impl ArchiveWriter {
     }
 
     /// Ends the stream with an error: the archive cannot be completed.
-    pub async fn fail(self, why: Refusal) {
+    pub async fn fail(self, why: RequestError) {
         // If the reader is gone, the reason is of no use.
         let _ = self.0.send(ArchiveChunk::Failed(why)).await;
     }
@@ -53,7 +53,7 @@ impl ArchiveWriter {
     }
 
     /// Ends the stream with a piece that itself tells the reader the outcome of the work.
-    pub async fn finish_with(self, piece: Bytes, outcome: Result<(), RefusalKind>) -> Result<(), ReaderClosed> {
+    pub async fn finish_with(self, piece: Bytes, outcome: Result<(), RequestErrorKind>) -> Result<(), ReaderClosed> {
         self.0
             .send(ArchiveChunk::Last(piece, outcome))
             .await
@@ -63,12 +63,12 @@ impl ArchiveWriter {
 
 impl ArchiveStream {
     /// How the writer's work has ended; `None` while more may come.
-    pub fn outcome(&self) -> Option<Result<(), RefusalKind>> {
+    pub fn outcome(&self) -> Option<Result<(), RequestErrorKind>> {
         self.outcome
     }
 
     /// The next piece; `None` only after the writer has finished. After an `Err` nothing more comes.
-    pub async fn next(&mut self) -> Option<Result<Bytes, Refusal>> {
+    pub async fn next(&mut self) -> Option<Result<Bytes, RequestError>> {
         if self.outcome.is_some() {
             return None;
         }
@@ -87,9 +87,9 @@ impl ArchiveStream {
                 Some(Err(why))
             }
             None => {
-                self.outcome = Some(Err(RefusalKind::Internal));
+                self.outcome = Some(Err(RequestErrorKind::Internal));
                 let message = "the archive was interrupted before its end: start the restore again";
-                Some(Err(Refusal::new(RefusalKind::Internal, message)))
+                Some(Err(RequestError::new(RequestErrorKind::Internal, message)))
             }
         }
     }
@@ -99,7 +99,7 @@ impl ArchiveStream {
 mod tests {
     use super::*;
 
-    async fn read(mut stream: ArchiveStream) -> (usize, Option<RefusalKind>) {
+    async fn read(mut stream: ArchiveStream) -> (usize, Option<RequestErrorKind>) {
         let mut pieces = 0;
         while let Some(piece) = stream.next().await {
             match piece {
@@ -122,8 +122,10 @@ mod tests {
 
         let (writer, stream) = pipe(4);
         writer.write(Bytes::from_static(b"a")).await.unwrap();
-        writer.fail(Refusal::new(RefusalKind::StoreFull, "injected")).await;
-        assert_eq!(read(stream).await, (1, Some(RefusalKind::StoreFull)));
+        writer
+            .fail(RequestError::new(RequestErrorKind::StoreFull, "injected"))
+            .await;
+        assert_eq!(read(stream).await, (1, Some(RequestErrorKind::StoreFull)));
     }
 
     #[tokio::test]
@@ -132,14 +134,14 @@ mod tests {
         let (writer, stream) = pipe(4);
         writer.write(Bytes::from_static(b"a")).await.unwrap();
         drop(writer);
-        assert_eq!(read(stream).await, (1, Some(RefusalKind::Internal)));
+        assert_eq!(read(stream).await, (1, Some(RequestErrorKind::Internal)));
 
         let (writer, stream) = pipe(1);
         let maker = tokio::spawn(async move {
             writer.write(Bytes::from_static(b"a")).await.unwrap();
             panic!("injected");
         });
-        assert_eq!(read(stream).await, (1, Some(RefusalKind::Internal)));
+        assert_eq!(read(stream).await, (1, Some(RequestErrorKind::Internal)));
         assert!(maker.await.is_err());
     }
 

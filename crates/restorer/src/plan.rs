@@ -8,7 +8,7 @@ use headwater_cluster::{ImageRef, Restore};
 use headwater_model::{Optime, Ts};
 use headwater_mongo::message::is_atlas;
 use headwater_protocol::admin::{At, Destination, PlannedNamespace, RestorePlanView, RestoreRequest};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::redact;
 use headwater_restore::expiry::expiring;
 use headwater_restore::naming::{Chosen, Item, Kind};
@@ -17,7 +17,7 @@ use headwater_restore::search::SearchIndex;
 use tokio::time::Instant;
 
 use super::inventory::{base_of_restore, inventory, shortened};
-use super::refusals::{mention_damage, not_restorable, refuse_damaged};
+use crate::not_restorable::{mention_damage, not_restorable, refuse_damaged};
 
 /// How long to wait for the next entry of an idle source. Every ten seconds it checks whether to write an empty entry,
 /// and skips that if anything was written since the last check. So one comes within twenty seconds, and a little more.
@@ -25,7 +25,7 @@ const NEXT_ENTRY: Duration = Duration::from_secs(25);
 
 /// Waits until a second is over, which a later stored entry proves. Waits only if that entry is on its way: the second
 /// has begun by this node's clock, and an agent streams.
-async fn wait_for_end_of_second(set: &ReplicaSetContext, second: u32) -> Result<(), Refusal> {
+async fn wait_for_end_of_second(set: &ReplicaSetContext, second: u32) -> Result<(), RequestError> {
     let deadline = Instant::now() + NEXT_ENTRY;
     loop {
         let (_, record) = set.record()?;
@@ -42,7 +42,7 @@ async fn wait_for_end_of_second(set: &ReplicaSetContext, second: u32) -> Result<
 }
 
 /// Chooses the image and the oplog for an instant.
-pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> {
+pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestError> {
     // First, because what can be restored grows during this wait.
     if let At::WallClock(ms) = at
         && let Some(second) = Wanted::second(*ms)
@@ -74,7 +74,11 @@ pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, Refusal> 
 }
 
 /// The plan of a restore in the control state: it begins with the image that is kept for that restore.
-pub(super) async fn plan_kept_at(set: &ReplicaSetContext, at: &At, restore: Option<&Restore>) -> Result<Plan, Refusal> {
+pub(super) async fn plan_kept_at(
+    set: &ReplicaSetContext,
+    at: &At,
+    restore: Option<&Restore>,
+) -> Result<Plan, RequestError> {
     let Some(image) = restore.and_then(|restore| restore.uses.get(&set.id)) else {
         return plan_at(set, at).await;
     };
@@ -97,7 +101,7 @@ pub(super) fn oplog_until(plan: &Plan, image: &ImageRef) -> Ts {
 }
 
 /// The slices of oplog that a plan applies, and their bytes.
-pub async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u64, u64), Refusal> {
+pub async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u64, u64), RequestError> {
     if plan.is_whole_image() {
         return Ok((0, 0));
     }
@@ -116,7 +120,7 @@ pub(super) async fn view(
     request: &RestoreRequest,
     plans: &[(Arc<ReplicaSetContext>, Plan)],
     chosen: &Chosen,
-) -> Result<RestorePlanView, Refusal> {
+) -> Result<RestorePlanView, RequestError> {
     let (mut slices, mut bytes) = (0, 0);
     for (set, plan) in plans {
         let (more_slices, more_bytes) = oplog_of(set, plan).await?;

@@ -14,7 +14,7 @@ use headwater_head::LostRange;
 use headwater_model::ReplicaSetId;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::materialize::{Extent, PointInTimeData};
 use headwater_restore::naming::Chosen;
 use headwater_restore::plan::Plan;
@@ -30,7 +30,7 @@ use super::damage::{as_requested, left_out};
 use super::eras::cluster_time;
 use super::inventory::image_ref;
 use super::kept::StoredRequest;
-use super::materialize::{head_refusal, materialize};
+use super::materialize::{head_error, materialize};
 use super::open::Opening;
 use super::plan::{oplog_until, plan_at, view};
 use super::request::{chosen, selection};
@@ -104,7 +104,12 @@ struct Outliner<'a> {
 
 impl Outliner<'_> {
     /// `shard` is empty for a replica set, and for the config servers.
-    async fn outline(&self, set: &ReplicaSetContext, plan: &Plan, shard: &str) -> Result<Arc<dyn Source>, Refusal> {
+    async fn outline(
+        &self,
+        set: &ReplicaSetContext,
+        plan: &Plan,
+        shard: &str,
+    ) -> Result<Arc<dyn Source>, RequestError> {
         let data = materialize(set, plan, scratch_in_memory(set).await?, Extent::outline()).await?;
         if shard.is_empty() {
             data.source_version().clone_into(&mut self.version.lock());
@@ -117,10 +122,10 @@ impl Outliner<'_> {
     }
 }
 
-async fn lost_ranges(set: &ReplicaSetContext, data: &PointInTimeData) -> Result<Vec<LostRange>, Refusal> {
+async fn lost_ranges(set: &ReplicaSetContext, data: &PointInTimeData) -> Result<Vec<LostRange>, RequestError> {
     let (mut survey, mut lost) = (lost_blocks::survey(set).await?, Vec::new());
     for collection in data.head().collections() {
-        let holes = survey.layers(collection.layers()).await.map_err(head_refusal)?;
+        let holes = survey.layers(collection.layers()).await.map_err(head_error)?;
         let range = |hole| LostRange::of(collection.uuid(), collection.namespace(), hole);
         lost.extend(LostRange::joined(holes.iter().map(range).collect()));
     }
@@ -136,7 +141,7 @@ impl Opener for Outliner<'_> {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         need: Need<'_>,
-    ) -> Result<Arc<dyn Source>, Refusal> {
+    ) -> Result<Arc<dyn Source>, RequestError> {
         let (shard, source) = match need {
             Need::Config => return self.outline(set, plan, "").await,
             Need::Shard(shard, routing) => {
@@ -169,7 +174,7 @@ struct Outline {
 }
 
 impl Outliner<'_> {
-    async fn of(&self, subject: &Subject) -> Result<Outline, Refusal> {
+    async fn of(&self, subject: &Subject) -> Result<Outline, RequestError> {
         let request = self.request;
         let members = match subject {
             Subject::Cluster(members) => members,
@@ -204,7 +209,11 @@ impl Outliner<'_> {
 }
 
 /// Plans a restore, and again if an image expires while it is read.
-pub async fn plan(subject: &Subject, request: &RestoreRequest, progress: &PlanProgress) -> Result<Planned, Refusal> {
+pub async fn plan(
+    subject: &Subject,
+    request: &RestoreRequest,
+    progress: &PlanProgress,
+) -> Result<Planned, RequestError> {
     // An invalid request is rejected before anything is waited for.
     selection(request)?;
     whole::check(subject, request)?;
@@ -217,7 +226,11 @@ pub async fn plan(subject: &Subject, request: &RestoreRequest, progress: &PlanPr
     plan_once(subject, request, progress).boxed().await
 }
 
-async fn plan_once(subject: &Subject, request: &RestoreRequest, progress: &PlanProgress) -> Result<Planned, Refusal> {
+async fn plan_once(
+    subject: &Subject,
+    request: &RestoreRequest,
+    progress: &PlanProgress,
+) -> Result<Planned, RequestError> {
     progress.read.store(0, Ordering::Relaxed);
     let outliner = Outliner {
         request,
@@ -271,11 +284,11 @@ async fn try_rules(
     (outline, version): (&dyn Source, &str),
     chosen: &Chosen,
     view: &mut RestorePlanView,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let Some(rules) = &request.rules else {
         return Ok(());
     };
-    let set = RuleSet::new(rules, &outline.collections(), chosen, version).map_err(Refusal::invalid)?;
+    let set = RuleSet::new(rules, &outline.collections(), chosen, version).map_err(RequestError::invalid)?;
     let mut shown = set.view(rules);
     if !set.masked().is_empty() {
         let opening = Opening {

@@ -2,7 +2,7 @@
 
 use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestoreRequest};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::dump::expressible;
 use headwater_restore::expiry::without_expiry;
 use headwater_restore::load::Settings;
@@ -11,14 +11,14 @@ use headwater_restore::source::{Source, Views, views};
 use headwater_restore::{accounts, rules, search};
 
 /// Checks a request, and returns its selection of names.
-pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
+pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {
     if let Destination::Dbpath(topology) = &request.to {
-        headwater_restore::dbpath::check(topology).map_err(Refusal::invalid)?;
+        headwater_restore::dbpath::check(topology).map_err(RequestError::invalid)?;
     }
-    rules::check(request).map_err(Refusal::invalid)?;
+    rules::check(request).map_err(RequestError::invalid)?;
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
-        .map_err(Refusal::invalid)?
+        .map_err(RequestError::invalid)?
         // A new cluster gets its settings with its routing tables.
         .with_settings(request.with_settings || request.to.new_cluster().is_some());
     Ok(match request.all_users {
@@ -28,7 +28,7 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, Refusal> {
 }
 
 /// The parts of the source that are restored, and their new names.
-pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Chosen, Refusal> {
+pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Chosen, RequestError> {
     let selection = selection(request)?.within(source.filter());
     let Views {
         views,
@@ -43,7 +43,7 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
         }
     }
     let chosen = choose(collections, views, &selection);
-    let mut chosen = chosen.map_err(Refusal::invalid)?;
+    let mut chosen = chosen.map_err(RequestError::invalid)?;
     let unreadable = unreadable.iter().filter(|view| selection.includes(view));
     chosen
         .left_out

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::Ts;
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use super::eras::cluster_time;
 use super::members::Members;
@@ -21,7 +21,7 @@ pub enum Subject {
 
 impl Subject {
     /// The subject of a stored restore, which belongs to `anchor`.
-    pub async fn of_restore(anchor: &Arc<ReplicaSetContext>, is_cluster: bool) -> Result<Subject, Refusal> {
+    pub async fn of_restore(anchor: &Arc<ReplicaSetContext>, is_cluster: bool) -> Result<Subject, RequestError> {
         match is_cluster {
             true => Members::open(anchor).await.map(Subject::Cluster),
             false => Ok(Subject::Set(anchor.clone())),
@@ -42,7 +42,7 @@ impl Subject {
     }
 
     /// The newest instant that can be read.
-    pub async fn latest(&self) -> Result<Ts, Refusal> {
+    pub async fn latest(&self) -> Result<Ts, RequestError> {
         let at = match self {
             Subject::Set(_) => At::Latest,
             Subject::Cluster(members) => cluster_time(members, &At::Latest).await?,

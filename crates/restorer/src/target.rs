@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use headwater_cluster::Level;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::dbpath;
-use headwater_restore::load::{LoadFault, Target, predict_faults, stray_database};
+use headwater_restore::load::{LoadError, Target, predict_errors, stray_database};
 use headwater_restore::naming::Chosen;
 use headwater_restore::search::SearchIndex;
 use headwater_restore::source::Source;
@@ -24,7 +24,7 @@ pub struct RestoreTarget {
 
 /// Refuses a target address with a database in its path, unless it is the database of the login: the user may expect
 /// the restore to go there, and it would not.
-pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -> Result<(), Refusal> {
+pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -> Result<(), RequestError> {
     let Destination::Uri(uri) = &request.to else {
         return Ok(());
     };
@@ -41,7 +41,7 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
          restore under that name add {}",
         renames.collect::<Vec<_>>().join(" or ")
     );
-    Err(Refusal::new(RefusalKind::Invalid, message))
+    Err(RequestError::new(RequestErrorKind::Invalid, message))
 }
 
 impl RestoreTarget {
@@ -52,7 +52,7 @@ impl RestoreTarget {
         request: &RestoreRequest,
         level: Level,
         view: &mut RestorePlanView,
-    ) -> Result<Option<Target>, Refusal> {
+    ) -> Result<Option<Target>, RequestError> {
         let uri = match &request.to {
             Destination::Archive => return Ok(None),
             Destination::Dbpath(_) => {
@@ -70,10 +70,10 @@ impl RestoreTarget {
             .await
             .map_err(|e| refusal(&e))?;
         let settings = load_settings(request, &self.version, level);
-        let foreseen = predict_faults(&*self.source, &self.chosen, &target, &settings).await;
+        let foreseen = predict_errors(&*self.source, &self.chosen, &target, &settings).await;
         let foreseen = match foreseen {
             // The target may still be starting.
-            Err(LoadFault::Unreachable { target, detail }) => {
+            Err(LoadError::Unreachable { target, detail }) => {
                 view.unreachable = Some(format!("the target {target} cannot be reached: {detail}"));
                 return Ok(None);
             }
@@ -88,11 +88,11 @@ impl RestoreTarget {
     }
 }
 
-fn refusal(fault: &LoadFault) -> Refusal {
+fn refusal(fault: &LoadError) -> RequestError {
     let kind = match fault {
-        LoadFault::Uri { .. } => RefusalKind::Invalid,
-        LoadFault::Source(_) => RefusalKind::Unavailable,
-        _ => RefusalKind::Conflict,
+        LoadError::Uri { .. } => RequestErrorKind::Invalid,
+        LoadError::Source(_) => RequestErrorKind::Unavailable,
+        _ => RequestErrorKind::Conflict,
     };
-    Refusal::new(kind, fault.to_string())
+    RequestError::new(kind, fault.to_string())
 }

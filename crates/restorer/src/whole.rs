@@ -9,7 +9,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::scratch::scratch_in_memory;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest, Topology};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::dbpath::renamed_sets;
 use headwater_restore::load::source_fcv;
 use headwater_restore::materialize::{Extent, PointInTimeData};
@@ -28,7 +28,7 @@ use super::request::chosen;
 use super::subject::Subject;
 
 /// Rejects a request for a new cluster that does not restore all of an old one.
-pub(super) fn check(subject: &Subject, request: &RestoreRequest) -> Result<(), Refusal> {
+pub(super) fn check(subject: &Subject, request: &RestoreRequest) -> Result<(), RequestError> {
     let is_partial = !(request.include.is_empty() && request.exclude.is_empty() && request.rename.is_empty());
     let message = if request.to.new_cluster().is_none() {
         return Ok(());
@@ -42,7 +42,7 @@ pub(super) fn check(subject: &Subject, request: &RestoreRequest) -> Result<(), R
     } else {
         return Ok(());
     };
-    Err(Refusal::new(RefusalKind::Invalid, message))
+    Err(RequestError::new(RequestErrorKind::Invalid, message))
 }
 
 /// Rejects a new cluster that cannot be built from a catalog.
@@ -50,13 +50,13 @@ pub(super) async fn check_new_cluster(
     members: &Members,
     request: &RestoreRequest,
     catalog: &Catalog<dyn Source>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let Some(targets) = &request.to.new_cluster() else {
         return Ok(());
     };
     check_targets(&catalog.routing, members.config.id.set(), targets)?;
     if let Some(why) = source_fcv(&*catalog.config).await?.as_deref().and_then(unsupported) {
-        return Err(Refusal::new(RefusalKind::Conflict, why));
+        return Err(RequestError::new(RequestErrorKind::Conflict, why));
     }
     let (filter, mut all) = (catalog.config.filter(), catalog.collections.iter());
     match all.find(|(name, one)| one.definition.is_partial && name.is_kept() && filter.includes(name)) {
@@ -73,7 +73,7 @@ pub(super) async fn describe(
     plans: &[(Arc<ReplicaSetContext>, Plan)],
     all: &Chosen,
     view: &mut RestorePlanView,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let merged = Merged::new(catalog, Repeats::Unnoticed);
     let needed = all.items.iter().filter_map(Item::uuid);
     let needed: Vec<_> = needed.filter_map(|uuid| merged.collection(uuid)).collect();
@@ -118,7 +118,7 @@ pub(super) fn is_other_member(request: &RestoreRequest, shard: &str, routing: &R
 
 /// Such a shard, without its documents and most of its oplog. It cannot be left out: only the primary shard of a database
 /// shows that a drop or rename is under way, and all directories must agree on that.
-pub(super) async fn definitions(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, Refusal> {
+pub(super) async fn definitions(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
     let data = materialize(set, plan, scratch_in_memory(set).await?, Extent::Definitions).await?;
     // The key index does not mark changes of search indexes.
     if data.collections().iter().any(|one| one.namespace.is_search_catalog()) {
@@ -128,7 +128,7 @@ pub(super) async fn definitions(set: &ReplicaSetContext, plan: &Plan) -> Result<
 }
 
 /// Checks that every member has one target, and every target is a member. A config shard has that of the config servers.
-fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<(), Refusal> {
+fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<(), RequestError> {
     let shards = routing.shards().keys().map(String::as_str);
     let members: Vec<&str> = [config]
         .into_iter()
@@ -153,11 +153,11 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
     } else {
         return Ok(());
     };
-    Err(Refusal::new(RefusalKind::Invalid, message))
+    Err(RequestError::new(RequestErrorKind::Invalid, message))
 }
 
 /// Divides a cluster among its members, to rebuild it as a new one.
-pub(super) async fn divide(catalog: Catalog<dyn Source>, request: &RestoreRequest) -> Result<OldCluster, Refusal> {
+pub(super) async fn divide(catalog: Catalog<dyn Source>, request: &RestoreRequest) -> Result<OldCluster, RequestError> {
     for (name, resolved) in &catalog.collections {
         // The plan has checked that, unless a daemon of an earlier release made it.
         if let Some(why) = &resolved.incomplete {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use headwater_host::real::TlsAcceptor;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -58,7 +58,7 @@ pub(crate) async fn accept(
 
 async fn reject(stream: &mut TcpStream) -> io::Result<()> {
     let message = "this service requires TLS: write https:// instead of http://";
-    let body = serde_json::to_string(&Refusal::new(RefusalKind::Invalid, message))?;
+    let body = serde_json::to_string(&RequestError::new(RequestErrorKind::Invalid, message))?;
     let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close";
     let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(answer.as_bytes()).await?;

@@ -9,7 +9,7 @@ use headwater_api::Api;
 use headwater_api::access::Principal;
 use headwater_cluster::audit::is_read;
 use headwater_model::DeploymentName;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::connections::{self, Owner};
 use crate::error::ApiError;
@@ -58,7 +58,7 @@ impl Authorized {
         let text = self.parameter(parameter);
         text.parse().map_err(|_| {
             let message = format!("there is no {kind} {text:?}; a {kind} is named by its number");
-            Refusal::new(RefusalKind::NotFound, message).into()
+            RequestError::new(RequestErrorKind::NotFound, message).into()
         })
     }
 }

@@ -68,7 +68,7 @@ fn pieces(archive: ArchiveStream, entry: Option<Streaming>) -> impl Stream<Item 
 #[cfg(test)]
 mod tests {
     use actix_web::{App, HttpServer, web};
-    use headwater_protocol::agent::{Refusal, RefusalKind};
+    use headwater_protocol::error::{RequestError, RequestErrorKind};
     use headwater_restorer::pipe::pipe;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -94,7 +94,11 @@ mod tests {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             match **end {
                 End::Finished => writer.finish().await.unwrap(),
-                End::Failed => writer.fail(Refusal::new(RefusalKind::Internal, "block damaged")).await,
+                End::Failed => {
+                    writer
+                        .fail(RequestError::new(RequestErrorKind::Internal, "block damaged"))
+                        .await
+                }
                 End::Vanished => drop(writer),
             }
         });

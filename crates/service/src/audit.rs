@@ -9,7 +9,7 @@ use headwater_api::audit::{AuditOutcome, AuditTicket};
 use headwater_cluster::audit::REFUSED;
 use headwater_host::Task;
 use headwater_model::DeploymentName;
-use headwater_protocol::agent::RefusalKind;
+use headwater_protocol::error::RequestErrorKind;
 use tokio::sync::oneshot;
 
 use crate::access::{Authorized, needs_no_majority};
@@ -75,11 +75,11 @@ pub(crate) async fn begin(request: Authorized, right: Permission, action: &'stat
 }
 
 /// The entry of a request whose answer is still being streamed. Dropping it records that the reader has gone.
-pub(crate) struct Streaming(oneshot::Sender<Result<(), RefusalKind>>, Task<()>);
+pub(crate) struct Streaming(oneshot::Sender<Result<(), RequestErrorKind>>, Task<()>);
 
 impl Streaming {
     /// Adds the outcome.
-    pub(crate) async fn end(self, outcome: Result<(), RefusalKind>) {
+    pub(crate) async fn end(self, outcome: Result<(), RequestErrorKind>) {
         // These fail only if the process is ending.
         _ = self.0.send(outcome);
         _ = self.1.await;
@@ -100,7 +100,7 @@ impl Entry {
     /// Leaves the outcome open until the stream of the answer ends.
     pub(crate) fn streaming(self) -> Streaming {
         let (Details { about, run, .. }, host) = (self.details(), self.request.api.access.host().clone());
-        let (sender, ended) = oneshot::channel::<Result<(), RefusalKind>>();
+        let (sender, ended) = oneshot::channel::<Result<(), RequestErrorKind>>();
         let outcome = async move {
             let (ended, about) = (ended.await, about.unwrap_or_default());
             match (run.get(), ended) {

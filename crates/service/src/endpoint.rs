@@ -17,7 +17,7 @@ use std::rc::Rc;
 use actix_web::http::Method;
 use actix_web::{HttpRequest, HttpResponse, Responder, Route, web};
 use futures::future::LocalBoxFuture;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -271,7 +271,7 @@ impl<T: DeserializeOwned> Input for Query<T> {
 
     async fn read(http: &HttpRequest, _: web::Payload) -> Result<Self, ApiError> {
         let query = web::Query::<T>::from_query(http.query_string());
-        let query = query.map_err(Refusal::invalid)?;
+        let query = query.map_err(RequestError::invalid)?;
         Ok(Query(query.into_inner()))
     }
 }

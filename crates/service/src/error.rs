@@ -1,33 +1,33 @@
-//! Answers other than 2xx. Each has a `Refusal` in JSON; clients never get any other form of error.
+//! Answers other than 2xx. Each has a `RequestError` in JSON; clients never get any other form of error.
 
 use std::fmt;
 
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
 use headwater_model::{InvalidName, KeyRole, redact};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 /// A refusal and the HTTP status of its answer, which can be more specific than that of its kind.
 #[derive(Debug)]
 pub(crate) struct ApiError {
     status: StatusCode,
-    refusal: Refusal,
+    refusal: RequestError,
     /// For status 405: the methods that the path has.
     methods: Vec<Method>,
 }
 
 impl ApiError {
-    fn new(status: StatusCode, kind: RefusalKind, message: impl Into<String>) -> Self {
+    fn new(status: StatusCode, kind: RequestErrorKind, message: impl Into<String>) -> Self {
         ApiError {
             status,
-            refusal: Refusal::new(kind, message),
+            refusal: RequestError::new(kind, message),
             methods: Vec::new(),
         }
     }
 
     pub(crate) fn no_such_place(path: &str) -> Self {
         let message = format!("there is no endpoint {path}; see the API reference");
-        Refusal::new(RefusalKind::NotFound, message).into()
+        RequestError::new(RequestErrorKind::NotFound, message).into()
     }
 
     pub(crate) fn method(asked: &Method, methods: &[Method]) -> Self {
@@ -35,61 +35,61 @@ impl ApiError {
         let message = format!("this endpoint takes {takes}, not {asked}");
         ApiError {
             methods: methods.to_vec(),
-            ..ApiError::new(StatusCode::METHOD_NOT_ALLOWED, RefusalKind::Invalid, message)
+            ..ApiError::new(StatusCode::METHOD_NOT_ALLOWED, RequestErrorKind::Invalid, message)
         }
     }
 
     pub(crate) fn no_key() -> Self {
         let message = "an API key is required; send it as Authorization: Bearer KEY";
-        Refusal::new(RefusalKind::Unauthorized, message).into()
+        RequestError::new(RequestErrorKind::Unauthorized, message).into()
     }
 
     pub(crate) fn unknown_key() -> Self {
         let message = "this API key is unknown or revoked; use a key that this cluster issued";
-        Refusal::new(RefusalKind::Unauthorized, message).into()
+        RequestError::new(RequestErrorKind::Unauthorized, message).into()
     }
 
     pub(crate) fn other_role(role: KeyRole, lacks: &str) -> Self {
         let message = format!("permission denied: this key is not allowed to {lacks}: its role is {role}");
-        Refusal::new(RefusalKind::Forbidden, message).into()
+        RequestError::new(RequestErrorKind::Forbidden, message).into()
     }
 
     pub(crate) fn other_scope(deployment: &str) -> Self {
         let message = format!("permission denied: this key is for other deployments, not for {deployment}");
-        Refusal::new(RefusalKind::Forbidden, message).into()
+        RequestError::new(RequestErrorKind::Forbidden, message).into()
     }
 
     pub(crate) fn too_large(limit: usize) -> Self {
         let message = format!("the body is over the limit of {limit} bytes for this endpoint");
-        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, RefusalKind::Invalid, message)
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, RequestErrorKind::Invalid, message)
     }
 
     pub(crate) fn too_slow() -> Self {
         let message = "the body did not arrive in time; send it again";
-        ApiError::new(StatusCode::REQUEST_TIMEOUT, RefusalKind::Unavailable, message)
+        ApiError::new(StatusCode::REQUEST_TIMEOUT, RequestErrorKind::Unavailable, message)
     }
 
     pub(crate) fn unreadable_body(error: &dyn fmt::Display) -> Self {
-        Refusal::invalid(format!("the body could not be read: {error}")).into()
+        RequestError::invalid(format!("the body could not be read: {error}")).into()
     }
 
     pub(crate) fn malformed(error: &dyn fmt::Display) -> Self {
         let message = format!("the body is not valid JSON for this endpoint: {error}");
-        Refusal::new(RefusalKind::Invalid, message).into()
+        RequestError::new(RequestErrorKind::Invalid, message).into()
     }
 
     pub(crate) fn not_wired() -> Self {
-        Refusal::new(RefusalKind::Unavailable, "this node is still starting").into()
+        RequestError::new(RequestErrorKind::Unavailable, "this node is still starting").into()
     }
 
     pub(crate) fn panicked() -> Self {
         let message = "this request hit a bug in Headwater; nothing was acknowledged, and the log has the details";
-        Refusal::new(RefusalKind::Internal, message).into()
+        RequestError::new(RequestErrorKind::Internal, message).into()
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
+impl From<RequestError> for ApiError {
+    fn from(refusal: RequestError) -> Self {
         let status = StatusCode::from_u16(refusal.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         ApiError {
             status,
@@ -101,7 +101,7 @@ impl From<Refusal> for ApiError {
 
 impl From<InvalidName> for ApiError {
     fn from(error: InvalidName) -> Self {
-        Refusal::new(RefusalKind::Invalid, error.to_string()).into()
+        RequestError::new(RequestErrorKind::Invalid, error.to_string()).into()
     }
 }
 
@@ -133,7 +133,7 @@ impl ResponseError for ApiError {
             }
             _ => &mut response,
         };
-        response.json(Refusal {
+        response.json(RequestError {
             message: redact::text(&self.refusal.message),
             ..self.refusal.clone()
         })
@@ -155,19 +155,19 @@ mod tests {
     #[test]
     fn every_kind_of_refusal_travels_under_its_status() {
         for (kind, status) in [
-            (RefusalKind::Unauthorized, 401),
-            (RefusalKind::Forbidden, 403),
-            (RefusalKind::NotFound, 404),
-            (RefusalKind::Invalid, 400),
-            (RefusalKind::Gap, 409),
-            (RefusalKind::Stale, 409),
-            (RefusalKind::Conflict, 409),
-            (RefusalKind::NotRestorable, 422),
-            (RefusalKind::Unavailable, 503),
-            (RefusalKind::StoreFull, 507),
-            (RefusalKind::Internal, 500),
+            (RequestErrorKind::Unauthorized, 401),
+            (RequestErrorKind::Forbidden, 403),
+            (RequestErrorKind::NotFound, 404),
+            (RequestErrorKind::Invalid, 400),
+            (RequestErrorKind::Gap, 409),
+            (RequestErrorKind::Stale, 409),
+            (RequestErrorKind::Conflict, 409),
+            (RequestErrorKind::NotRestorable, 422),
+            (RequestErrorKind::Unavailable, 503),
+            (RequestErrorKind::StoreFull, 507),
+            (RequestErrorKind::Internal, 500),
         ] {
-            let response = ApiError::from(Refusal::new(kind, "text")).error_response();
+            let response = ApiError::from(RequestError::new(kind, "text")).error_response();
             assert_eq!(response.status().as_u16(), status);
             assert_eq!(header_of(&response, header::CONTENT_TYPE), "application/json");
         }
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_refusal_says_when_to_retry_or_that_a_key_is_needed() {
-        let full = ApiError::from(Refusal::new(RefusalKind::StoreFull, "full")).error_response();
+        let full = ApiError::from(RequestError::new(RequestErrorKind::StoreFull, "full")).error_response();
         assert_eq!(header_of(&full, header::RETRY_AFTER), "1");
         assert_eq!(
             header_of(&ApiError::no_key().error_response(), header::WWW_AUTHENTICATE),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix_web::http::Method;
 use actix_web::{HttpRequest, HttpResponse, web};
 use headwater_host::Serve;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::internal::{self, ClusterKey, Envelope};
 
 use crate::body_budget::BodyBudget;
@@ -78,7 +78,7 @@ impl PeerEndpoint {
     /// Checks that a call is for this node. The caller is not verified yet, so the answer must not contain the id of this
     /// cluster.
     fn check_recipient(&self, envelope: &Envelope) -> Result<(), ApiError> {
-        let elsewhere = |message: String| Err(Refusal::new(RefusalKind::Conflict, message).into());
+        let elsewhere = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message).into());
         match envelope.kind {
             internal::KIND_JOIN => Ok(()),
             _ if envelope.cluster != self.cluster => elsewhere(format!(

@@ -7,7 +7,7 @@
 //! * `access`: checks whether the caller may make a request; `permissions`: the rights of each role; `audit`: the audit log.
 //! * `probes`, `console`: what needs no key.
 //! * `body`: bodies with a limit and a deadline; `secrets`: rejects a secret in the wrong field.
-//! * `error`: every answer other than 2xx is a `Refusal` in JSON, whatever went wrong.
+//! * `error`: every answer other than 2xx is a `RequestError` in JSON, whatever went wrong.
 //! * `internal`: the endpoint for other daemons; `body_budget`: limits the memory for calls whose sender is not verified yet.
 //! * `archive`: streams archives so that an incomplete one is never taken for complete.
 //! * `server`: listens for connections; `accept`: accepts them, with TLS if it is configured.
@@ -121,11 +121,11 @@ fn wired<T: 'static>(req: &HttpRequest) -> Result<&web::Data<T>, ApiError> {
 mod tests {
     use actix_web::http::{StatusCode, header};
     use actix_web::{App, test};
-    use headwater_protocol::agent::{Refusal, RefusalKind};
+    use headwater_protocol::error::{RequestError, RequestErrorKind};
 
     use super::*;
 
-    async fn ask(method: Method, path: &str) -> (StatusCode, Option<String>, Refusal) {
+    async fn ask(method: Method, path: &str) -> (StatusCode, Option<String>, RequestError) {
         let app = test::init_service(App::new().configure(configure)).await;
         let request = test::TestRequest::default().method(method).uri(path).to_request();
         let response = test::call_service(&app, request).await;
@@ -153,7 +153,7 @@ mod tests {
             let (status, _, refusal) = ask(Method::GET, path).await;
             assert_eq!(
                 (status, refusal.kind),
-                (StatusCode::NOT_FOUND, RefusalKind::NotFound),
+                (StatusCode::NOT_FOUND, RequestErrorKind::NotFound),
                 "{path}"
             );
             assert!(refusal.message.contains(path), "{}", refusal.message);
@@ -173,7 +173,7 @@ mod tests {
             let (status, allow, refusal) = ask(method, path).await;
             assert_eq!(
                 (status, refusal.kind),
-                (StatusCode::METHOD_NOT_ALLOWED, RefusalKind::Invalid),
+                (StatusCode::METHOD_NOT_ALLOWED, RequestErrorKind::Invalid),
                 "{path}"
             );
             assert_eq!(allow.as_deref(), Some(takes), "{path}");
@@ -202,7 +202,7 @@ mod tests {
             let (status, _, refusal) = ask(method, path).await;
             assert_eq!(
                 (status, refusal.kind),
-                (StatusCode::UNAUTHORIZED, RefusalKind::Unauthorized),
+                (StatusCode::UNAUTHORIZED, RequestErrorKind::Unauthorized),
                 "{path}"
             );
         }

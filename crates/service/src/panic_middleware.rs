@@ -23,7 +23,7 @@ pub(crate) async fn refuse_panics<B: MessageBody>(
 #[cfg(test)]
 mod tests {
     use actix_web::{App, middleware, test, web};
-    use headwater_protocol::agent::{Refusal, RefusalKind};
+    use headwater_protocol::error::{RequestError, RequestErrorKind};
 
     use super::*;
 
@@ -43,8 +43,8 @@ mod tests {
         let response = error.error_response();
         assert_eq!(response.status().as_u16(), 500);
         let body = actix_web::body::to_bytes(response.into_body()).await.ok().unwrap();
-        let refusal: Refusal = serde_json::from_slice(&body).unwrap();
-        assert_eq!(refusal.kind, RefusalKind::Internal);
+        let refusal: RequestError = serde_json::from_slice(&body).unwrap();
+        assert_eq!(refusal.kind, RequestErrorKind::Internal);
         assert!(!refusal.message.contains("secret"));
     }
 }

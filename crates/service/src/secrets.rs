@@ -3,7 +3,7 @@
 
 use actix_web::{HttpRequest, web};
 use headwater_model::redact;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use serde_json::Value;
 
 /// Fields for connection strings, and fields for values of the user's documents, which may be anything.
@@ -18,7 +18,7 @@ const EXEMPT: [&str; 7] = [
 ];
 
 /// Checks the path and the query.
-pub(crate) fn reject_in_url(http: &HttpRequest) -> Result<(), Refusal> {
+pub(crate) fn reject_in_url(http: &HttpRequest) -> Result<(), RequestError> {
     let url = http.uri().to_string();
     if !redact::may_have_secret(&url) {
         return Ok(());
@@ -32,7 +32,7 @@ pub(crate) fn reject_in_url(http: &HttpRequest) -> Result<(), Refusal> {
 }
 
 /// Checks a JSON value that is at `path` in a body.
-pub(crate) fn reject_in_json(value: &Value, path: &str) -> Result<(), Refusal> {
+pub(crate) fn reject_in_json(value: &Value, path: &str) -> Result<(), RequestError> {
     let is_exempt = EXEMPT.contains(&path.trim_start_matches("/selection")) || path.starts_with("/to/cluster/");
     match value {
         Value::String(text) if !is_exempt && redact::has_secret(text) => Err(misplaced(&format!("body{path}"))),
@@ -61,8 +61,8 @@ pub(crate) fn remove_from_json(value: &mut Value) -> usize {
     }
 }
 
-fn misplaced(place: &str) -> Refusal {
-    Refusal::invalid(format!(
+fn misplaced(place: &str) -> RequestError {
+    RequestError::invalid(format!(
         "{place} has an API key or a connection string with a password, but is not meant for secrets; check where that value belongs"
     ))
 }

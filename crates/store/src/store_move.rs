@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use headwater_host::Host;
 use headwater_model::StoreUri;
-use headwater_protocol::agent::RefusalKind;
+use headwater_protocol::error::RequestErrorKind;
 use tokio::time::Instant;
 
 use crate::backend::open;
@@ -93,13 +93,13 @@ pub enum MoveError {
     Store(#[from] StoreError),
     /// The stores are not in a state that allows it: what is wrong, and the fix.
     #[error("{1}")]
-    Rejected(RefusalKind, String, Option<&'static str>),
+    Rejected(RequestErrorKind, String, Option<&'static str>),
 }
 
 type Outcome<T = ()> = Result<T, MoveError>;
 
 fn conflict(message: String, help: Option<&'static str>) -> MoveError {
-    MoveError::Rejected(RefusalKind::Conflict, message, help)
+    MoveError::Rejected(RequestErrorKind::Conflict, message, help)
 }
 
 impl Move {
@@ -111,7 +111,7 @@ impl Move {
                 "specify the new store: --to URI, --to-oplog URI, --to-sync URI",
             );
             return Err(MoveError::Rejected(
-                RefusalKind::Invalid,
+                RequestErrorKind::Invalid,
                 message.to_owned(),
                 Some(help),
             ));
@@ -128,7 +128,7 @@ impl Move {
         let Some(claimed) = claimed else {
             let message = format!("no cluster keeps its backups in {}", from.places.blocks);
             let help = "pass the same --store and settings file that the daemons use";
-            return Err(MoveError::Rejected(RefusalKind::NotFound, message, Some(help)));
+            return Err(MoveError::Rejected(RequestErrorKind::NotFound, message, Some(help)));
         };
         let cluster = ownership::cluster_of(&claimed).to_owned();
         let mut found = Move {

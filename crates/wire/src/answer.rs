@@ -5,11 +5,11 @@ use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use headwater_model::limits;
 use headwater_oplog::raw;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 
 /// The body of an answer, as it arrives.
-pub type Chunks = BoxStream<'static, Result<Bytes, Refusal>>;
+pub type Chunks = BoxStream<'static, Result<Bytes, RequestError>>;
 
 /// An answer that is arriving. Dropping it stops the work of the daemon.
 pub struct Answer {
@@ -26,13 +26,13 @@ impl Answer {
     }
 
     /// The next line; `None` once, when the answer is complete.
-    pub async fn next(&mut self) -> Result<Option<PastLine>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<PastLine>, RequestError> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
             let to_line_end = |unread: &[u8]| unread.iter().take_while(|byte| **byte != b'\n').count() + 1;
             self.read(&mut line, to_line_end).await?;
         }
-        match serde_json::from_slice(&line).map_err(Refusal::internal)? {
+        match serde_json::from_slice(&line).map_err(RequestError::internal)? {
             PastLine::End(_) => Ok(None),
             PastLine::Error(refusal) => Err(refusal),
             PastLine::Batch(mut batch) => {
@@ -49,14 +49,14 @@ impl Answer {
     }
 
     /// Appends at most as many bytes as `wanted` chooses from those that have arrived.
-    async fn read(&mut self, out: &mut Vec<u8>, wanted: impl FnOnce(&[u8]) -> usize) -> Result<(), Refusal> {
+    async fn read(&mut self, out: &mut Vec<u8>, wanted: impl FnOnce(&[u8]) -> usize) -> Result<(), RequestError> {
         if out.len() > limits::PAST_MEMORY_MAX_BYTES {
-            return Err(Refusal::internal("a part of the daemon's answer is too large"));
+            return Err(RequestError::internal("a part of the daemon's answer is too large"));
         }
         if self.unread.is_empty() {
             let chunk = self.chunks.try_next().await?;
-            self.unread =
-                chunk.ok_or_else(|| Refusal::new(RefusalKind::Unavailable, "the daemon's answer is incomplete"))?;
+            self.unread = chunk
+                .ok_or_else(|| RequestError::new(RequestErrorKind::Unavailable, "the daemon's answer is incomplete"))?;
         }
         out.extend_from_slice(&self.unread.split_to(wanted(&self.unread).min(self.unread.len())));
         Ok(())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_oplog::raw;
 use headwater_protocol::admin::Position;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::PastLine;
 
 use crate::answer::{Answer, Chunks, split};
@@ -45,7 +45,7 @@ pub(crate) enum Kind {
 
 impl Catalog {
     /// Reads the answer to a request for definitions.
-    pub async fn read(chunks: Chunks) -> std::result::Result<Catalog, Refusal> {
+    pub async fn read(chunks: Chunks) -> std::result::Result<Catalog, RequestError> {
         let mut answer = Answer::new(chunks);
         let mut catalog = Catalog {
             at: Position { t: 0, i: 0 },
@@ -61,7 +61,7 @@ impl Catalog {
                 PastLine::Remark(remark) => catalog.remarks.push(remark),
                 PastLine::Batch(batch) => catalog
                     .add(batch.documents)
-                    .map_err(|error| Refusal::internal(error.message))?,
+                    .map_err(|error| RequestError::internal(error.message))?,
                 _ => {}
             }
         }

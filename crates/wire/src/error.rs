@@ -1,8 +1,8 @@
 //! Errors with the codes of MongoDB, by which clients decide what to show and whether to retry.
 
 use bson::{RawDocumentBuf, rawdoc};
-use headwater_oplog::raw::BsonFault;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_oplog::raw::BsonError;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_query::{QueryError, REAL_SERVER};
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -65,19 +65,19 @@ impl From<QueryError> for Error {
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(Refusal { kind, message, .. }: Refusal) -> Error {
+impl From<RequestError> for Error {
+    fn from(RequestError { kind, message, .. }: RequestError) -> Error {
         match kind {
-            RefusalKind::Unauthorized | RefusalKind::Forbidden => Code::Unauthorized.because(message),
-            RefusalKind::Invalid => Code::BadValue.because(message),
-            RefusalKind::NotRestorable => Code::SnapshotTooOld.because(message),
+            RequestErrorKind::Unauthorized | RequestErrorKind::Forbidden => Code::Unauthorized.because(message),
+            RequestErrorKind::Invalid => Code::BadValue.because(message),
+            RequestErrorKind::NotRestorable => Code::SnapshotTooOld.because(message),
             _ => Code::OperationFailed.because(message),
         }
     }
 }
 
-impl From<BsonFault> for Error {
-    fn from(fault: BsonFault) -> Error {
+impl From<BsonError> for Error {
+    fn from(fault: BsonError) -> Error {
         Code::InvalidBSON.because(fault)
     }
 }

@@ -14,7 +14,7 @@ use futures::{StreamExt, TryStreamExt};
 use headwater_host::Host;
 use headwater_model::{Namespace, limits};
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{DefinitionsRequest, PastLine, ReadOptions, ScanRequest};
 use serde::Serialize;
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit, mpsc};
@@ -38,8 +38,8 @@ const RETRIES: u32 = 35;
 /// The daemons that have the backup.
 #[async_trait]
 pub trait Daemon: Send + Sync {
-    /// Posts a request to a route of the deployment. A lost connection is [`RefusalKind::Unavailable`].
-    async fn ask(&self, route: &str, request: serde_json::Value) -> std::result::Result<Chunks, Refusal>;
+    /// Posts a request to a route of the deployment. A lost connection is [`RequestErrorKind::Unavailable`].
+    async fn ask(&self, route: &str, request: serde_json::Value) -> std::result::Result<Chunks, RequestError>;
 }
 
 pub type Documents = BoxStream<'static, Result<Bytes>>;
@@ -117,7 +117,7 @@ impl Remote {
                     count = Some(counted);
                 }
             }
-            count.ok_or_else(|| Refusal::internal("the daemon's answer has no count"))
+            count.ok_or_else(|| RequestError::internal("the daemon's answer has no count"))
         })
         .await
     }
@@ -165,7 +165,7 @@ impl Remote {
         &self,
         request: &mut ScanRequest,
         reader: &mpsc::Sender<Result<Vec<Bytes>>>,
-    ) -> std::result::Result<Turn, Refusal> {
+    ) -> std::result::Result<Turn, RequestError> {
         let (_place, chunks) = self.ask("scan", request).await?;
         let (mut answer, began, mut pause) = (Answer::new(chunks), Instant::now(), None);
         while let Some(line) = answer.next().await? {
@@ -187,14 +187,14 @@ impl Remote {
         &self,
         route: &str,
         request: &impl Serialize,
-    ) -> std::result::Result<(SemaphorePermit<'_>, Chunks), Refusal> {
-        let request = serde_json::to_value(request).map_err(Refusal::internal)?;
-        let place = self.places.acquire().await.map_err(Refusal::internal)?;
+    ) -> std::result::Result<(SemaphorePermit<'_>, Chunks), RequestError> {
+        let request = serde_json::to_value(request).map_err(RequestError::internal)?;
+        let place = self.places.acquire().await.map_err(RequestError::internal)?;
         Ok((place, self.daemon.ask(route, request).await?))
     }
 }
 
-async fn retried<T, F: Future<Output = std::result::Result<T, Refusal>>>(attempt: impl Fn() -> F) -> Result<T> {
+async fn retried<T, F: Future<Output = std::result::Result<T, RequestError>>>(attempt: impl Fn() -> F) -> Result<T> {
     let mut failures = 0;
     loop {
         match attempt().await {
@@ -205,9 +205,9 @@ async fn retried<T, F: Future<Output = std::result::Result<T, Refusal>>>(attempt
 }
 
 /// Waits for the next attempt, or returns the error if there is none.
-async fn back_off(refusal: Refusal, failures: &mut u32) -> Result<()> {
+async fn back_off(refusal: RequestError, failures: &mut u32) -> Result<()> {
     *failures += 1;
-    if refusal.kind != RefusalKind::Unavailable || *failures > RETRIES {
+    if refusal.kind != RequestErrorKind::Unavailable || *failures > RETRIES {
         return Err(refusal.into());
     }
     sleep(RETRY_STEP * *failures).await;

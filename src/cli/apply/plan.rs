@@ -1,7 +1,7 @@
 //! Decides what `apply` does with a deployment. No request that it can plan deletes a backup.
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::duration_text;
 use headwater_model::{DeploymentName, NamespaceFilter, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView};
@@ -137,9 +137,10 @@ pub fn check(entries: &[Entry]) -> Outcome {
         .iter()
         .find_map(|entry| Some((&entry.name, entry.errors.first()?)))
     {
-        Some((name, error)) => {
-            Err(Failure::new(Exit::Conflict, format!("cannot apply {name}: {error}")).help("no deployment was changed"))
-        }
+        Some((name, error)) => Err(
+            CommandError::new(Exit::Conflict, format!("cannot apply {name}: {error}"))
+                .help("no deployment was changed"),
+        ),
         None => Ok(()),
     }
 }

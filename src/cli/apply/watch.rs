@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use tokio::time::Instant;
 
 use super::Apply;
@@ -19,7 +19,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// Runs until it is asked to stop. Only a mistake that is there at the start ends it.
 pub async fn run(command: &Apply, global: &Global) -> Outcome {
     if command.file.as_os_str() == "-" {
-        return Err(Failure::new(Exit::Usage, "--watch cannot read standard input again").help("name a file"));
+        return Err(CommandError::new(Exit::Usage, "--watch cannot read standard input again").help("name a file"));
     }
     global.client()?;
     let mut wanted = command.read()?;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::{Settings, keys as settings_keys};
 use headwater_recovery::NOT_READ;
 use headwater_recovery::plan::{DeploymentReport, Report, SetReport};
@@ -99,7 +99,7 @@ impl Recover {
         let mut recovery = Recovery::open(&settings, access, None).await?;
         recovery.check().await?;
         let plan = recovery.plan().map_err(|nothing| {
-            let failure = Failure::new(Exit::NotFound, nothing.to_string());
+            let failure = CommandError::new(Exit::NotFound, nothing.to_string());
             failure.help("pass the same --store and settings file that the lost daemons used")
         })?;
         let format = global.output;
@@ -120,7 +120,7 @@ impl Recover {
             && let Some(object) = recovery.sign_of_life(KNOCK_ANSWERED_WITHIN).await?
         {
             let message = format!("the former cluster is still running: it just wrote {object}; nothing was done");
-            let failure = Failure::new(Exit::Conflict, message);
+            let failure = CommandError::new(Exit::Conflict, message);
             return Err(failure.help("use that cluster, or stop its daemons first; --force revokes their access"));
         }
         let begun = recovery.begin(&settings, &plan).await?;
@@ -198,7 +198,7 @@ fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>)
 fn completeness(report: &Report) -> Outcome {
     match report.losses.len() {
         0 => Ok(()),
-        count => Err(Failure::new(
+        count => Err(CommandError::new(
             Exit::Damaged,
             format!("not everything can be recovered: {count} losses, listed above"),
         )),

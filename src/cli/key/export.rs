@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_config::Settings;
 use headwater_host::real::read_pem;
 use headwater_model::StoreUri;
@@ -54,7 +54,7 @@ impl Export {
     pub async fn run(self, format: Format) -> Outcome {
         let folder = &self.to_dir;
         if folder.exists() {
-            let failure = Failure::new(Exit::Conflict, format!("{} already exists", folder.display()));
+            let failure = CommandError::new(Exit::Conflict, format!("{} already exists", folder.display()));
             return Err(failure.help("choose another name: an older kit may have keys that this one lacks"));
         }
         let flags = daemon::store_flags(self.store, self.master_key_file);
@@ -67,7 +67,7 @@ impl Export {
         ];
         files.extend(kit.second_settings);
         for (name, file) in kit.copies {
-            let content = read_pem(&file).map_err(|e| file_fault("read", &file, &e))?;
+            let content = read_pem(&file).map_err(|e| file_error("read", &file, &e))?;
             files.push((name, String::from_utf8_lossy(&content).into_owned()));
         }
         let deployments = recoverable(&settings).await?;
@@ -87,7 +87,7 @@ impl Export {
 /// The deployments that a recovery with these settings finds. Fails if a key is missing.
 async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
     let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
-    let empty = || Failure::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
+    let empty = || CommandError::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
     // Opening a directory as a store would create folders in it, which the daemon's user may not be able to use.
     if matches!(&settings.store, StoreUri::File(folder) if matches!(folder.join(ownership::KEY).try_exists(), Ok(false)))
     {
@@ -106,7 +106,7 @@ async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
 }
 
 fn write(folder: &Path, files: &[(String, String)]) -> Outcome {
-    std::fs::create_dir(folder).map_err(|e| file_fault("create the directory", folder, &e))?;
+    std::fs::create_dir(folder).map_err(|e| file_error("create the directory", folder, &e))?;
     // The instructions are written last, so a kit that has them is complete.
     files
         .iter()
@@ -114,7 +114,7 @@ fn write(folder: &Path, files: &[(String, String)]) -> Outcome {
         .try_for_each(|(name, text)| keys::write_private(&folder.join(name), text))?;
     std::fs::File::open(folder)
         .and_then(|folder| folder.sync_all())
-        .map_err(|e| file_fault("write", folder, &e))
+        .map_err(|e| file_error("write", folder, &e))
 }
 
 fn shown(exported: &Exported, folder: &Path) -> String {

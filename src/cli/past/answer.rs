@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::admin::Position;
 use headwater_protocol::past::PastLine;
 use indicatif::ProgressBar;
@@ -124,7 +124,9 @@ impl Answer {
                 return serde_json::from_slice(&line).map_err(|e| headwater_client::client::unreadable(&e));
             }
             let Some(chunk) = next_piece(&mut self.response).await? else {
-                return Err(Failure::new(Exit::Unreachable, "the answer is incomplete").help("run the command again"));
+                return Err(
+                    CommandError::new(Exit::Unreachable, "the answer is incomplete").help("run the command again")
+                );
             };
             for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
                 self.partial.extend_from_slice(piece);

@@ -12,13 +12,13 @@ use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity;
 use headwater_host::Host;
 use headwater_host::real::{TlsAcceptor, read_text};
 use headwater_model::{DeploymentName, readable};
 use headwater_protocol::admin::{At, Position};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::DefinitionsRequest;
 use headwater_wire::{Account, Catalog, Chunks, Daemon, Settings};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -94,7 +94,7 @@ impl Open {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         self.check()?;
-        let host = Host::real().map_err(|e| Failure::new(Exit::Failed, e.to_string()))?;
+        let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
         let account = self
             .password_file
             .as_deref()
@@ -109,7 +109,9 @@ impl Open {
             .as_deref()
             .zip(self.tls_key.as_deref())
             .map(|(cert, key)| TlsAcceptor::open(cert, key));
-        let tls = tls.transpose().map_err(|e| Failure::new(Exit::Usage, e.to_string()))?;
+        let tls = tls
+            .transpose()
+            .map_err(|e| CommandError::new(Exit::Usage, e.to_string()))?;
         let (listener, address) = listen(self.listen).await?;
 
         let source = Named::or_only(client, self.source.clone()).await?;
@@ -147,14 +149,17 @@ impl Open {
         let is_protected = self.password_file.is_some() && self.tls_cert.is_some();
         match self.listen {
             Some(address) if !address.ip().is_loopback() && self.mongod.is_some() => {
-                let failure = Failure::new(Exit::Usage, "--mongod listens on the loopback interface only");
+                let failure = CommandError::new(Exit::Usage, "--mongod listens on the loopback interface only");
                 Err(failure.help("omit --listen, and forward the port with ssh"))
             }
             Some(address) if !address.ip().is_loopback() && !is_protected => {
                 let message = format!("other machines can reach {address}, so it requires authentication and TLS");
-                Err(Failure::new(Exit::Usage, message).help("pass --password-file, --tls-cert and --tls-key"))
+                Err(CommandError::new(Exit::Usage, message).help("pass --password-file, --tls-cert and --tls-key"))
             }
-            _ if self.idle_timeout < 1000 => Err(Failure::new(Exit::Usage, "--idle-timeout must be a second or more")),
+            _ if self.idle_timeout < 1000 => Err(CommandError::new(
+                Exit::Usage,
+                "--idle-timeout must be a second or more",
+            )),
             _ => Ok(()),
         }
     }
@@ -194,7 +199,7 @@ impl Open {
 /// The account for the password in a file, and that password.
 fn account(user: &str, file: &Path, host: &Host) -> Outcome<(Account, Zeroizing<String>)> {
     let unusable = |reason: &str| {
-        Failure::new(
+        CommandError::new(
             Exit::Usage,
             format!("the password in {} cannot be used: {reason}", file.display()),
         )
@@ -216,7 +221,7 @@ async fn listen(given: Option<SocketAddr>) -> Outcome<(TcpListener, SocketAddr)>
     };
     let bound = bound.and_then(|listener| listener.local_addr().map(|address| (listener, address)));
     bound.map_err(|e| {
-        Failure::new(Exit::Failed, format!("cannot listen on {address}: {e}"))
+        CommandError::new(Exit::Failed, format!("cannot listen on {address}: {e}"))
             .help("choose another address with --listen")
     })
 }
@@ -240,17 +245,17 @@ impl Api {
 
 #[async_trait]
 impl Daemon for Api {
-    async fn ask(&self, route: &str, request: Value) -> Result<Chunks, Refusal> {
+    async fn ask(&self, route: &str, request: Value) -> Result<Chunks, RequestError> {
         self.post(route, &request).await.map_err(refusal)
     }
 }
 
-fn refusal(failure: Failure) -> Refusal {
+fn refusal(failure: CommandError) -> RequestError {
     let kind = match failure.exit {
-        Exit::Unreachable | Exit::Retry => RefusalKind::Unavailable,
-        Exit::Auth => RefusalKind::Forbidden,
-        Exit::Usage => RefusalKind::Invalid,
-        _ => RefusalKind::Internal,
+        Exit::Unreachable | Exit::Retry => RequestErrorKind::Unavailable,
+        Exit::Auth => RequestErrorKind::Forbidden,
+        Exit::Usage => RequestErrorKind::Invalid,
+        _ => RequestErrorKind::Internal,
     };
-    Refusal::new(kind, failure.message)
+    RequestError::new(kind, failure.message)
 }

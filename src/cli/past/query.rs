@@ -3,7 +3,7 @@
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{PastLine, QueryRequest};
 use serde_json::json;
@@ -84,7 +84,9 @@ impl Query {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         if format == Format::Json && !self.fields.is_empty() {
-            return Err(Failure::new(Exit::Usage, "--fields does not apply to JSON output").help("use --projection"));
+            return Err(
+                CommandError::new(Exit::Usage, "--fields does not apply to JSON output").help("use --projection")
+            );
         }
         let source = Named::or_only(client, self.source).await?;
         let screen = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
@@ -172,7 +174,7 @@ impl Pages {
                 self.columns = names;
             } else if let Some(late) = names.iter().find(|name| !self.columns.contains(name)) {
                 let message = format!("the field {late:?} has no column, because the first documents lack it");
-                return Err(Failure::new(Exit::Usage, message).help("name the columns with --fields"));
+                return Err(CommandError::new(Exit::Usage, message).help("name the columns with --fields"));
             }
         }
         let rows = documents

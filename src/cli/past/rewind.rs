@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{Operation, PastLine, RewindRequest, RewindView};
@@ -96,7 +96,7 @@ impl Rewind {
         match done.view.refused {
             0 => Ok(()),
             refused => {
-                let failure = Failure::new(Exit::Conflict, format!("the server rejected {refused} of the writes"));
+                let failure = CommandError::new(Exit::Conflict, format!("the server rejected {refused} of the writes"));
                 Err(failure.help("fix the cause and run the command again; it writes only what is left"))
             }
         }
@@ -158,7 +158,7 @@ async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Out
     })
 }
 
-fn interrupted(failure: Failure, view: &RewindView) -> Failure {
+fn interrupted(failure: CommandError, view: &RewindView) -> CommandError {
     let Some(snapshot) = &view.snapshot else { return failure };
     failure.help(format!(
         "at least {} of {} writes are done, and snapshot {snapshot} has the previous state; run the command again for \

@@ -9,7 +9,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::PastLine;
@@ -139,7 +139,7 @@ impl Undo {
         }
         if conflicts == 0 {
             let message = "the selected changes are reverted, but damage of the incident is left";
-            return Err(Failure::new(Exit::Incomplete, message).help(printable(&report.view.left.join("; "))));
+            return Err(CommandError::new(Exit::Incomplete, message).help(printable(&report.view.left.join("; "))));
         }
         let conflicts = counted(conflicts as usize, "conflict");
         let message = match (&report.view.run, report.view.left.is_empty()) {
@@ -147,7 +147,7 @@ impl Undo {
             (_, true) => format!("everything is reverted except for {conflicts}"),
             (_, false) => format!("the selected changes are reverted except for {conflicts}, and more damage is left"),
         };
-        Err(Failure::new(Exit::Incomplete, message).help(format!(
+        Err(CommandError::new(Exit::Incomplete, message).help(format!(
             "--conflicts FILE lists them, and --prefer, --counter and --keep-field resolve field conflicts; {}",
             again(&report.facts)
         )))
@@ -192,7 +192,7 @@ impl Report {
             received = receiving => received,
             // A handler would stay, and the question after a plan could then not be interrupted.
             () = signals::stop_or_hangup(), if !request.dry_run => {
-                Err(Failure::new(Exit::Interrupted, "interrupted; the daemon stops writing within seconds"))
+                Err(CommandError::new(Exit::Interrupted, "interrupted; the daemon stops writing within seconds"))
             }
         };
         report.facts = answer.facts;
@@ -285,12 +285,12 @@ struct ConflictFile<'a>(&'a Path, BufWriter<File>);
 
 impl ConflictFile<'_> {
     fn create(path: &Path) -> Outcome<ConflictFile<'_>> {
-        let file = File::create(path).map_err(|error| file_fault("write", path, &error))?;
+        let file = File::create(path).map_err(|error| file_error("write", path, &error))?;
         Ok(ConflictFile(path, BufWriter::new(file)))
     }
 
     fn with(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Outcome {
-        write(&mut self.1).map_err(|error| file_fault("write", self.0, &error))
+        write(&mut self.1).map_err(|error| file_error("write", self.0, &error))
     }
 }
 

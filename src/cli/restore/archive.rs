@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_protocol::admin::RestoreView;
 use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode, partial_of};
 use tokio::io::AsyncWriteExt;
@@ -37,11 +37,11 @@ impl Sink {
     pub fn check(&self) -> Outcome {
         match self {
             Sink::File(path) if path.symlink_metadata().is_ok() => {
-                let failure = Failure::new(Exit::Conflict, format!("{} already exists", path.display()));
+                let failure = CommandError::new(Exit::Conflict, format!("{} already exists", path.display()));
                 Err(failure.help("choose another name, or remove it"))
             }
             Sink::Stdout | Sink::File(_) => Ok(()),
-            Sink::Directory(path) => check_root(path).map_err(|e| Failure::new(Exit::Conflict, e.to_string())),
+            Sink::Directory(path) => check_root(path).map_err(|e| CommandError::new(Exit::Conflict, e.to_string())),
         }
     }
 
@@ -51,7 +51,7 @@ impl Sink {
         let outcome = tokio::select! {
             // The handlers must be there before the first file.
             biased;
-            () = signals::stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted; the partial archive was discarded")),
+            () = signals::stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "interrupted; the partial archive was discarded")),
             outcome = self.take(client, started, &mut progress) => outcome,
         };
         progress.end();
@@ -80,10 +80,10 @@ impl Sink {
 }
 
 /// The error of a stream that broke off. The daemon is asked for it, since it knows why.
-pub async fn interrupted(client: &Client, id: u64) -> Failure {
+pub async fn interrupted(client: &Client, id: u64) -> CommandError {
     let why = restores::of(client, id).await.ok().and_then(|view| view.error);
     let why = why.unwrap_or_else(|| "the connection was lost".to_owned());
-    Failure::new(Exit::Failed, format!("the archive stream was interrupted: {why}"))
+    CommandError::new(Exit::Failed, format!("the archive stream was interrupted: {why}"))
         .help("the incomplete archive was discarded; run the command again")
 }
 
@@ -98,7 +98,7 @@ pub async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
         }
     };
     let silent = || {
-        Failure::new(
+        CommandError::new(
             Exit::Failed,
             "the stream ended, but the service does not report the restore as finished",
         )
@@ -133,7 +133,7 @@ impl Writing {
                     .mode(file_mode(has_accounts))
                     .open(&aside.path)
                     .await;
-                let file = made.map_err(|e| file_fault("make", &aside.path, &e))?;
+                let file = made.map_err(|e| file_error("make", &aside.path, &e))?;
                 Ok(Writing::File {
                     file: tokio::io::BufWriter::with_capacity(1 << 20, file),
                     aside,
@@ -158,7 +158,7 @@ impl Writing {
             Writing::File { file, aside } => file
                 .write_all(piece)
                 .await
-                .map_err(|e| file_fault("write", &aside.path, &e)),
+                .map_err(|e| file_error("write", &aside.path, &e)),
             Writing::Directory { extraction, path, .. } => {
                 extraction.write(piece).await.map_err(|e| extraction_fault(path, &e))
             }
@@ -169,7 +169,7 @@ impl Writing {
         match self {
             Writing::Stdout(out) => out.flush().await.map_err(|e| stdout_fault(&e)),
             Writing::File { file, aside } => {
-                let fault = |e| file_fault("write", &aside.path, &e);
+                let fault = |e| file_error("write", &aside.path, &e);
                 file.flush().await.map_err(fault)?;
                 file.get_ref().sync_all().await.map_err(fault)
             }
@@ -190,15 +190,15 @@ impl Writing {
     }
 }
 
-fn stdout_fault(error: &std::io::Error) -> Failure {
-    Failure::new(
+fn stdout_fault(error: &std::io::Error) -> CommandError {
+    CommandError::new(
         Exit::Failed,
         format!("cannot write the archive to standard output: {error}"),
     )
 }
 
-fn extraction_fault(path: &Path, error: &dyn std::fmt::Display) -> Failure {
-    Failure::new(
+fn extraction_fault(path: &Path, error: &dyn std::fmt::Display) -> CommandError {
+    CommandError::new(
         Exit::Failed,
         format!("cannot create the dump {}: {error}", path.display()),
     )
@@ -227,14 +227,14 @@ impl TempFile {
             Err(_) if self.target.symlink_metadata().is_err() => std::fs::rename(&self.path, &self.target),
             named => named,
         };
-        named.map_err(|e| file_fault("name", &self.target, &e))?;
+        named.map_err(|e| file_error("name", &self.target, &e))?;
         let folder = self
             .target
             .parent()
             .filter(|p| !p.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
         let synced = std::fs::File::open(folder).and_then(|folder| folder.sync_all());
-        synced.map_err(|e| file_fault("sync", folder, &e))
+        synced.map_err(|e| file_error("sync", folder, &e))
     }
 }
 

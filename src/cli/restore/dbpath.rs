@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity;
 use headwater_dbpath::{Claim, Compressor, Options, Subdirectories};
 use headwater_model::written;
@@ -153,7 +153,7 @@ impl Dbpath {
         };
         // One file cannot fit all members of a cluster.
         match member.and_then(|(set, role)| conf.misfit(set, role)) {
-            Some(why) => Err(Failure::new(Exit::Conflict, why)),
+            Some(why) => Err(CommandError::new(Exit::Conflict, why)),
             None => Ok(()),
         }
     }
@@ -180,14 +180,14 @@ impl Dbpath {
             Some(root) => root.to_owned(),
             None if *self == Dbpath::default() => return Ok(None),
             None => {
-                let failure = Failure::new(
+                let failure = CommandError::new(
                     Exit::Usage,
                     "an option for data directories is given without --to-dbpath",
                 );
                 return Err(failure.help("`headwater restore --help` lists these options; omit them"));
             }
         };
-        check(&self.topology()).map_err(|why| Failure::new(Exit::Usage, why))?;
+        check(&self.topology()).map_err(|why| CommandError::new(Exit::Usage, why))?;
         let paths = self.paths(&root);
         for path in paths.values() {
             Claim::check(path, unfinished(self.if_empty)).map_err(|e| failure(path, e))?;

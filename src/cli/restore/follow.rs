@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::admin::{RestoreState, RestoreView};
 
 use crate::cli::progress::Progress;
@@ -25,9 +25,9 @@ pub async fn follow(client: &Client, id: u64) -> Outcome<RestoreView> {
     let outcome = tokio::select! {
         outcome = watch(client, id, &mut progress) => outcome,
         () = signals::stop_requested() => if client.is_of_own_process {
-            Err(Failure::new(Exit::Interrupted, "the restore ends with this command").help(BEGIN_AGAIN))
+            Err(CommandError::new(Exit::Interrupted, "the restore ends with this command").help(BEGIN_AGAIN))
         } else {
-            let failure = Failure::new(Exit::Interrupted, format!("restore {id} continues without this command"));
+            let failure = CommandError::new(Exit::Interrupted, format!("restore {id} continues without this command"));
             let help = format!("follow it again with `headwater restores wait {id}`; end it with `headwater restores cancel {id}`");
             Err(failure.help(help))
         }
@@ -79,7 +79,7 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
     }
 }
 
-fn is_transient(failure: &Failure) -> bool {
+fn is_transient(failure: &CommandError) -> bool {
     matches!(failure.exit, Exit::Unreachable | Exit::Retry)
 }
 
@@ -88,7 +88,7 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
     match view.state {
         RestoreState::Running => None,
         RestoreState::Finished => Some(Ok(view)),
-        RestoreState::Cancelled => Some(Err(Failure::new(
+        RestoreState::Cancelled => Some(Err(CommandError::new(
             Exit::Failed,
             format!("restore {} was cancelled; what it wrote stays at the target", view.id),
         ))),
@@ -99,7 +99,7 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
                 Exit::Failed
             };
             let why = view.error.unwrap_or_else(|| "the daemon reported no cause".to_owned());
-            let failure = Failure::new(exit, format!("restore {} failed: {why}", view.id));
+            let failure = CommandError::new(exit, format!("restore {} failed: {why}", view.id));
             let help = format!(
                 "fix the cause, then continue where it stopped with `headwater restores resume {}`",
                 view.id

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::{Finished, PENDING_INDEXES, SEARCH_INDEXES};
 use headwater_protocol::admin::{At, RestoreRequest};
 use jiff::{SignedDuration, Zoned};
@@ -37,7 +37,7 @@ impl TypedAt {
         if self.is_fixed {
             return Ok(());
         }
-        let failure = Failure::new(
+        let failure = CommandError::new(
             Exit::Usage,
             "--if-empty needs a fixed point in time, so that all members get the same data",
         );
@@ -70,7 +70,7 @@ impl NothingToDo {
             return Ok(None);
         };
         if found.len() < paths.len() {
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Conflict,
                 format!("only some directories are complete, such as {}", first.display()),
             );
@@ -90,7 +90,7 @@ impl NothingToDo {
                 (Some(_), false) => {
                     let why =
                         format!("{shown} has the finished restore of another point in time, or with other options");
-                    return Err(Failure::new(Exit::Conflict, why)
+                    return Err(CommandError::new(Exit::Conflict, why)
                         .help("no server has opened it; empty it, or restore elsewhere"));
                 }
             }

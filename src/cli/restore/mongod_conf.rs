@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_config::yaml;
 use headwater_dbpath::{Compressor, Subdirectories};
 use headwater_model::written;
@@ -65,10 +65,10 @@ impl MongodConf {
     pub fn read(path: &Path) -> Outcome<MongodConf> {
         let mut bytes = Vec::new();
         let read = std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes));
-        read.map_err(|e| file_fault("read", path, &e))?;
+        read.map_err(|e| file_error("read", path, &e))?;
         let text = written::text(&bytes).map_err(|e| e.to_string());
         let conf = text.and_then(|text| MongodConf::parse(&text));
-        conf.map_err(|why| Failure::new(Exit::Usage, format!("{}: {why}", path.display())))
+        conf.map_err(|why| CommandError::new(Exit::Usage, format!("{}: {why}", path.display())))
     }
 
     fn parse(text: &str) -> Result<MongodConf, String> {

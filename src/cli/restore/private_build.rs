@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::{Subdirectories, Written, servers_for};
 use headwater_protocol::admin::{RestorePlanView, RestoreView};
 use headwater_restore::load::Target;
@@ -21,7 +21,7 @@ pub async fn check(program: &Path, plan: &RestorePlanView) -> Outcome {
                 "mongod {release} does not start on this directory, which is for {}",
                 servers.join(" or ")
             );
-            Err(Failure::new(Exit::Conflict, why)
+            Err(CommandError::new(Exit::Conflict, why)
                 .help("specify another program with --mongod=PATH, or omit that option"))
         }
         _ => Ok(()),
@@ -60,7 +60,7 @@ async fn build(program: &Path, subdirectories: Subdirectories, directory: &Writt
     };
     let rejected = tokio::select! {
         biased;
-        () = stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "their build was interrupted")),
+        () = stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "their build was interrupted")),
         rejected = work => rejected,
     };
     let left = mongod.leave().await;

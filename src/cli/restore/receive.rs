@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{Claim, Error, Options, Unfinished, Watch, Written, servers_for};
 use headwater_host::real::{TokioTasks, disk_space};
 use headwater_protocol::admin::{RestorePlanView, RestoreView};
@@ -67,7 +67,7 @@ pub fn check_space(path: &Path, plan: &RestorePlanView) -> Outcome {
     match free_bytes(path) {
         Some(free) if free < needed => {
             let (path, free, needed) = (path.display(), bytes(free), bytes(needed));
-            Err(Failure::new(
+            Err(CommandError::new(
                 Exit::Conflict,
                 format!("{path} has {free} free, and the restore needs about {needed} before compression"),
             ))
@@ -77,8 +77,8 @@ pub fn check_space(path: &Path, plan: &RestorePlanView) -> Outcome {
 }
 
 /// An error of the writer, with its fix.
-pub fn failure(path: &Path, error: Error) -> Failure {
-    let of = |exit| Failure::new(exit, error.to_string());
+pub fn failure(path: &Path, error: Error) -> CommandError {
+    let of = |exit| CommandError::new(exit, error.to_string());
     match &error {
         Error::Occupied { .. } => of(Exit::Conflict),
         Error::Version { .. } => of(Exit::Conflict).help("restore through a server, with --to-uri"),
@@ -91,10 +91,10 @@ pub fn failure(path: &Path, error: Error) -> Failure {
                 ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge
             ) =>
         {
-            file_fault("write", path, e)
+            file_error("write", path, e)
                 .help("no server starts on the unfinished directory; free some space, and run the command again")
         }
-        Error::File(e) => file_fault("write", path, e),
+        Error::File(e) => file_error("write", path, e),
         _ => of(Exit::Failed).help("no server starts on the unfinished directory; run the command again"),
     }
 }
@@ -107,7 +107,7 @@ impl Directories {
         if let Some(db) = databases.find(|db| !self.options.subdirectories.allows(db)) {
             let why =
                 format!("a server with directoryPerDB cannot have a database {db}, since it uses that name itself");
-            return Err(Failure::new(Exit::Conflict, why).help(format!("add --ns-rename '{db}.*=restored.*'")));
+            return Err(CommandError::new(Exit::Conflict, why).help(format!("add --ns-rename '{db}.*=restored.*'")));
         }
         let help = "free some space or choose another disk; --skip-space-check tries anyway";
         // The files that are erased make room, and the first attempt has checked the space.
@@ -191,7 +191,7 @@ pub async fn consume<T: Send + 'static>(
     let outcome = tokio::select! {
         // The handlers must be there before the first file.
         biased;
-        () = signals::stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted; none of the data were kept")),
+        () = signals::stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "interrupted; none of the data were kept")),
         outcome = &mut worked => Ok(outcome),
         never = show => never,
         failure = feed => Err(failure),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_config::settings::on_or_off;
 use headwater_config::yaml::{self, Scalar};
 use headwater_host::real::read_text;
@@ -52,10 +52,10 @@ impl RuleOptions {
                 ..RestoreRules::default()
             }));
         };
-        let text = read_text(path).map_err(|e| file_fault("read", path, &e))?;
+        let text = read_text(path).map_err(|e| file_error("read", path, &e))?;
         let secret_in = |name: &str| uri::secret_in_file(&path.with_file_name(name)).map_err(|failure| failure.message);
         parse(&text, &secret_in).map(Some).map_err(|why| {
-            Failure::new(Exit::Usage, format!("{}: {why}", path.display()))
+            CommandError::new(Exit::Usage, format!("{}: {why}", path.display()))
                 .help("nothing was restored; docs/guides/masking.md describes the file")
         })
     }
@@ -178,7 +178,7 @@ pub fn require_applied(rules: Option<&RestoreRules>, plan: &RestorePlanView) -> 
     if wanted.as_ref() == plan.rules.as_ref().map(|rules| &rules.digest) {
         return Ok(());
     }
-    let failure = Failure::new(
+    let failure = CommandError::new(
         Exit::Conflict,
         "the daemon would ignore --filter and --rules, so nothing was restored",
     );

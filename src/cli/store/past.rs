@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::keys::STORE_URI;
 use headwater_host::Host;
 use headwater_model::StoreUri;
@@ -22,7 +22,7 @@ use crate::cli::{daemon, typed};
 use crate::master_keys;
 use crate::node::places;
 use crate::output::{Format, table};
-use crate::recover::store_fault;
+use crate::recover::store_error;
 
 /// List the catalogs that a versioned bucket has had.
 #[derive(Debug, Args)]
@@ -49,17 +49,17 @@ impl History {
         let flags = daemon::store_flags(self.store, self.master_key_file);
         let settings = daemon::settings(flags, self.config.as_deref())?;
         let StoreUri::S3(place) = &settings.store else {
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Usage,
                 format!("Headwater cannot read earlier versions of {}", settings.store),
             );
             return Err(failure.help("pass a bucket with versioning: --store s3://BUCKET/PREFIX"));
         };
-        let bucket = S3Bucket::connect(place, host).await.map_err(store_fault)?;
+        let bucket = S3Bucket::connect(place, host).await.map_err(store_error)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
         let until = place.as_of.unwrap_or(Timestamp::MAX);
         let found = history::catalogs(&bucket, &keyring, until, self.limit.get().into()).await;
-        format.print(&found.map_err(store_fault)?, |found| listed(found))
+        format.print(&found.map_err(store_error)?, |found| listed(found))
     }
 }
 

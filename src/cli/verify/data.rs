@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::integrity::{CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView};
 use serde::Serialize;
@@ -148,7 +148,7 @@ async fn start(client: &Client, format: Format, name: &Named, request: &CheckReq
         };
         let view: CheckView = client.post(&path(&name.deployment, None), &request).await?;
         if view.copy != request.copy {
-            let failure = Failure::new(
+            let failure = CommandError::new(
                 Exit::Failed,
                 "the daemon cannot check a copy, and checks the primary store",
             );
@@ -205,10 +205,10 @@ pub async fn finish(client: &Client, format: Format, asked: Vec<CheckView>, wait
     }
 }
 
-fn failure(view: &CheckView) -> Failure {
+fn failure(view: &CheckView) -> CommandError {
     let set = &view.replica_set;
     if view.state == CheckState::Damaged {
-        let failure = Failure::new(
+        let failure = CommandError::new(
             Exit::Damaged,
             format!("{} found in {set}", counted(view.faults.max(1) as usize, "fault")),
         );
@@ -219,7 +219,7 @@ fn failure(view: &CheckView) -> Failure {
         });
     }
     let message = view.error.as_deref().unwrap_or("it could not be completed");
-    Failure::new(Exit::Failed, format!("the {} check of {set}: {message}", kind(view)))
+    CommandError::new(Exit::Failed, format!("the {} check of {set}: {message}", kind(view)))
 }
 
 async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome};
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::integrity::{CheckView, VerificationRequest};
 
 use crate::cli::deployment_name::Named;
@@ -39,7 +39,7 @@ impl Tested {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let Tested { name, at, no_wait } = self;
         let at = at.as_deref().map(restore::instant).transpose();
-        let at = at.map_err(|e| Failure::new(Exit::Usage, e))?;
+        let at = at.map_err(|e| CommandError::new(Exit::Usage, e))?;
         let name = Named::or_only(client, name).await?;
         let at = past::resolved(client, &name, at).await?;
         let path = format!("/api/v1/deployments/{}/proof", name.deployment);

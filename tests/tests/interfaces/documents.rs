@@ -12,13 +12,14 @@ use headwater_protocol::admin::{
     SourceChanged, Status, Timeline,
 };
 use headwater_protocol::agent::{
-    BalancerCommand, BalancerOutcome, BalancerReport, DeploymentFault, LookOrder, Looked, OpenReply, OpenRequest,
-    OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, Refusal, SourceTried,
-    StreamFault, SyncEnd,
+    BalancerCommand, BalancerOutcome, BalancerReport, DeploymentProblem, LookOrder, Looked, OpenReply, OpenRequest,
+    OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, SourceTried, StreamProblem,
+    SyncEnd,
 };
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest, DocumentsRead};
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::error::RequestError;
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
@@ -212,7 +213,7 @@ pub fn all() -> Result<Vec<Document>> {
             "Rewrapped",
             &joined::<Rewrapped>(values::<EncryptionView>()?, json!({ "changed": true }))?,
         ),
-        read::<Refusal>("Refusal")?,
+        read::<RequestError>("Refusal")?,
         read::<OrdersReply>("OrdersReply")?,
         read::<OpenReply>("OpenReply")?,
         read::<OplogAck>("OplogAck")?,
@@ -325,7 +326,7 @@ fn past_lines() -> Result<Vec<Value>> {
         ("rewind", values::<RewindView>()?),
         ("undo", values::<UndoView>()?),
         ("conflict", values::<UndoConflict>()?),
-        ("error", values::<Refusal>()?),
+        ("error", values::<RequestError>()?),
     ] {
         for form in forms {
             lines.push(again::<PastLine>(json!({ kind: form }))?);
@@ -335,12 +336,12 @@ fn past_lines() -> Result<Vec<Value>> {
 }
 
 /// Faults, whose variants are named in a field.
-fn faults() -> [StreamFault; 3] {
+fn faults() -> [StreamProblem; 3] {
     let text = || "a".to_owned();
     [
-        StreamFault::OplogLost { detail: text() },
-        StreamFault::Unreachable { detail: text() },
-        StreamFault::Refused {
+        StreamProblem::OplogLost { detail: text() },
+        StreamProblem::Unreachable { detail: text() },
+        StreamProblem::Refused {
             detail: text(),
             cure: text(),
         },
@@ -349,7 +350,7 @@ fn faults() -> [StreamFault; 3] {
 
 fn orders_requests() -> Result<Vec<Value>> {
     let deployment = DeploymentName::new("a")?;
-    let fault = |fault| DeploymentFault {
+    let fault = |fault| DeploymentProblem {
         deployment: deployment.clone(),
         fault,
     };

@@ -10,7 +10,7 @@ use bson::Document;
 use headwater_block::leaves::{Finished, LeafWriter};
 use headwater_block::sort::Window;
 use headwater_model::limits;
-use headwater_oplog::raw::BsonFault;
+use headwater_oplog::raw::BsonError;
 
 use super::read::ScannedRun;
 
@@ -59,7 +59,7 @@ impl Packer {
     }
 
     /// Takes the next piece, and returns the slices that are complete now.
-    pub fn add(&mut self, run: ScannedRun) -> Result<Vec<Packed>, BsonFault> {
+    pub fn add(&mut self, run: ScannedRun) -> Result<Vec<Packed>, BsonError> {
         self.window.push_within(run.piece.reply, &run.piece.spans)?;
         self.waiting.push_back(run.resume);
         let mut slices = Vec::new();

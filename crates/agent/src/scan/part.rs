@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::AbortHandle;
 use headwater_block::slice::LeafSlice;
 use headwater_model::CollectionUuid;
-use headwater_oplog::raw::BsonFault;
+use headwater_oplog::raw::BsonError;
 use headwater_protocol::frame::{self, FrameError, FrameKind};
 use headwater_protocol::slices::SyncSliceHeader;
 use tokio::sync::{mpsc, watch};
@@ -218,7 +218,7 @@ pub fn unsealable(error: FrameError) -> StreamError {
 }
 
 /// The fault for a document that has no key.
-pub fn unusable(collection: &str, fault: BsonFault) -> StreamError {
+pub fn unusable(collection: &str, fault: BsonError) -> StreamError {
     StreamError::refused(
         format!("a document of collection {collection} cannot be backed up: {fault}"),
         "run the validate command on this collection, and repair or delete the document",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_model::CollectionUuid;
-use headwater_protocol::agent::StreamFault;
+use headwater_protocol::agent::StreamProblem;
 use parking_lot::Mutex;
 
 use crate::source::SourceError;
@@ -14,10 +14,10 @@ pub(crate) type Place = Option<(CollectionUuid, u32)>;
 
 /// The stalls of one initial sync. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stalls(Arc<Mutex<BTreeMap<Place, StreamFault>>>);
+pub(crate) struct Stalls(Arc<Mutex<BTreeMap<Place, StreamProblem>>>);
 
 impl Stalls {
-    pub fn record(&self, place: Place, fault: StreamFault) {
+    pub fn record(&self, place: Place, fault: StreamProblem) {
         self.0.lock().insert(place, fault);
     }
 
@@ -34,16 +34,16 @@ impl Stalls {
     }
 
     /// The stall to report; one that names a collection, if there is any.
-    pub fn first(&self) -> Option<StreamFault> {
+    pub fn first(&self) -> Option<StreamProblem> {
         self.0.lock().last_key_value().map(|(_, fault)| fault.clone())
     }
 }
 
 /// The fault of a collection whose reads always end with this error.
-pub(super) fn fault(collection: &str, error: &SourceError) -> StreamFault {
+pub(super) fn fault(collection: &str, error: &SourceError) -> StreamProblem {
     let detail = format!("the initial sync makes no progress in {collection}: {error}");
     let cure = match error {
-        _ if error.is_server_gone() => return StreamFault::Unreachable { detail },
+        _ if error.is_server_gone() => return StreamProblem::Unreachable { detail },
         _ if error.is_rejected() => "remove the query settings that reject it, with removeQuerySettings",
         _ if error.is_overloaded() => "lower the load of the source, or raise its rate limit",
         _ if error.is_place_lost() => {
@@ -51,7 +51,7 @@ pub(super) fn fault(collection: &str, error: &SourceError) -> StreamFault {
         }
         _ => "check the server's log, and run the validate command on this collection",
     };
-    StreamFault::Refused {
+    StreamProblem::Refused {
         detail,
         cure: cure.to_owned(),
     }

@@ -1,7 +1,8 @@
 //! Sends reports, alone or in batches. A request costs the service more than the report in it.
 
 use headwater_model::{ReplicaSetId, limits};
-use headwater_protocol::agent::{PollBatch, PollReplies, PollReply, PollRequest, Refusal};
+use headwater_protocol::agent::{PollBatch, PollReplies, PollReply, PollRequest};
+use headwater_protocol::error::RequestError;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -41,12 +42,12 @@ pub(super) struct OpenBatch(Mutex<Vec<(Report, oneshot::Sender<PollReply>)>>);
 
 impl Service {
     /// `POST …/poll`.
-    pub async fn poll(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, Refusal> {
+    pub async fn poll(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, RequestError> {
         self.send_alone(Report::new(set, request)).await
     }
 
     /// `POST /agent/v1/polls`. A report that gets no reply there is sent alone, as for daemons before Headwater 0.3.0.
-    pub async fn poll_in_batch(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, Refusal> {
+    pub async fn poll_in_batch(&self, set: &ReplicaSetId, request: PollRequest) -> Result<PollReply, RequestError> {
         let report = Report::new(set, request);
         match self.add_to_batch(report.clone()).await {
             Ok(reply) => Ok(reply),
@@ -54,7 +55,7 @@ impl Service {
         }
     }
 
-    async fn send_alone(&self, report: Report) -> Result<PollReply, Refusal> {
+    async fn send_alone(&self, report: Report) -> Result<PollReply, RequestError> {
         let body = || json(&report.aged(self.host.clock.now_ms()));
         self.call_with(Queue::Reports, &path(&report.set, "poll"), JSON, body)
             .await
@@ -82,7 +83,7 @@ impl Service {
             // A stream that gave up may have sent a newer report since.
             waiting.retain(|(_, stream)| !stream.is_closed());
             if waiting.is_empty() {
-                return Err(Refusal::invalid("no stream waits for the batch"));
+                return Err(RequestError::invalid("no stream waits for the batch"));
             }
             let now_ms = self.host.clock.now_ms();
             let polls = waiting

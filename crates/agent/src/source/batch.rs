@@ -3,7 +3,7 @@
 use bson::{RawArray, RawDocument, RawDocumentBuf};
 use bytes::Bytes;
 use headwater_block::sort::{Span, spanned};
-use headwater_oplog::raw::{self, BsonFault, Element};
+use headwater_oplog::raw::{self, BsonError, Element};
 
 use super::connect::Replies;
 use super::error::SourceError;
@@ -104,7 +104,7 @@ impl Batch {
 }
 
 #[inline(always)]
-fn document<'a>(item: Result<Element<'a>, BsonFault>) -> Result<&'a [u8], SourceError> {
+fn document<'a>(item: Result<Element<'a>, BsonError>) -> Result<&'a [u8], SourceError> {
     let document = item.map_err(SourceError::answer)?.document();
     document.ok_or_else(|| SourceError::answer("a batch holds something other than documents"))
 }

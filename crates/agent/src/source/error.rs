@@ -2,7 +2,7 @@
 
 use headwater_model::limits::OPEN_FILES_CURE;
 use headwater_mongo::message;
-use headwater_protocol::agent::StreamFault;
+use headwater_protocol::agent::StreamProblem;
 use mongodb::error::{Error, ErrorKind};
 
 use super::redact::Redactor;
@@ -140,29 +140,29 @@ impl SourceError {
     }
 
     /// The fault to report when retries did not help.
-    pub fn fault(&self) -> StreamFault {
+    pub fn fault(&self) -> StreamProblem {
         match self {
-            SourceError::Login(_) => StreamFault::Refused {
+            SourceError::Login(_) => StreamProblem::Refused {
                 detail: self.to_string(),
                 cure: "check user, password and authSource in the deployment's connection string".to_owned(),
             },
-            SourceError::Uri(_) => StreamFault::Refused {
+            SourceError::Uri(_) => StreamProblem::Refused {
                 detail: self.to_string(),
                 cure: "correct the deployment's connection string".to_owned(),
             },
-            _ if self.is(MAJORITY_READS_OFF) => StreamFault::Refused {
+            _ if self.is(MAJORITY_READS_OFF) => StreamProblem::Refused {
                 detail: "the source does not support majority reads: it was started with \
                          enableMajorityReadConcern: false"
                     .to_owned(),
                 cure: "start its members without that setting".to_owned(),
             },
-            _ if self.is_unauthorized() => StreamFault::Refused {
+            _ if self.is_unauthorized() => StreamProblem::Refused {
                 detail: self.to_string(),
                 cure: "grant the user of the deployment's connection string the roles backup and clusterMonitor, and \
                        on shards of MongoDB 8.0 and later directShardOperations as well"
                     .to_owned(),
             },
-            _ => StreamFault::Unreachable {
+            _ => StreamProblem::Unreachable {
                 detail: self.to_string(),
             },
         }

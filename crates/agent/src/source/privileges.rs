@@ -2,7 +2,7 @@
 
 use bson::{Document, doc};
 use headwater_mongo::message::is_atlas;
-use headwater_protocol::agent::StreamFault;
+use headwater_protocol::agent::StreamProblem;
 
 use super::error::SourceError;
 use super::member::{Member, numbers};
@@ -19,7 +19,7 @@ const ON_ATLAS: &str = "grant the database user the roles backup and clusterMoni
                         reading shards directly";
 
 /// Tries every kind of read that a stream needs. A missing privilege becomes a fault with the command that grants it.
-pub async fn check(node: &Member) -> Result<Option<StreamFault>, SourceError> {
+pub async fn check(node: &Member) -> Result<Option<StreamProblem>, SourceError> {
     let one = |name: &str| doc! { "find": name, "limit": 1, "singleBatch": true, "projection": { "_id": 1 } };
     let trials: [(&str, &str, Document); 6] = [
         ("read the oplog", "local", one("oplog.rs")),
@@ -49,7 +49,7 @@ pub async fn check(node: &Member) -> Result<Option<StreamFault>, SourceError> {
     }
 }
 
-async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result<Option<StreamFault>, SourceError> {
+async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result<Option<StreamProblem>, SourceError> {
     match node.command(db, command).await {
         Ok(_) => Ok(None),
         Err(error) if error.is_unauthorized() => Ok(Some(missing(what, node).await)),
@@ -58,7 +58,7 @@ async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result
 }
 
 /// The fault for a missing privilege. What cannot be asked without it is left out of the text.
-pub async fn missing(what: &str, node: &Member) -> StreamFault {
+pub async fn missing(what: &str, node: &Member) -> StreamProblem {
     let status = node.command("admin", doc! { "connectionStatus": 1 }).await;
     let hello = node.hello().await.ok();
     let is_atlas = hello.as_ref().is_some_and(|hello| is_atlas(&hello.members.join(",")));
@@ -75,7 +75,7 @@ fn roles(is_shard: bool, server_version: &str) -> Vec<&'static str> {
 }
 
 /// `status` is the reply to `connectionStatus`.
-fn fault(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> StreamFault {
+fn fault(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> StreamProblem {
     let users = status
         .get_document("authInfo")
         .and_then(|info| info.get_array("authenticatedUsers"));
@@ -85,7 +85,7 @@ fn fault(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> Strea
         Some((name, db)) => format!("user {name:?} of database {db:?} lacks permission to {what}"),
         None => format!("without authentication the agent lacks permission to {what}"),
     };
-    StreamFault::Refused {
+    StreamProblem::Refused {
         detail,
         cure: if is_atlas {
             ON_ATLAS.to_owned()
@@ -134,7 +134,7 @@ mod tests {
             let grant = format!(
                 r#"db.getSiblingDB("admin").grantRolesToUser("ann", [{{ role: "backup", db: "admin" }}, {{ role: "clusterMonitor", db: "admin" }}{third}])"#
             );
-            let expected = StreamFault::Refused {
+            let expected = StreamProblem::Refused {
                 detail: r#"user "ann" of database "admin" lacks permission to list the collections of database shop"#
                     .to_owned(),
                 cure: grant,

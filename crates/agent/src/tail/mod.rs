@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use headwater_host::Backoff;
-use headwater_protocol::agent::{RefusalKind, TailOrder};
+use headwater_protocol::agent::TailOrder;
+use headwater_protocol::error::RequestErrorKind;
 use tokio::sync::mpsc;
 
 use crate::context::{StreamContext, StreamError};
@@ -92,7 +93,7 @@ async fn ship(ctx: &StreamContext, mut frames: mpsc::Receiver<chain::SealedSlice
         let ack = match ctx.service.oplog(&ctx.set, link.frame).await {
             Ok(ack) => ack,
             Err(refusal) => match (refusal.kind, refusal.tail.clone()) {
-                (RefusalKind::Gap, Some(tail)) => return Err(Stop::Elsewhere(tail)),
+                (RequestErrorKind::Gap, Some(tail)) => return Err(Stop::Elsewhere(tail)),
                 _ => return Err(Stop::End(refusal.into())),
             },
         };

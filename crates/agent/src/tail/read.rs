@@ -9,8 +9,8 @@ use headwater_host::Backoff;
 use headwater_model::{Optime, limits};
 use headwater_oplog::entry::Entry;
 use headwater_oplog::filter;
-use headwater_oplog::raw::BsonFault;
-use headwater_protocol::agent::StreamFault;
+use headwater_oplog::raw::BsonError;
+use headwater_protocol::agent::StreamProblem;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -76,7 +76,7 @@ pub async fn run(
                 return Err(StreamError::Reopen(format!("the source runs MongoDB {version} now")).into());
             }
             Ok(Pause::Replaced) => return Err(StreamError::Reopen("the source has another id now".to_owned()).into()),
-            Ok(Pause::Lost(detail)) => return Err(StreamError::Fault(StreamFault::OplogLost { detail }).into()),
+            Ok(Pause::Lost(detail)) => return Err(StreamError::Fault(StreamProblem::OplogLost { detail }).into()),
             Err(error) if error.is_unauthorized() => {
                 let (node, _) = ctx.source.reader().await?;
                 let fault = crate::source::privileges::missing("read the oplog", &node).await;
@@ -88,7 +88,7 @@ pub async fn run(
         let wait = backoff.after_failure(ctx.host.entropy.number());
         tracing::warn!(set = %ctx.set, after = %reader.last, "the tail was interrupted: {why}");
         if backoff.failures() >= TROUBLE_AFTER {
-            ctx.status.trouble(Some(StreamFault::Unreachable { detail: why }));
+            ctx.status.trouble(Some(StreamProblem::Unreachable { detail: why }));
         }
         tokio::time::sleep(wait).await;
     }
@@ -237,7 +237,7 @@ impl Reader<'_> {
     }
 
     /// The entry as it is stored.
-    fn filtered<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonFault> {
+    fn filtered<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonError> {
         let Some(wanted) = &self.ctx.filter else {
             return Ok(entry.into());
         };

@@ -2,7 +2,7 @@
 
 use bson::{Document, doc};
 use headwater_host::Host;
-use headwater_protocol::agent::StreamFault;
+use headwater_protocol::agent::StreamProblem;
 use headwater_testkit::{Mongod, MongodSpec};
 
 use crate::agent::{Agent, protect};
@@ -10,7 +10,7 @@ use crate::check;
 use crate::mongod::{ReplicaSet, client, until};
 use crate::receiver::Receiver;
 
-async fn order_fault(receiver: &Receiver) -> StreamFault {
+async fn order_fault(receiver: &Receiver) -> StreamProblem {
     until("a fault is reported with the request for orders", || async {
         !receiver.kept().order_faults.is_empty()
     })
@@ -30,7 +30,7 @@ async fn a_standalone_is_refused_with_the_cure() {
     let agent = Agent::start(&host, &receiver);
     let fault = order_fault(&receiver).await;
     assert!(
-        matches!(&fault, StreamFault::Refused { cure, .. } if cure.contains("rs.initiate()")),
+        matches!(&fault, StreamProblem::Refused { cure, .. } if cure.contains("rs.initiate()")),
         "{fault:?}"
     );
     agent.stop().await;
@@ -77,7 +77,7 @@ async fn the_roles_backup_and_cluster_monitor_suffice_and_their_lack_is_reported
     let fault = order_fault(&receiver).await;
     let grant = r#"db.getSiblingDB("admin").grantRolesToUser("ann", [{ role: "backup", db: "admin" }, { role: "clusterMonitor", db: "admin" }])"#;
     assert!(
-        matches!(&fault, StreamFault::Refused { cure, .. } if cure == grant),
+        matches!(&fault, StreamProblem::Refused { cure, .. } if cure == grant),
         "{fault:?}"
     );
 

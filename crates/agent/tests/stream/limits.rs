@@ -7,7 +7,7 @@ use bson::{Bson, Document, doc};
 use headwater_agent::source::driver::Driver;
 use headwater_agent::source::{Source, privileges};
 use headwater_host::Host;
-use headwater_protocol::agent::StreamFault;
+use headwater_protocol::agent::StreamProblem;
 use mongodb::Client;
 use tokio::time::Instant;
 
@@ -107,7 +107,7 @@ async fn a_source_that_shows_only_its_own_databases_is_refused_before_anything_i
     refuse(&client, "alwaysOn", refusal).await;
     let fault = privileges::check(&node).await.unwrap();
     assert!(
-        matches!(&fault, Some(StreamFault::Refused { detail, .. }) if detail.contains("the collections of database shop")),
+        matches!(&fault, Some(StreamProblem::Refused { detail, .. }) if detail.contains("the collections of database shop")),
         "{fault:?}"
     );
 }

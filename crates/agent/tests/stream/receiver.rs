@@ -10,6 +10,7 @@ use headwater_host::Host;
 use headwater_model::{CollectionUuid, Incarnation, Ts};
 use headwater_protocol::agent::*;
 use headwater_protocol::comparison::CompareOrder;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::*;
 use serde::Serialize;
@@ -30,7 +31,7 @@ pub struct Arrived {
 #[derive(Default)]
 pub struct Kept {
     pub orders: Vec<DeploymentOrder>,
-    pub order_faults: Vec<DeploymentFault>,
+    pub order_faults: Vec<DeploymentProblem>,
     pub incarnation: Incarnation,
     pub begun: Option<(SyncBeginHeader, Vec<CollectionMeta>)>,
     pub parts: BTreeMap<(CollectionUuid, u32), Arrived>,
@@ -74,7 +75,7 @@ impl Kept {
     }
 }
 
-type Answer = Result<Vec<u8>, Refusal>;
+type Answer = Result<Vec<u8>, RequestError>;
 
 /// A running service.
 #[derive(Clone)]
@@ -137,7 +138,7 @@ impl Receiver {
                 return Ok(()); // The request is lost.
             }
             let answer = match mistreatment {
-                Some(1) => Err(Refusal::new(RefusalKind::Unavailable, "busy")),
+                Some(1) => Err(RequestError::new(RequestErrorKind::Unavailable, "busy")),
                 _ => self.kept().answer(&path, body),
             };
             if mistreatment == Some(2) {
@@ -165,17 +166,17 @@ fn json<T: Serialize>(value: &T) -> Answer {
     Ok(serde_json::to_vec(value).unwrap())
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|e| Refusal::new(RefusalKind::Invalid, e.to_string()))
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, RequestError> {
+    serde_json::from_slice(body).map_err(|e| RequestError::new(RequestErrorKind::Invalid, e.to_string()))
 }
 
-fn divided(frame: &Frame, count: u32) -> Result<Vec<Vec<u8>>, Refusal> {
+fn divided(frame: &Frame, count: u32) -> Result<Vec<Vec<u8>>, RequestError> {
     let payload = frame.payload().unwrap();
     let items: Vec<Vec<u8>> = documents(&payload).map(|item| item.unwrap().to_vec()).collect();
     if items.len() == count as usize {
         Ok(items)
     } else {
-        Err(Refusal::new(RefusalKind::Invalid, "the count does not agree"))
+        Err(RequestError::new(RequestErrorKind::Invalid, "the count does not agree"))
     }
 }
 
@@ -183,7 +184,7 @@ impl Kept {
     fn answer(&mut self, path: &str, body: Bytes) -> Answer {
         let result = self.route(path, body);
         if let Err(refusal) = &result
-            && refusal.kind == RefusalKind::Invalid
+            && refusal.kind == RequestErrorKind::Invalid
         {
             self.complaints.push(format!("{path}: {}", refusal.message));
         }
@@ -235,15 +236,18 @@ impl Kept {
                     sessions: Vec::new(),
                 })
             }
-            other => Err(Refusal::new(RefusalKind::NotFound, other)),
+            other => Err(RequestError::new(RequestErrorKind::NotFound, other)),
         }
     }
 
-    fn current(&self, incarnation: Incarnation) -> Result<(), Refusal> {
+    fn current(&self, incarnation: Incarnation) -> Result<(), RequestError> {
         if incarnation == self.incarnation {
             Ok(())
         } else {
-            Err(Refusal::new(RefusalKind::Stale, "another incarnation is current"))
+            Err(RequestError::new(
+                RequestErrorKind::Stale,
+                "another incarnation is current",
+            ))
         }
     }
 
@@ -291,7 +295,10 @@ impl Kept {
                 self.begun = Some((header, metas));
                 json(&Accepted {})
             }
-            Some(_) => Err(Refusal::new(RefusalKind::Conflict, "a sync was begun already")),
+            Some(_) => Err(RequestError::new(
+                RequestErrorKind::Conflict,
+                "a sync was begun already",
+            )),
         }
     }
 
@@ -303,7 +310,10 @@ impl Kept {
                 .iter()
                 .flat_map(|leaf| slice::documents(leaf).unwrap());
             let verified = slice.verify(|raw| headwater_model::BlockId(blake3::hash(raw).into()));
-            (verified.map_err(Refusal::invalid)?.list, items.map(Vec::from).collect())
+            (
+                verified.map_err(RequestError::invalid)?.list,
+                items.map(Vec::from).collect(),
+            )
         } else {
             let frame = Frame::open(FrameKind::SyncSlice, body).unwrap();
             let items = divided(&frame, frame.header::<SyncSliceHeader>().unwrap().count)?;
@@ -313,20 +323,25 @@ impl Kept {
         self.current(header.incarnation)?;
         if self.slices_at_most.is_some_and(|most| header.number >= most) {
             self.slices_refused += 1;
-            return Err(Refusal::new(RefusalKind::Unavailable, "not yet"));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, "not yet"));
         }
         if header.count == 0 && !header.last {
-            return Err(Refusal::new(
-                RefusalKind::Invalid,
+            return Err(RequestError::new(
+                RequestErrorKind::Invalid,
                 "an empty slice that is not the last",
             ));
         }
         let arrived = self.parts.entry((header.collection, header.part)).or_default();
         match arrived.checksums.get(header.number as usize) {
             Some(known) if *known == frame.checksum() => return json(&Accepted {}),
-            Some(_) => return Err(Refusal::new(RefusalKind::Conflict, "another slice has this number")),
+            Some(_) => {
+                return Err(RequestError::new(
+                    RequestErrorKind::Conflict,
+                    "another slice has this number",
+                ));
+            }
             None if header.number as usize == arrived.checksums.len() && !arrived.done => {}
-            None => return Err(Refusal::new(RefusalKind::Conflict, "not the next number")),
+            None => return Err(RequestError::new(RequestErrorKind::Conflict, "not the next number")),
         }
         arrived.checksums.push(frame.checksum());
         arrived.documents.extend(items);
@@ -338,19 +353,19 @@ impl Kept {
     fn oplog(&mut self, body: Bytes) -> Answer {
         if self.refuses_oplog {
             self.slices_refused += 1;
-            return Err(Refusal::new(RefusalKind::Unavailable, "the store is down"));
+            return Err(RequestError::new(RequestErrorKind::Unavailable, "the store is down"));
         }
         let frame = Frame::open(FrameKind::OplogSlice, body).unwrap();
         let header: OplogSliceHeader = frame.header().unwrap();
         self.current(header.incarnation)?;
         let Some(tip) = self.tip.clone() else {
-            return Err(Refusal::new(RefusalKind::Conflict, "no sync was begun"));
+            return Err(RequestError::new(RequestErrorKind::Conflict, "no sync was begun"));
         };
         let checksum: String = frame.checksum().iter().map(|byte| format!("{byte:02x}")).collect();
         if checksum != tip.previous_slice {
             if header.previous != tip.after || header.previous_slice != tip.previous_slice {
-                let gap = Refusal::new(RefusalKind::Gap, "the slice does not follow");
-                return Err(Refusal { tail: Some(tip), ..gap });
+                let gap = RequestError::new(RequestErrorKind::Gap, "the slice does not follow");
+                return Err(RequestError { tail: Some(tip), ..gap });
             }
             self.entries.extend(divided(&frame, header.count)?);
             self.slice_ends.push(header.last.ts);

@@ -15,7 +15,7 @@ use headwater_model::{limits, readable, redact};
 use headwater_past::Lines;
 use headwater_past::meter::Meter;
 use headwater_protocol::admin::Behind;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{PastLine, ReadOptions};
 use headwater_restorer::Subject;
 use headwater_restorer::pipe::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
@@ -58,14 +58,14 @@ pub async fn answer<F>(
     (subject, behind): (Subject, Option<Behind>),
     options: &ReadOptions,
     work: impl FnOnce(Arc<Reading>, Lines) -> F,
-) -> Result<ArchiveStream, Refusal>
+) -> Result<ArchiveStream, RequestError>
 where
-    F: Future<Output = Result<(), Refusal>> + Send + 'static,
+    F: Future<Output = Result<(), RequestError>> + Send + 'static,
 {
     let seconds = options.max_seconds.unwrap_or(limits::PAST_DEFAULT_SECONDS);
     if !(1..=limits::PAST_MAX_SECONDS).contains(&seconds) {
         let most = readable::seconds(limits::PAST_MAX_SECONDS);
-        return Err(Refusal::invalid(format!(
+        return Err(RequestError::invalid(format!(
             "--max-time must be between a second and {most}"
         )));
     }
@@ -77,7 +77,7 @@ where
             limits::PAST_READS_MAX,
             limits::PAST_READS_OF_ALL_MAX
         );
-        Refusal::new(RefusalKind::Unavailable, message)
+        RequestError::new(RequestErrorKind::Unavailable, message)
     })?;
     let ctx = subject.anchor().ctx.clone();
     // Restores are numbered from 1, so the highest bit keeps this folder apart from theirs.
@@ -110,14 +110,14 @@ where
                 stop();
                 return Ok(Err(exceeded("took", &readable::seconds(seconds), "--max-time")));
             };
-            Ok(ended.map_err(Refusal::internal).flatten())
+            Ok(ended.map_err(RequestError::internal).flatten())
         };
         let answering = async {
             let (outcome, mut rest) = futures::future::try_join(working, forward(lines, &meter, &writer)).await?;
             let kind = outcome.as_ref().copied().map_err(|refusal| refusal.kind);
             let last = match outcome {
                 Ok(()) => PastLine::End(meter.read()),
-                Err(refusal) => PastLine::Error(Refusal {
+                Err(refusal) => PastLine::Error(RequestError {
                     message: redact::text(&refusal.message),
                     ..refusal
                 }),
@@ -137,7 +137,10 @@ where
 }
 
 /// Runs `work` until it has read too much or is interrupted.
-async fn metered(mut work: impl Future<Output = Result<(), Refusal>> + Unpin, meter: &Meter) -> Result<(), Refusal> {
+async fn metered(
+    mut work: impl Future<Output = Result<(), RequestError>> + Unpin,
+    meter: &Meter,
+) -> Result<(), RequestError> {
     tokio::select! {
         biased;
         most = meter.exceeded() => Err(exceeded("read", &readable::bytes(most), "--max-read")),
@@ -145,8 +148,8 @@ async fn metered(mut work: impl Future<Output = Result<(), Refusal>> + Unpin, me
     }
 }
 
-fn exceeded(verb: &str, limit: &str, option: &str) -> Refusal {
-    Refusal::invalid(format!(
+fn exceeded(verb: &str, limit: &str, option: &str) -> RequestError {
+    RequestError::invalid(format!(
         "the request {verb} more than {limit}; narrow it, or raise {option}"
     ))
 }

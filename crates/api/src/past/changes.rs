@@ -14,7 +14,7 @@ use headwater_past::runs::Runs;
 use headwater_past::selector::Selector;
 use headwater_past::stretches::Stretch;
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{ChangesRequest, PastLine};
 use headwater_restore::naming::Namespaces;
@@ -54,7 +54,7 @@ impl Reading {
         selector: &Selector,
         runs: &Runs,
         out: &Lines,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let (window, coverage) = self
             .window(request.since.as_ref(), request.until.as_ref(), RECENT_SECONDS)
             .await?;
@@ -72,7 +72,7 @@ impl Reading {
             false => self.count(&search, &window).await,
         };
         let (mut bursts, incidents) = match counted {
-            Err(refusal) if request.find_incidents && refusal.kind != RefusalKind::Conflict => {
+            Err(refusal) if request.find_incidents && refusal.kind != RequestErrorKind::Conflict => {
                 let counted = self.count(&search, &window).await?;
                 out.remark(format!(
                     "the time before the search cannot be compared: {}",
@@ -118,13 +118,13 @@ impl Reading {
         Ok(())
     }
 
-    async fn window_of(&self, ends: [Ts; 2]) -> Result<Window<'_>, Refusal> {
+    async fn window_of(&self, ends: [Ts; 2]) -> Result<Window<'_>, RequestError> {
         let [since, until] = ends.map(|position| At::Position(position.into()));
         Ok(self.window(Some(&since), Some(&until), 0).await?.0)
     }
 
     /// Replays a window once, for the incidents, and for the bursts unless these need documents.
-    async fn count(&self, search: &Search<'_>, window: &Window<'_>) -> Result<(Bursts, Vec<Incident>), Refusal> {
+    async fn count(&self, search: &Search<'_>, window: &Window<'_>) -> Result<(Bursts, Vec<Incident>), RequestError> {
         let Search {
             request,
             selector,
@@ -178,7 +178,12 @@ impl Reading {
         Ok((bursts, incidents))
     }
 
-    async fn add_day_before(&self, ends: [Ts; 2], activity: &mut Activity<'_>, out: &Lines) -> Result<(), Refusal> {
+    async fn add_day_before(
+        &self,
+        ends: [Ts; 2],
+        activity: &mut Activity<'_>,
+        out: &Lines,
+    ) -> Result<(), RequestError> {
         let everything = Interest::everything();
         for (set, stretches) in self.window_of(ends).await? {
             for stretch in &stretches {
@@ -202,7 +207,7 @@ impl Reading {
         (selector, runs): (&Selector, &Runs),
         bursts: &mut Bursts,
         out: &Lines,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let (everything, mut followed) = (Interest::everything(), Followed::new());
         let histories = loop {
             let Some(mut replay) = self.start_replay(set, stretch, &everything, out).await? else {

@@ -15,7 +15,7 @@ use headwater_past::dataset::Dataset;
 use headwater_past::meter::Meter;
 use headwater_past::{Lines, Resumable, diff};
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::DiffRequest;
 use headwater_restore::materialize::{Extent, PointInTimeData, Recorder, select};
 use headwater_restore::naming::Namespaces;
@@ -66,12 +66,12 @@ impl Reading {
     }
 
     /// The subject at an instant, with the documents of some collections.
-    pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, Refusal> {
+    pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, RequestError> {
         self.open_of(at, names, None).await
     }
 
     /// Like [`Reading::open`], for a reader of the documents with these keys. Other documents may be out of date.
-    pub async fn open_keys(&self, at: &At, name: &Namespace, keys: &Keys) -> Result<Dataset, Refusal> {
+    pub async fn open_keys(&self, at: &At, name: &Namespace, keys: &Keys) -> Result<Dataset, RequestError> {
         let names = Namespaces::One(name.clone());
         let dataset = self.open_of(at, &names, Some(keys)).await?;
         // Before 5.0, only all inserts into a capped collection show which documents it has lost.
@@ -81,7 +81,7 @@ impl Reading {
         }
     }
 
-    async fn open_of(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, Refusal> {
+    async fn open_of(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, RequestError> {
         let members = match &self.subject {
             Subject::Set(set) => return self.open_set(set, at, names, keys).await,
             Subject::Cluster(members) => members,
@@ -105,7 +105,7 @@ impl Reading {
     }
 
     /// Runs `work` on an instant. If its image is removed meanwhile, the same instant is built from another one.
-    pub async fn run(&self, mut at: At, mut work: impl Resumable, out: &Lines) -> Result<(), Refusal> {
+    pub async fn run(&self, mut at: At, mut work: impl Resumable, out: &Lines) -> Result<(), RequestError> {
         let mut is_announced = false;
         loop {
             let attempt = async {
@@ -124,7 +124,7 @@ impl Reading {
     }
 
     /// Compares two instants, and like [`Reading::run`] continues after the last document that was sent.
-    pub async fn diff(&self, mut request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), Refusal> {
+    pub async fn diff(&self, mut request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), RequestError> {
         let mut progress = diff::Progress::default();
         loop {
             let attempt = async {
@@ -143,9 +143,9 @@ impl Reading {
     }
 
     /// Runs work that has results only at its end, and starts it again if its image is removed meanwhile.
-    pub async fn despite_grooms<T, F>(&self, work: impl Fn() -> F) -> Result<T, Refusal>
+    pub async fn despite_grooms<T, F>(&self, work: impl Fn() -> F) -> Result<T, RequestError>
     where
-        F: Future<Output = Result<T, Refusal>>,
+        F: Future<Output = Result<T, RequestError>>,
     {
         loop {
             match work().await {
@@ -155,7 +155,7 @@ impl Reading {
         }
     }
 
-    fn continues_after(&self, refusal: &Refusal) -> bool {
+    fn continues_after(&self, refusal: &RequestError) -> bool {
         let continues = self.is_from_expiry(refusal);
         if continues {
             self.opened.lock().clear();
@@ -165,7 +165,7 @@ impl Reading {
     }
 
     /// Opens no more of an instant than `work` reads.
-    async fn open_for(&self, at: &At, work: &impl Resumable) -> Result<Dataset, Refusal> {
+    async fn open_for(&self, at: &At, work: &impl Resumable) -> Result<Dataset, RequestError> {
         let names = work.collections();
         if let Some(keys) = work.keys(None) {
             let dataset = match &names {
@@ -185,7 +185,7 @@ impl Reading {
         at: &At,
         names: &Namespaces,
         keys: Option<&Keys>,
-    ) -> Result<Dataset, Refusal> {
+    ) -> Result<Dataset, RequestError> {
         let plan = plan_at(set, at).await?;
         let mut dataset =
             Dataset::of_replica_set(plan.until, self.recall(set, &plan, names, Uuids::new(), keys).await?);
@@ -201,7 +201,7 @@ impl Reading {
         names: &Namespaces,
         uuids: Uuids,
         keys: Option<&Keys>,
-    ) -> Result<PointInTimeData, Refusal> {
+    ) -> Result<PointInTimeData, RequestError> {
         let key = (set.id.clone(), plan.clone(), names.clone(), uuids.clone());
         if let Some(data) = self
             .recent
@@ -229,7 +229,7 @@ impl Reading {
         names: &Namespaces,
         uuids: Uuids,
         scratch: Arc<dyn Blocks>,
-    ) -> Result<PointInTimeData, Refusal> {
+    ) -> Result<PointInTimeData, RequestError> {
         let (_, oplog_bytes) = oplog_of(set, plan).await?;
         let replay = |wanted| {
             let (extent, scratch) = (Extent::Named(names.clone(), wanted), scratch.clone());
@@ -252,7 +252,7 @@ impl Reading {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         keys: &Keys,
-    ) -> Result<PointInTimeData, Refusal> {
+    ) -> Result<PointInTimeData, RequestError> {
         let oplog = set.oplog_to_read(plan.incarnation()).await?;
         let selection = select(&oplog, plan.base.at, plan.until, keys).await?;
         self.meter.add(selection.bytes).await;
@@ -274,10 +274,10 @@ impl Reading {
     }
 
     /// Whether an error may come from the stores, and an image has expired since it was opened.
-    fn is_from_expiry(&self, refusal: &Refusal) -> bool {
+    fn is_from_expiry(&self, refusal: &RequestError) -> bool {
         matches!(
             refusal.kind,
-            RefusalKind::Internal | RefusalKind::NotFound | RefusalKind::NotRestorable
+            RequestErrorKind::Internal | RequestErrorKind::NotFound | RequestErrorKind::NotRestorable
         ) && self
             .opened
             .lock()
@@ -286,12 +286,12 @@ impl Reading {
     }
 
     /// Adds the likely cause to such an error.
-    pub(super) fn explain(&self, refusal: Refusal) -> Refusal {
+    pub(super) fn explain(&self, refusal: RequestError) -> RequestError {
         if !self.is_from_expiry(&refusal) {
             return refusal;
         }
         let message = format!("an image expired while it was read: {}", refusal.message);
-        Refusal::new(RefusalKind::Unavailable, message)
+        RequestError::new(RequestErrorKind::Unavailable, message)
     }
 }
 
@@ -311,7 +311,7 @@ impl Opener for Reader<'_> {
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
         need: Need<'_>,
-    ) -> Result<Arc<Self::Data>, Refusal> {
+    ) -> Result<Arc<Self::Data>, RequestError> {
         let (names, uuids, keys) = match need {
             Need::Config => (&Namespaces::Nothing, Uuids::new(), None),
             Need::Shard(_, routing) => {

@@ -12,7 +12,7 @@ use headwater_past::replay::{Follow, Interest, Replay};
 use headwater_past::stretches::{Stretch, stretches};
 use headwater_past::versions::Versions;
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{Operation, PastLine, VersionsRequest};
 use headwater_restore::materialize::select;
 use headwater_restore::naming::Namespaces;
@@ -40,7 +40,7 @@ impl Reading {
         name: &Namespace,
         key: &DocumentKey,
         out: &Lines,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         use Operation::{Delete, Drop, Insert, Rename, Update};
         let interest = Interest {
             namespaces: Namespaces::One(name.clone()),
@@ -91,8 +91,8 @@ impl Reading {
                     versions.add(at, window.len(), (operation, None), document.as_deref())?;
                 }
                 // The backups of the members begin at different instants, and only the last of them shows the cluster.
-                Err(refusal) if refusal.kind == RefusalKind::NotRestorable && operation.is_none() => {}
-                Err(refusal) if refusal.kind == RefusalKind::NotRestorable => {
+                Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable && operation.is_none() => {}
+                Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable => {
                     out.remark(format!(
                         "a shard dropped or renamed {name} at {at}, where not every member can be read"
                     ))
@@ -117,7 +117,7 @@ impl Reading {
         stretch: &Stretch,
         interest: &'a Interest,
         out: &'a Lines,
-    ) -> Result<Option<Replay<'a>>, Refusal> {
+    ) -> Result<Option<Replay<'a>>, RequestError> {
         if stretch.until == stretch.start.until {
             return Ok(None);
         }
@@ -159,7 +159,7 @@ impl Reading {
         since: Option<&At>,
         until: Option<&At>,
         seconds: u32,
-    ) -> Result<(Window<'_>, Vec<PastLine>), Refusal> {
+    ) -> Result<(Window<'_>, Vec<PastLine>), RequestError> {
         let (mut stored, mut newest) = (Vec::new(), Ts::ZERO);
         for set in self.subject.sets() {
             let (bases, ranges, _) = inventory(set).await?;
@@ -178,7 +178,7 @@ impl Reading {
             None => Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0),
         };
         if begin > end {
-            return Err(Refusal::invalid("--since is later than --until; swap them"));
+            return Err(RequestError::invalid("--since is later than --until; swap them"));
         }
         let window: Window<'_> = stored
             .into_iter()
@@ -206,7 +206,7 @@ impl Reading {
     }
 
     /// An end of a search, which need not be restorable. A time gets `ordinal` as its place within the second.
-    pub(super) async fn position(&self, at: &At, ordinal: u32, newest: Ts) -> Result<Ts, Refusal> {
+    pub(super) async fn position(&self, at: &At, ordinal: u32, newest: Ts) -> Result<Ts, RequestError> {
         Ok(match at {
             At::Latest => newest,
             At::Position(position) => (*position).into(),
@@ -217,7 +217,7 @@ impl Reading {
 }
 
 /// The lines that say where a search begins and ends, and what it cannot see in between.
-fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Vec<PastLine>, Refusal> {
+fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Vec<PastLine>, RequestError> {
     let all = || window.iter().flat_map(|(_, stretches)| stretches);
     let (from, to) = (all().map(|one| one.start.until).min(), all().map(|one| one.until).max());
     let Some((from, to)) = from.zip(to) else {

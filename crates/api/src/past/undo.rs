@@ -8,7 +8,7 @@ use headwater_past::journal::{Followed, Journal};
 use headwater_past::replay::Interest;
 use headwater_past::undo::{CatalogPlan, Intent, NEARBY_SECONDS, Survey, UndoPlan};
 use headwater_protocol::admin::At;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_restore::naming::Namespaces;
 
@@ -17,14 +17,20 @@ use super::search::Window;
 
 impl Reading {
     /// Plans an undo. The subject must have the source's last write.
-    pub async fn plan_undo(&self, intent: &Intent, since: &At, until: &At, out: &Lines) -> Result<UndoPlan, Refusal> {
+    pub async fn plan_undo(
+        &self,
+        intent: &Intent,
+        since: &At,
+        until: &At,
+        out: &Lines,
+    ) -> Result<UndoPlan, RequestError> {
         let end = self.subject.latest().await?;
         let (since, until) = (
             self.position(since, 0, end).await?,
             self.position(until, u32::MAX, end).await?.min(end),
         );
         if since > until {
-            return Err(Refusal::invalid(
+            return Err(RequestError::invalid(
                 "--since is later than --until, or in the future; choose an earlier one",
             ));
         }
@@ -37,7 +43,7 @@ impl Reading {
         intent: &Intent,
         [since, until, end]: [Ts; 3],
         out: &Lines,
-    ) -> Result<UndoPlan, Refusal> {
+    ) -> Result<UndoPlan, RequestError> {
         let (at, everything) = (|position: Ts| At::Position(position.into()), Interest::everything());
         let window = self.unbroken_window(since).await?;
         let (mut present, mut followed) = (self.open(&at(end), &Namespaces::Nothing).await?, Followed::new());
@@ -106,7 +112,7 @@ impl Reading {
 
     /// At most one stretch for each member. It reaches to that member's last entry, since a transaction commits before its
     /// entries are written.
-    async fn unbroken_window(&self, since: Ts) -> Result<Window<'_>, Refusal> {
+    async fn unbroken_window(&self, since: Ts) -> Result<Window<'_>, RequestError> {
         let (window, coverage) = self.window(Some(&At::Position(since.into())), None, 0).await?;
         for line in coverage {
             match line {
@@ -129,9 +135,9 @@ impl Reading {
     }
 }
 
-fn broken(why: &str) -> Refusal {
-    Refusal::new(
-        RefusalKind::NotRestorable,
+fn broken(why: &str) -> RequestError {
+    RequestError::new(
+        RequestErrorKind::NotRestorable,
         format!("an undo needs every change from --since to the present, but {why}"),
     )
 }

@@ -4,13 +4,14 @@
 use headwater_cluster::Command;
 use headwater_cluster::balancer::{self, BalancerStep, Wanted};
 use headwater_node::submit::submit;
-use headwater_protocol::agent::{BalancerCommand, BalancerOrder, BalancerOutcome, BalancerReport, Refusal};
+use headwater_protocol::agent::{BalancerCommand, BalancerOrder, BalancerOutcome, BalancerReport};
+use headwater_protocol::error::RequestError;
 
 use crate::replica_set::ReplicaSetContext;
 
 impl ReplicaSetContext {
     /// The order for the agent, if there is one.
-    pub(crate) fn balancer_order(&self) -> Result<Option<BalancerOrder>, Refusal> {
+    pub(crate) fn balancer_order(&self) -> Result<Option<BalancerOrder>, RequestError> {
         let state = self.state()?;
         let order = |(step, wanted)| BalancerOrder {
             step,
@@ -24,7 +25,7 @@ impl ReplicaSetContext {
     }
 
     /// Takes the agent's report. One about a step that is over is ignored.
-    pub(crate) async fn record_balancer_outcome(&self, report: BalancerReport) -> Result<(), Refusal> {
+    pub(crate) async fn record_balancer_outcome(&self, report: BalancerReport) -> Result<(), RequestError> {
         let state = self.state()?;
         if balancer::wanted(&state, &self.id).is_none_or(|(step, _)| step != report.step) {
             return Ok(());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State};
 use headwater_model::{Phase, Ts};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ pub struct CaughtUp {
 
 impl ReplicaSetContext {
     /// Waits until every confirmed write is stored, and the oplog up to `at_least` too.
-    pub async fn catch_up(&self, at_least: Ts, patience: Patience) -> Result<CaughtUp, Refusal> {
+    pub async fn catch_up(&self, at_least: Ts, patience: Patience) -> Result<CaughtUp, RequestError> {
         let began = Instant::now();
         let (mut look, mut confirmed) = (self.looks.ask(at_least), None);
         loop {

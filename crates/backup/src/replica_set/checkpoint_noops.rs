@@ -7,13 +7,14 @@
 use headwater_cluster::{Command, checkpoints};
 use headwater_model::Ts;
 use headwater_node::submit::submit;
-use headwater_protocol::agent::{NoopEntry, NoopOrder, Refusal};
+use headwater_protocol::agent::{NoopEntry, NoopOrder};
+use headwater_protocol::error::RequestError;
 
 use crate::replica_set::ReplicaSetContext;
 
 impl ReplicaSetContext {
     /// The order to write a no-op entry, if an open checkpoint needs one.
-    pub(crate) async fn wanted_noop(&self) -> Result<Option<NoopOrder>, Refusal> {
+    pub(crate) async fn wanted_noop(&self) -> Result<Option<NoopOrder>, RequestError> {
         let state = self.ctx.control.state();
         let record = self.record_in(&state)?;
         if checkpoints::wanted_noop(&state, &self.id, Ts::ZERO).is_none() {
@@ -31,7 +32,7 @@ impl ReplicaSetContext {
     }
 
     /// Takes the agent's report that it has written a no-op entry.
-    pub(crate) async fn noop_written(&self, entry: NoopEntry) -> Result<(), Refusal> {
+    pub(crate) async fn noop_written(&self, entry: NoopEntry) -> Result<(), RequestError> {
         let (state, record) = self.record()?;
         // With the greatest tip this finds only an entry whose position is not recorded yet.
         let wanted = checkpoints::wanted_noop(&state, &self.id, Ts::MAX);

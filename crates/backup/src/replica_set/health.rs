@@ -7,7 +7,7 @@ use headwater_cluster::alerts::Problem;
 use headwater_cluster::times::rfc3339;
 use headwater_model::{BackupState, Optime};
 use headwater_protocol::admin::{Health, TroubleView};
-use headwater_protocol::agent::StreamFault;
+use headwater_protocol::agent::StreamProblem;
 use tokio::time::Instant;
 
 use crate::replica_set::live_status::AgentReport;
@@ -136,7 +136,7 @@ impl HealthInputs<'_> {
             return Some(no_agent(self.host, known_ms.unwrap_or(self.ms(heard))));
         }
         let fault_ms = report.fault_since.map(|since| self.ms(since));
-        if let Some(problem) = report.fault.as_ref().and_then(|fault| of_fault(fault, fault_ms)) {
+        if let Some(problem) = report.fault.as_ref().and_then(|fault| of_stream(fault, fault_ms)) {
             return Some(problem);
         }
         if let Some(heard) = report.source_heard.filter(|heard| self.silence(*heard) >= SILENT) {
@@ -172,11 +172,11 @@ pub fn no_agent(host: &str, since_ms: i64) -> Problem {
 }
 
 /// The condition for a fault that an agent reported. A lost oplog is none, since a new initial sync begins by itself.
-pub fn of_fault(fault: &StreamFault, since_ms: Option<i64>) -> Option<Problem> {
+pub fn of_stream(fault: &StreamProblem, since_ms: Option<i64>) -> Option<Problem> {
     let state = match fault {
-        StreamFault::OplogLost { .. } => return None,
-        StreamFault::Unreachable { .. } => BackupState::SourceUnreachable,
-        StreamFault::Refused { .. } => BackupState::SourceRefuses,
+        StreamProblem::OplogLost { .. } => return None,
+        StreamProblem::Unreachable { .. } => BackupState::SourceUnreachable,
+        StreamProblem::Refused { .. } => BackupState::SourceRefuses,
     };
     Some(Problem::new(state, since_ms, fault.to_string()))
 }
@@ -317,7 +317,7 @@ mod tests {
         let mut silent = report(now, 0);
         silent.source_heard = Some(ago(now, 30));
         assert_eq!(states(&facts(now, &silent)), [BackupState::SourceUnreachable]);
-        silent.fault = Some(StreamFault::Refused {
+        silent.fault = Some(StreamProblem::Refused {
             detail: "authentication failed.".to_owned(),
             cure: "check the password".to_owned(),
         });

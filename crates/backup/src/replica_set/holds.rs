@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use headwater_cluster::{Command, Hold, HoldCause, State};
 use headwater_model::{Namespace, Ts};
 use headwater_node::submit::submit;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::naming::Pattern;
 
 use crate::replica_set::ReplicaSetContext;
@@ -13,7 +13,7 @@ use crate::replica_set::ReplicaSetContext;
 impl ReplicaSetContext {
     /// Places a hold, so that everything up to an instant can still be restored in spite of what happened after it.
     /// Fails only if a retry may help.
-    pub async fn place_hold(&self, at: Ts, cause: HoldCause, reason: &str) -> Result<(), Refusal> {
+    pub async fn place_hold(&self, at: Ts, cause: HoldCause, reason: &str) -> Result<(), RequestError> {
         let name = self.id.deployment();
         let state = self.state()?;
         let is_one_of_several = state.sets_of(name).count() > 1;
@@ -33,7 +33,7 @@ impl ReplicaSetContext {
             hold,
         };
         match submit(&self.ctx.control, command).await {
-            Err(refusal) if refusal.kind == RefusalKind::Unavailable => Err(refusal),
+            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => Err(refusal),
             Err(refusal) => {
                 tracing::warn!(set = %self.id, "{reason}, and no hold could be placed: {}", refusal.message);
                 Ok(())

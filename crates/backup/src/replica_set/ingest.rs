@@ -9,9 +9,10 @@ use headwater_model::{Incarnation, Namespace, NamespaceFilter, Optime, Phase};
 use headwater_node::submit::submit;
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
-    Accepted, CollectionMeta, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, Refusal, RefusalKind,
-    StreamFault, SyncBeginHeader, SyncBegun, SyncEnd, SyncOrder, TailOrder,
+    Accepted, CollectionMeta, OpenReply, OpenRequest, OplogAck, PollReply, PollRequest, StreamProblem, SyncBeginHeader,
+    SyncBegun, SyncEnd, SyncOrder, TailOrder,
 };
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::{DocumentsHeader, SyncSliceHeader, documents};
 use tokio::time::Instant;
@@ -25,11 +26,11 @@ const SMALL_FRAME_BYTES: usize = 1024;
 
 impl ReplicaSetContext {
     /// Answers `open`: what the agent shall send, and from which position on.
-    pub async fn open_stream(&self, request: OpenRequest) -> Result<OpenReply, Refusal> {
+    pub async fn open_stream(&self, request: OpenRequest) -> Result<OpenReply, RequestError> {
         let (state, record) = self.record()?;
         if let Some(lease) = self.other_agent(&state, &request.agent) {
             let message = format!("agent {lease} streams {}; this one is on standby", self.id.deployment());
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let filter = state.filter_of(self.id.deployment()).cloned();
         if filter.is_some() && !request.can_filter {
@@ -37,14 +38,14 @@ impl ReplicaSetContext {
                 "{} has a filter, which needs an agent of Headwater 0.3.0 or newer; upgrade this one",
                 self.id.deployment()
             );
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         if self
             .begin_again_if_replaced(&record, request.source_id.as_deref())
             .await?
         {
             let message = "the source was replaced, so a new incarnation has begun: open the stream again";
-            return Err(Refusal::new(RefusalKind::Stale, message));
+            return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
         self.live_status.opened(request.shard);
         let stores = self.stores(record.incarnation).await?;
@@ -58,7 +59,7 @@ impl ReplicaSetContext {
         {
             self.start_incarnation(record.incarnation).await?;
             let message = "the initial sync begins again without the collections that are excluded now";
-            return Err(Refusal::new(RefusalKind::Stale, message));
+            return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
         if record.phase == Phase::Starting && begun.is_some() {
             // The process that stored the start of the sync ended before it could change the phase, and no agent sends
@@ -94,14 +95,14 @@ impl ReplicaSetContext {
     }
 
     /// Takes `sync/begin`.
-    pub async fn sync_begin(&self, bytes: Bytes) -> Result<Accepted, Refusal> {
+    pub async fn sync_begin(&self, bytes: Bytes) -> Result<Accepted, RequestError> {
         let frame = self.opened(FrameKind::SyncBegin, bytes).await?;
-        let header: SyncBeginHeader = frame.header().map_err(Refusal::invalid)?;
+        let header: SyncBeginHeader = frame.header().map_err(RequestError::invalid)?;
         let (record, stores) = self.current(header.incarnation).await?;
         self.same_set(&header.replica_set)?;
         if !matches!(record.phase, Phase::Starting | Phase::Transferring) {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(RequestError::new(
+                RequestErrorKind::Conflict,
                 "the transfer of this initial sync has ended: open the stream again",
             ));
         }
@@ -116,7 +117,7 @@ impl ReplicaSetContext {
                 self.start_incarnation(record.incarnation).await?;
             }
             let message = format!("the initial sync was begun elsewhere: open the stream again ({error})");
-            return Err(Refusal::new(RefusalKind::Stale, message));
+            return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
         stores.sync.begin(frame).await?;
         if let Some((_, collections)) = stores.sync.begun().await? {
@@ -128,13 +129,14 @@ impl ReplicaSetContext {
     }
 
     /// Takes a sync slice.
-    pub async fn sync_slice(&self, bytes: Bytes) -> Result<Accepted, Refusal> {
+    pub async fn sync_slice(&self, bytes: Bytes) -> Result<Accepted, RequestError> {
         let (stores, frame) = if FrameKind::SyncLeaves.begins(&bytes) {
             self.store_leaves(bytes).await?
         } else {
             let frame = self.opened(FrameKind::SyncSlice, bytes).await?;
             (
-                self.transferring(&frame.header().map_err(Refusal::invalid)?).await?,
+                self.transferring(&frame.header().map_err(RequestError::invalid)?)
+                    .await?,
                 frame,
             )
         };
@@ -144,27 +146,27 @@ impl ReplicaSetContext {
 
     /// Verifies the leaves of a slice, makes them durable as blocks, and returns their list. Nothing but that list refers to
     /// them until the head is built, which is why no groom begins during an initial sync.
-    async fn store_leaves(&self, bytes: Bytes) -> Result<(Stores, Frame), Refusal> {
+    async fn store_leaves(&self, bytes: Bytes) -> Result<(Stores, Frame), RequestError> {
         if self.ctx.control.state().level == Level::FIRST {
             let message = "not every daemon can read a slice of leaves: open the stream again";
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
-        let slice = LeafSlice::open(bytes).map_err(Refusal::invalid)?;
+        let slice = LeafSlice::open(bytes).map_err(RequestError::invalid)?;
         let stores = self.transferring(&slice.header).await?;
         let naming = self.repository.blocks().naming();
         let verified = self.ctx.host.blocking(move || slice.verify(|raw| naming.id(raw))).await;
-        let verified = verified.map_err(Refusal::invalid)?;
+        let verified = verified.map_err(RequestError::invalid)?;
         self.repository.blocks().put_packed(verified.blocks).await?;
         Ok((stores, verified.list))
     }
 
     /// The stores, provided that this slice is expected now.
-    async fn transferring(&self, header: &SyncSliceHeader) -> Result<Stores, Refusal> {
+    async fn transferring(&self, header: &SyncSliceHeader) -> Result<Stores, RequestError> {
         self.same_set(&header.replica_set)?;
         let (record, stores) = self.current(header.incarnation).await?;
         if record.phase != Phase::Transferring {
-            return Err(Refusal::new(
-                RefusalKind::Conflict,
+            return Err(RequestError::new(
+                RequestErrorKind::Conflict,
                 "no sync slices are expected now: open the stream again",
             ));
         }
@@ -172,7 +174,7 @@ impl ReplicaSetContext {
     }
 
     /// Takes the end of the scan: from here on the Sync child works.
-    pub async fn sync_end(&self, end: SyncEnd) -> Result<Accepted, Refusal> {
+    pub async fn sync_end(&self, end: SyncEnd) -> Result<Accepted, RequestError> {
         let (record, stores) = self.current(end.incarnation).await?;
         if record.phase > Phase::Transferring {
             tracing::trace!(target: "mark", "sync: its end arrived again");
@@ -184,7 +186,7 @@ impl ReplicaSetContext {
     }
 
     /// Records in the control state that the end of the scan is durable.
-    pub async fn transferred(&self, record: &ReplicaSet, stop: Optime) -> Result<(), Refusal> {
+    pub async fn transferred(&self, record: &ReplicaSet, stop: Optime) -> Result<(), RequestError> {
         let command = Command::SetSyncStop {
             set: self.id.clone(),
             incarnation: record.incarnation,
@@ -195,9 +197,9 @@ impl ReplicaSetContext {
     }
 
     /// Takes an oplog slice.
-    pub async fn oplog_slice(&self, bytes: Bytes) -> Result<OplogAck, Refusal> {
+    pub async fn oplog_slice(&self, bytes: Bytes) -> Result<OplogAck, RequestError> {
         let frame = self.opened(FrameKind::OplogSlice, bytes).await?;
-        let header: headwater_protocol::slices::OplogSliceHeader = frame.header().map_err(Refusal::invalid)?;
+        let header: headwater_protocol::slices::OplogSliceHeader = frame.header().map_err(RequestError::invalid)?;
         self.same_set(&header.replica_set)?;
         let (_, stores) = self.current(header.incarnation).await?;
         tracing::debug!(set = %self.id, last = %header.last.ts, "oplog slice arrived");
@@ -210,16 +212,16 @@ impl ReplicaSetContext {
     }
 
     /// Checks and opens a frame of documents that the agent has fetched.
-    pub async fn documents(&self, bytes: Bytes) -> Result<FetchedDocuments, Refusal> {
+    pub async fn documents(&self, bytes: Bytes) -> Result<FetchedDocuments, RequestError> {
         let frame = self.opened(FrameKind::Documents, bytes).await?;
-        let header: DocumentsHeader = frame.header().map_err(Refusal::invalid)?;
+        let header: DocumentsHeader = frame.header().map_err(RequestError::invalid)?;
         self.same_set(&header.replica_set)?;
         self.current(header.incarnation).await?;
-        let payload = frame.payload().map_err(Refusal::invalid)?;
+        let payload = frame.payload().map_err(RequestError::invalid)?;
         let found = documents(&payload)
             .map(|d| d.map(|d| payload.slice_ref(d)))
             .collect::<Result<Vec<_>, _>>()
-            .map_err(Refusal::invalid)?;
+            .map_err(RequestError::invalid)?;
         Ok(FetchedDocuments {
             request: header.request,
             more: header.more,
@@ -230,14 +232,14 @@ impl ReplicaSetContext {
     }
 
     /// Takes a report of the agent, and answers with orders.
-    pub async fn poll(&self, request: PollRequest, arrived: Instant) -> Result<PollReply, Refusal> {
+    pub async fn poll(&self, request: PollRequest, arrived: Instant) -> Result<PollReply, RequestError> {
         let state = self.ctx.control.state();
         let record = self.record_in(&state)?;
         let active = state.deployments.get(self.id.deployment()).is_some_and(|d| d.active);
         let overtaken = self.other_agent(&state, &request.agent).is_some();
         // An agent without the lease may have slept while another one streamed: that it lost its place in the oplog
         // does not matter.
-        if let Some(StreamFault::OplogLost { detail }) = &request.fault
+        if let Some(StreamProblem::OplogLost { detail }) = &request.fault
             && request.incarnation == record.incarnation
             && !overtaken
         {
@@ -316,7 +318,7 @@ impl ReplicaSetContext {
     }
 
     /// Begins a new incarnation. The snapshots of the old one stay.
-    pub async fn start_incarnation(&self, expected: Incarnation) -> Result<(), Refusal> {
+    pub async fn start_incarnation(&self, expected: Incarnation) -> Result<(), RequestError> {
         let command = Command::StartIncarnation {
             set: self.id.clone(),
             expected,
@@ -324,7 +326,7 @@ impl ReplicaSetContext {
         submit(&self.ctx.control, command).await.map(|_| ())
     }
 
-    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), Refusal> {
+    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), RequestError> {
         let command = Command::SetPhase {
             set: self.id.clone(),
             incarnation: record.incarnation,
@@ -336,54 +338,54 @@ impl ReplicaSetContext {
         Ok(())
     }
 
-    fn same_set(&self, named: &headwater_model::ReplicaSetId) -> Result<(), Refusal> {
+    fn same_set(&self, named: &headwater_model::ReplicaSetId) -> Result<(), RequestError> {
         if *named == self.id {
             return Ok(());
         }
         let message = format!("the frame is for {named}, not for {}", self.id);
-        Err(Refusal::new(RefusalKind::Invalid, message))
+        Err(RequestError::new(RequestErrorKind::Invalid, message))
     }
 
     /// The record and the stores, provided that the caller works in the current incarnation.
-    async fn current(&self, incarnation: Incarnation) -> Result<(ReplicaSet, Stores), Refusal> {
+    async fn current(&self, incarnation: Incarnation) -> Result<(ReplicaSet, Stores), RequestError> {
         let (state, record) = self.record()?;
         if !state.deployments.get(self.id.deployment()).is_some_and(|d| d.active) {
-            return Err(Refusal::new(RefusalKind::Stale, "this deployment is stopped"));
+            return Err(RequestError::new(RequestErrorKind::Stale, "this deployment is stopped"));
         }
         if record.incarnation != incarnation {
             let message = format!(
                 "incarnation {incarnation} has ended, {} is current: open the stream again",
                 record.incarnation
             );
-            return Err(Refusal::new(RefusalKind::Stale, message));
+            return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
         let stores = self.stores(incarnation).await?;
         Ok((record, stores))
     }
 
     /// Opens a frame and validates every document in it. Malformed or malicious bytes get no further than this.
-    async fn opened(&self, kind: FrameKind, bytes: Bytes) -> Result<Frame, Refusal> {
+    async fn opened(&self, kind: FrameKind, bytes: Bytes) -> Result<Frame, RequestError> {
         let small = Some(&bytes).filter(|bytes| bytes.len() <= SMALL_FRAME_BYTES);
         let small = small.and_then(|bytes| Frame::open(kind, bytes.clone()).ok());
         let walk = |frame: Frame| {
-            let payload = frame.payload().map_err(Refusal::invalid)?;
+            let payload = frame.payload().map_err(RequestError::invalid)?;
             for document in documents(&payload) {
-                let document = document.map_err(Refusal::invalid)?;
-                headwater_oplog::validate::document(document).map_err(Refusal::invalid)?;
+                let document = document.map_err(RequestError::invalid)?;
+                headwater_oplog::validate::document(document).map_err(RequestError::invalid)?;
             }
             Ok(frame)
         };
         match small.filter(|frame| frame.raw_len() <= SMALL_FRAME_BYTES) {
             Some(frame) => walk(frame),
             None => {
-                let opened = move || walk(Frame::open(kind, bytes).map_err(Refusal::invalid)?);
+                let opened = move || walk(Frame::open(kind, bytes).map_err(RequestError::invalid)?);
                 self.ctx.host.blocking(opened).await
             }
         }
     }
 
     /// The newest stored entry of an incarnation.
-    pub async fn tip(&self, incarnation: Incarnation) -> Result<Option<Optime>, Refusal> {
+    pub async fn tip(&self, incarnation: Incarnation) -> Result<Option<Optime>, RequestError> {
         let stores = self.stores(incarnation).await?;
         Ok(stores.oplog.tip().await?.map(|tip| tip.after))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use headwater_model::{Epoch, Incarnation, Namespace, Optime, Ts, limits};
 use headwater_protocol::admin::ClocksView;
-use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamFault};
+use headwater_protocol::agent::{FetchRequest, ScanProgress, StreamProblem};
 use headwater_protocol::comparison::CompareOrder;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ pub struct AgentReport {
     /// The progress of the scan.
     pub scan: Option<ScanProgress>,
     /// What keeps the agent from streaming.
-    pub fault: Option<StreamFault>,
+    pub fault: Option<StreamProblem>,
     /// Since when this fault has lasted.
     pub fault_since: Option<Instant>,
     /// The name of the shard that the source says it is.
@@ -123,7 +123,7 @@ impl LiveStatus {
             (report.source_last, report.source_newest) = (known.source_last, known.source_newest);
             report.source_heard = known.source_heard;
         }
-        let is_same = |a: &StreamFault, b: &StreamFault| std::mem::discriminant(a) == std::mem::discriminant(b);
+        let is_same = |a: &StreamProblem, b: &StreamProblem| std::mem::discriminant(a) == std::mem::discriminant(b);
         if let (Some(fault), Some(former)) = (&report.fault, &known.fault)
             && is_same(fault, former)
         {
@@ -278,7 +278,7 @@ mod tests {
         let at = |n| Optime::new(Ts::new(n, 1), 1);
         let began = Instant::now();
         let after = |seconds: u64| Some(began + Duration::from_secs(seconds));
-        let report = |seconds: u64, newest: Option<Optime>, fault: Option<StreamFault>| AgentReport {
+        let report = |seconds: u64, newest: Option<Optime>, fault: Option<StreamProblem>| AgentReport {
             received: after(seconds),
             source_newest: newest,
             source_heard: after(seconds),
@@ -288,7 +288,7 @@ mod tests {
         };
         let unreachable = |detail: &str| {
             let detail = detail.to_owned();
-            Some(StreamFault::Unreachable { detail })
+            Some(StreamProblem::Unreachable { detail })
         };
         board.record_agent_report(report(1, Some(at(7)), None));
         board.record_agent_report(report(2, None, unreachable("connection refused")));

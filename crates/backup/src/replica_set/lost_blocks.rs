@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use headwater_head::loss::{Known, Survey};
 use headwater_model::BlockId;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_store::blocks::Blocks;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::blocks;
 
 /// A survey that reads the blocks of the packs with known damage, so that it finds no hole where a read would succeed.
-pub async fn survey(set: &ReplicaSetContext) -> Result<Survey<impl Fn(BlockId) -> Known + Send + use<>>, Refusal> {
+pub async fn survey(set: &ReplicaSetContext) -> Result<Survey<impl Fn(BlockId) -> Known + Send + use<>>, RequestError> {
     let state = set.ctx.control.state();
     let known = state.integrity_of(&set.id).into_iter();
     let damaged: BTreeSet<String> = known.flat_map(|known| known.damage.keys().cloned()).collect();

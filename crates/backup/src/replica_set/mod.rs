@@ -31,7 +31,7 @@ use headwater_node::encryption::{Location, Purpose};
 use headwater_node::history;
 use headwater_node::work::{Gauge, Progress};
 use headwater_oplog::touched;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::fence::Fence;
 use headwater_store::objects::{Objects, StoreError};
@@ -156,30 +156,31 @@ impl ReplicaSetContext {
 
     /// The control state, and the record of this replica set in it. Refused once this node no longer owns the replica
     /// set under the epoch with which this value was opened.
-    pub fn record(&self) -> Result<(Arc<State>, ReplicaSet), Refusal> {
+    pub fn record(&self) -> Result<(Arc<State>, ReplicaSet), RequestError> {
         let state = self.ctx.control.state();
         let record = self.record_in(&state)?.clone();
         Ok((state, record))
     }
 
     /// The same without the copy of the record.
-    pub fn state(&self) -> Result<Arc<State>, Refusal> {
+    pub fn state(&self) -> Result<Arc<State>, RequestError> {
         let state = self.ctx.control.state();
         self.record_in(&state)?;
         Ok(state)
     }
 
     /// The record in a state, for frequent callers that need no copy.
-    pub fn record_in<'a>(&self, state: &'a State) -> Result<&'a ReplicaSet, Refusal> {
+    pub fn record_in<'a>(&self, state: &'a State) -> Result<&'a ReplicaSet, RequestError> {
         let record = state.replica_sets.get(&self.id);
-        let record = record.ok_or_else(|| Refusal::new(RefusalKind::NotFound, format!("{} is not known", self.id)))?;
+        let record =
+            record.ok_or_else(|| RequestError::new(RequestErrorKind::NotFound, format!("{} is not known", self.id)))?;
         match self.epoch {
             Some(epoch) if epoch != record.epoch || record.node != self.ctx.node => {
                 let message = format!(
                     "{} was assigned to node {} at epoch {}",
                     self.id, record.node, record.epoch
                 );
-                Err(Refusal::new(RefusalKind::Unavailable, message))
+                Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
             _ => Ok(record),
         }

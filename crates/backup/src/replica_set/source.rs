@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_cluster::{Command, HoldCause, Level, ReplicaSet};
 use headwater_model::Phase;
 use headwater_node::submit::submit;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use crate::replica_set::ReplicaSetContext;
 
@@ -17,7 +17,11 @@ const RECORDED_WITHIN: Duration = Duration::from_secs(1);
 
 impl ReplicaSetContext {
     /// Ends the incarnation if the source has another id, and returns whether it did. An unknown id proves nothing.
-    pub(super) async fn begin_again_if_replaced(&self, record: &ReplicaSet, id: Option<&str>) -> Result<bool, Refusal> {
+    pub(super) async fn begin_again_if_replaced(
+        &self,
+        record: &ReplicaSet,
+        id: Option<&str>,
+    ) -> Result<bool, RequestError> {
         let Some((known, found)) = record
             .source_id
             .as_deref()
@@ -34,7 +38,7 @@ impl ReplicaSetContext {
     }
 
     /// Begins a new incarnation, and keeps the backups of the ended one under a hold.
-    pub(super) async fn begin_again(&self, record: &ReplicaSet, reason: &str) -> Result<(), Refusal> {
+    pub(super) async fn begin_again(&self, record: &ReplicaSet, reason: &str) -> Result<(), RequestError> {
         tracing::warn!(set = %self.id, "a new incarnation begins: {reason}");
         if record.phase == Phase::Complete
             && let Some(tip) = self.tip(record.incarnation).await?

@@ -1,7 +1,7 @@
 //! How far the backup of a replica set is.
 
 use headwater_model::Optime;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use serde::{Deserialize, Serialize};
 
 use crate::replica_set::ReplicaSetContext;
@@ -17,7 +17,7 @@ pub struct BackupPosition {
 
 impl ReplicaSetContext {
     /// How far the backup is, and whether it goes on.
-    pub async fn standing(&self) -> Result<BackupPosition, Refusal> {
+    pub async fn standing(&self) -> Result<BackupPosition, RequestError> {
         let (_, record) = self.record()?;
         Ok(BackupPosition {
             tip: self.tip(record.incarnation).await?,

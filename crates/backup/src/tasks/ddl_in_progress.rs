@@ -11,12 +11,12 @@
 use bson::Document;
 use headwater_head::Head;
 use headwater_model::limits;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_restore::routing::Shards;
 use headwater_restore::routing::operations::{COORDINATORS, Operation};
 
 /// Describes what is in progress, read from a head at the checkpoint time. `members` names the checkpoint's replica sets.
-pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, Fault> {
+pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, WorkError> {
     let mut operations = Vec::new();
     for collection in head.collections() {
         let name = collection.namespace();
@@ -31,7 +31,7 @@ pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, Fault> {
             }
             for (_, document, _) in batch {
                 let document: Document =
-                    bson::deserialize_from_slice(&document).map_err(|e| Fault::Blocked(e.to_string()))?;
+                    bson::deserialize_from_slice(&document).map_err(|e| WorkError::Blocked(e.to_string()))?;
                 operations.extend(describe(&name.coll, &document, members));
             }
         }

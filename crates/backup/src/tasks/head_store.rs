@@ -11,7 +11,7 @@ use headwater_head::{
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Incarnation, Optime, Phase, limits};
 use headwater_node::submit::submit;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
 use tokio::sync::OwnedMutexGuard;
 
@@ -54,19 +54,19 @@ struct Compaction {
 }
 
 /// The result of background work that has ended; `None` while it runs.
-fn ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, Fault>> {
+fn ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
     let result = task.as_mut()?.now_or_never()?;
     *task = None;
     Some(settled(result))
 }
 
-async fn awaited<T>(task: &mut Option<Running<T>>) -> Option<Result<T, Fault>> {
+async fn awaited<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
     let result = task.as_mut()?.await;
     *task = None;
     Some(settled(result))
 }
 
-fn settled<T>(result: Result<Result<T, HeadError>, TaskEnded>) -> Result<T, Fault> {
+fn settled<T>(result: Result<Result<T, HeadError>, TaskEnded>) -> Result<T, WorkError> {
     Ok(result??)
 }
 
@@ -91,7 +91,7 @@ impl HeadStore {
     }
 
     /// Opens the head from an image.
-    pub async fn open(set: Arc<ReplicaSetContext>, image: &ImageRef) -> Result<Self, Fault> {
+    pub async fn open(set: Arc<ReplicaSetContext>, image: &ImageRef) -> Result<Self, WorkError> {
         let bytes = manifest(&set, image.incarnation, &image.name).await?;
         let decoded = Image::decode(&bytes)?;
         let head = Head::open(blocks(&set), decoded).await?;
@@ -101,7 +101,7 @@ impl HeadStore {
     /// Collects finished background work and starts what is due. Cheap if there is nothing to do.
     ///
     /// If the memtable is over twice its budget, this waits for the running flush, and so slows the applying down.
-    pub async fn flush_if_needed(&mut self) -> Result<(), Fault> {
+    pub async fn flush_if_needed(&mut self) -> Result<(), WorkError> {
         let budget = self.set.ctx.tuning.memtable_bytes;
         let flushed = if self.head.memtable_bytes() > 2 * budget {
             awaited(&mut self.flush).await
@@ -183,7 +183,7 @@ impl HeadStore {
             .extend(results.into_iter().flat_map(|done| self.head.finish_compaction(done)));
     }
 
-    async fn wait_for_flush(&mut self) -> Result<(), Fault> {
+    async fn wait_for_flush(&mut self) -> Result<(), WorkError> {
         if let Some(done) = awaited(&mut self.flush).await {
             self.head.finish_flush(done?);
         }
@@ -191,7 +191,7 @@ impl HeadStore {
     }
 
     /// Waits for the running flush and compactions.
-    async fn wait_for_background_work(&mut self) -> Result<(), Fault> {
+    async fn wait_for_background_work(&mut self) -> Result<(), WorkError> {
         self.wait_for_flush().await?;
         while let Some(oldest) = self.compactions.first_mut() {
             let done = awaited(&mut oldest.task).await;
@@ -208,7 +208,7 @@ impl HeadStore {
 
     /// Lets a repair take effect. Collections that had lost blocks are compacted if that is cheap: unchanged documents then give
     /// the same blocks again, which makes earlier images whole too.
-    pub async fn apply_repair(&mut self, repair: &Repair) -> Result<(), Fault> {
+    pub async fn apply_repair(&mut self, repair: &Repair) -> Result<(), WorkError> {
         self.wait_for_background_work().await?;
         let healed = self.head.remove_replaced(repair).await?;
         self.head.apply_repair(repair)?;
@@ -225,14 +225,14 @@ impl HeadStore {
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<(), Fault> {
+    async fn flush(&mut self) -> Result<(), WorkError> {
         self.wait_for_background_work().await?;
         self.flush = self.head.begin_flush().map(|job| self.start_flush(job));
         self.wait_for_background_work().await
     }
 
     /// Compacts every collection to one layer; returns the documents that were changed but never scanned.
-    pub async fn compact_all(&mut self) -> Result<Vec<MissingDocument>, Fault> {
+    pub async fn compact_all(&mut self) -> Result<Vec<MissingDocument>, WorkError> {
         self.flush().await?;
         for jobs in CompactionJob::batches(self.head.force_compaction()) {
             self.start_compaction(jobs);
@@ -245,7 +245,7 @@ impl HeadStore {
     /// publishes it. If the manifest came first, a crash could leave an image with blocks missing.
     ///
     /// It does not wait for compactions, which may take hours, but refers to the layers that they read.
-    pub async fn image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, Fault> {
+    pub async fn image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, WorkError> {
         self.wait_for_flush().await?;
         self.head.trim_capped(CAPPED_SLACK_PERCENT).await?;
         tracing::debug!("image begins");
@@ -289,7 +289,7 @@ impl HeadStore {
     }
 
     /// Writes an image, and publishes it as the recovery image.
-    pub async fn publish_recovery_image(&mut self, record: &ReplicaSet) -> Result<(), Fault> {
+    pub async fn publish_recovery_image(&mut self, record: &ReplicaSet) -> Result<(), WorkError> {
         let written = self.image(record.consistent_from).await?;
         let command = Command::PublishRecoveryImage {
             set: self.set.id.clone(),
@@ -303,7 +303,7 @@ impl HeadStore {
     }
 
     /// Writes an image for a snapshot. It accounts for all blocks since the last one, most of which recovery images wrote.
-    pub async fn snapshot_image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, Fault> {
+    pub async fn snapshot_image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, WorkError> {
         // Only the control state shows whether the last attempt became a snapshot: the leader publishes checkpoints.
         if let Some((name, count)) = &self.last_snapshot_attempt {
             let state = self.set.state()?;
@@ -321,7 +321,7 @@ impl HeadStore {
     /// Refuses an image that needs lost blocks. Blocks that were damaged before any image needed them are rebuilt when
     /// the head starts again from its last image. If that image itself is damaged, the new one is accepted: it is
     /// recorded as damaged, too.
-    async fn require_intact(&self, image: &Image) -> Result<(), Fault> {
+    async fn require_intact(&self, image: &Image) -> Result<(), WorkError> {
         let lost = self.set.repository.blocks().lost();
         let (state, record) = self.set.record()?;
         if lost.is_empty() || state.damage_of_head(&self.set.id).is_some() {
@@ -330,10 +330,10 @@ impl HeadStore {
         let known = |id| if lost.contains(&id) { Known::Lost } else { Known::Whole };
         tracing::trace!(target: "mark", "integrity: an image was checked for lost blocks");
         match !Survey::new(blocks(&self.set), known).image(image).await?.is_nothing() {
-            true if record.phase == Phase::Building => Err(Fault::Retry(
+            true if record.phase == Phase::Building => Err(WorkError::Retry(
                 "blocks of the initial sync are lost; if this error persists, resync this deployment".to_owned(),
             )),
-            true => Err(Fault::Retry(
+            true => Err(WorkError::Retry(
                 "blocks that only the head needed are lost; it is rebuilt from its last image".to_owned(),
             )),
             false => Ok(()),

@@ -11,7 +11,7 @@ use headwater_cluster::{Command, ReplicaSet};
 use headwater_head::{Head, MissingDocument, Sample};
 use headwater_model::{CollectionUuid, Incarnation, Namespace, Optime, Phase, limits};
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_protocol::agent::FetchRequest;
 use headwater_store::objects::tidied;
 use tokio::time::Instant;
@@ -52,7 +52,7 @@ impl Asked {
 
 impl SyncActor {
     /// Begins with the phase that the control state names.
-    pub async fn open(set: Arc<ReplicaSetContext>) -> Result<Self, Fault> {
+    pub async fn open(set: Arc<ReplicaSetContext>) -> Result<Self, WorkError> {
         let (_, record) = set.record()?;
         let stores = set.stores(record.incarnation).await?;
         let head = match (&record.recovery_image, record.phase) {
@@ -86,13 +86,13 @@ impl SyncActor {
     }
 
     /// During the transfer, builds what can be built from the slices that have arrived.
-    async fn build_ahead(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+    async fn build_ahead(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
         // The end of the scan may be durable although its answer never reached the agent, which then does not send it again.
         if let Some(end) = self.stores.sync.ended().await? {
             tracing::trace!(target: "mark", "sync: its stored end was not recorded");
             let moved = self.set.transferred(record, end.stop).await;
             // Retried even if the command is stale: the supervisor ends this child once it sees why.
-            moved.map_err(|refusal| Fault::Retry(refusal.message))?;
+            moved.map_err(|refusal| WorkError::Retry(refusal.message))?;
             return Ok(NextStep::Again);
         }
         if let Some(merge) = self.initial_sync().await? {
@@ -104,7 +104,7 @@ impl SyncActor {
         Ok(NextStep::Idle)
     }
 
-    async fn initial_sync(&mut self) -> Result<Option<&mut InitialSyncMerge>, Fault> {
+    async fn initial_sync(&mut self) -> Result<Option<&mut InitialSyncMerge>, WorkError> {
         if self.merge.is_none() {
             self.merge = InitialSyncMerge::open(&self.set, &self.stores.sync).await?;
         }
@@ -112,11 +112,11 @@ impl SyncActor {
     }
 
     /// Builds the head at the start of the scan from the sync slices.
-    async fn build_head(&mut self, record: &ReplicaSet) -> Result<(), Fault> {
+    async fn build_head(&mut self, record: &ReplicaSet) -> Result<(), WorkError> {
         let set = self.set.clone();
         self.stores.sync.reload().await?;
         let Some(merge) = self.initial_sync().await? else {
-            return Err(Fault::Blocked(
+            return Err(WorkError::Blocked(
                 "the sync slices are gone; resync this replica set".into(),
             ));
         };
@@ -129,14 +129,14 @@ impl SyncActor {
 
     /// Publishes the head as a recovery image, then advances the phase. In the other order, a crash in between would
     /// leave a phase without its head.
-    async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), Fault> {
+    async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
         let head = self.head.as_mut().ok_or_else(no_head)?;
         head.publish_recovery_image(record).await?;
         self.advance(record, phase).await
     }
 
     /// Applies the stored oplog up to `until`; returns whether it got there.
-    async fn apply_until(&mut self, until: Optime) -> Result<bool, Fault> {
+    async fn apply_until(&mut self, until: Optime) -> Result<bool, WorkError> {
         let head = self.head.as_mut().ok_or_else(no_head)?;
         let mut reader = self.stores.oplog.read(head.head.applied());
         while head.head.applied() < until {
@@ -156,10 +156,10 @@ impl SyncActor {
 
     /// Applies the oplog up to the stop optime, compacts every collection to one layer, and requests the documents that
     /// were changed but never scanned, or whose fields may be out of order.
-    async fn apply_oplog(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+    async fn apply_oplog(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
         let stop = record
             .sync_stop
-            .ok_or_else(|| Fault::Blocked("the stop optime is not known; resync".into()))?;
+            .ok_or_else(|| WorkError::Blocked("the stop optime is not known; resync".into()))?;
         self.head.as_mut().ok_or_else(no_head)?.head.scanned_until(stop);
         if !self.apply_until(stop).await? {
             return Ok(NextStep::Soon);
@@ -172,7 +172,7 @@ impl SyncActor {
 
     /// Parts of a collection may be missing if the scan saw it as dropped. So the head must not have it at the stop
     /// optime either.
-    async fn require_dropped(&self) -> Result<(), Fault> {
+    async fn require_dropped(&self) -> Result<(), WorkError> {
         let head = &self.head.as_ref().ok_or_else(no_head)?.head;
         let named = self.stores.sync.ended().await?.map(|end| end.dropped);
         let there = |uuid: &CollectionUuid| head.collection(*uuid).map(|there| there.namespace());
@@ -183,7 +183,7 @@ impl SyncActor {
     }
 
     /// Compacts the head, and requests its missing and its doubtful documents. Returns whether there are any.
-    async fn ask_for_documents(&mut self) -> Result<bool, Fault> {
+    async fn ask_for_documents(&mut self) -> Result<bool, WorkError> {
         let head = self.head.as_mut().ok_or_else(no_head)?;
         let missing = head.compact_all().await?;
         let mut doubtful = head.head.take_doubtful();
@@ -241,7 +241,7 @@ impl SyncActor {
         self.set.live_status.set_fetches(self.fetches.open());
     }
 
-    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), Fault> {
+    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
         let command = Command::SetPhase {
             set: self.set.id.clone(),
             incarnation: self.incarnation,
@@ -271,7 +271,7 @@ impl SyncActor {
     }
 
     /// Waits for the requested documents, puts them into the head, and applies the oplog up to the optime of the last read.
-    async fn fetch_missing(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+    async fn fetch_missing(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
         let Some(asked) = self.asked.as_mut() else {
             // After a restart the head is the recovery image from before the oplog was applied, so apply it again. This leads
             // back to this phase from any later one, and nothing is validated before the missing documents were fetched.
@@ -303,7 +303,7 @@ impl SyncActor {
     }
 
     /// Verifies the stored head; only then may the first snapshot exist.
-    async fn validate(&mut self, record: &ReplicaSet) -> Result<NextStep, Fault> {
+    async fn validate(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
         // The phase alone says nothing about this head, because the command that sets it may arrive late or twice.
         let Some(observed) = self
             .asked
@@ -341,10 +341,10 @@ impl SyncActor {
 fn brought_back<'a>(
     dropped: &[CollectionUuid],
     there: impl Fn(&CollectionUuid) -> Option<&'a Namespace>,
-) -> Option<Fault> {
+) -> Option<WorkError> {
     let mut there = dropped.iter().filter_map(there);
     let namespace = there.find(|namespace| namespace.is_kept())?;
-    Some(Fault::Blocked(format!(
+    Some(WorkError::Blocked(format!(
         "the scan found {namespace} dropped, but the source's oplog still has it at the end of the scan: a rollback brought it \
          back, and documents of it are missing. Resync this deployment"
     )))
@@ -371,7 +371,7 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 /// leaves up to the catalog. Of the leaves it reads about [`limits::VALIDATE_READ_BYTES`], which is everything in a
 /// small replica set. Reading all leaves would cost as much as the sync, and later checks do it; each block is named by
 /// the hash of its content, and its pack was synced to disk.
-async fn validate_head(head: &Head) -> Result<(), Fault> {
+async fn validate_head(head: &Head) -> Result<(), WorkError> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
     let audits = stream::iter(head.collections().filter(|one| !one.is_partial()).zip(0..))
@@ -382,7 +382,7 @@ async fn validate_head(head: &Head) -> Result<(), Fault> {
         if audited.records != collection.documents() {
             let namespace = collection.namespace();
             let (found, counted) = (audited.records, collection.documents());
-            return Err(Fault::Blocked(format!(
+            return Err(WorkError::Blocked(format!(
                 "{namespace} holds {found} documents where its catalog counts {counted}: resync this deployment"
             )));
         }
@@ -390,12 +390,12 @@ async fn validate_head(head: &Head) -> Result<(), Fault> {
     Ok(())
 }
 
-fn no_head() -> Fault {
-    Fault::Retry("the head is not open; it is opened from the last recovery image".into())
+fn no_head() -> WorkError {
+    WorkError::Retry("the head is not open; it is opened from the last recovery image".into())
 }
 
 impl Work for SyncActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let (_, record) = self.set.record()?;
         if record.incarnation != self.incarnation {
             // The phase is not that of these stores. The supervisor is about to replace this child.

@@ -12,7 +12,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::{CollectionUuid, limits};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::slices::SMALL_COLLECTIONS;
 use headwater_store::sync_store::{Arrived, SliceContent, SliceRef, SyncStore};
@@ -73,7 +73,7 @@ pub struct InitialSyncMerge {
 
 impl InitialSyncMerge {
     /// Opens the sync; `None` before the agent has begun it, and after its slices were removed.
-    pub async fn open(set: &ReplicaSetContext, sync: &Arc<SyncStore>) -> Result<Option<InitialSyncMerge>, Fault> {
+    pub async fn open(set: &ReplicaSetContext, sync: &Arc<SyncStore>) -> Result<Option<InitialSyncMerge>, WorkError> {
         let Some((begin, metas)) = sync.begun().await? else {
             return Ok(None);
         };
@@ -93,7 +93,7 @@ impl InitialSyncMerge {
 
     /// Starts runs that can be built and collects finished ones. Waits only if the greatest number of runs is being
     /// built already.
-    pub async fn start_runs(&mut self, ended: bool) -> Result<(), Fault> {
+    pub async fn start_runs(&mut self, ended: bool) -> Result<(), WorkError> {
         self.waiting
             .extend(groups(&self.sync.arrived(), &mut self.grouped, ended));
         while let Some(Some(run)) = self.building.next().now_or_never() {
@@ -127,7 +127,10 @@ impl InitialSyncMerge {
         self.building.push(task);
     }
 
-    fn store_run(&mut self, run: Result<Result<(Group, Vec<SortedRun>), HeadError>, TaskEnded>) -> Result<(), Fault> {
+    fn store_run(
+        &mut self,
+        run: Result<Result<(Group, Vec<SortedRun>), HeadError>, TaskEnded>,
+    ) -> Result<(), WorkError> {
         let (group, run) = run??;
         self.runs.insert(group, run);
         Ok(())
@@ -135,7 +138,7 @@ impl InitialSyncMerge {
 
     /// Called when every slice has arrived: finishes the runs, merges those of each collection, and returns the head at
     /// the start of the scan.
-    pub async fn finish(&mut self, set: &ReplicaSetContext) -> Result<Head, Fault> {
+    pub async fn finish(&mut self, set: &ReplicaSetContext) -> Result<Head, WorkError> {
         self.start_runs(true).await?;
         while let Some(run) = self.building.next().await {
             self.store_run(run)?;
@@ -179,9 +182,10 @@ impl InitialSyncMerge {
     }
 
     /// The runs of the collections that came whole in common slices. They replace any others.
-    async fn small_collections(&self) -> Result<BTreeMap<CollectionUuid, Vec<SortedRun>>, Fault> {
+    async fn small_collections(&self) -> Result<BTreeMap<CollectionUuid, Vec<SortedRun>>, WorkError> {
         let end = self.sync.ended().await?;
-        let end = end.ok_or_else(|| Fault::Blocked("the end of the scan is gone; resync this replica set".into()))?;
+        let end =
+            end.ok_or_else(|| WorkError::Blocked("the end of the scan is gone; resync this replica set".into()))?;
         let mut runs = BTreeMap::new();
         for number in 0..end.small_slices {
             let slice = SliceRef {
@@ -190,7 +194,7 @@ impl InitialSyncMerge {
                 number,
             };
             let SliceContent::Leaves(collections) = self.sync.read(&slice).await? else {
-                return Err(Fault::Blocked(
+                return Err(WorkError::Blocked(
                     "a slice of small collections has no leaves; resync this replica set".into(),
                 ));
             };
@@ -216,7 +220,7 @@ async fn untangled(
     builder: &Builder,
     runs: Vec<SortedRun>,
     aborts: &mut Vec<AbortHandle>,
-) -> Result<Vec<SortedRun>, Fault> {
+) -> Result<Vec<SortedRun>, WorkError> {
     let ranges = builder.ranges(&runs).await?;
     if ranges.len() == 1 {
         return Ok(runs);

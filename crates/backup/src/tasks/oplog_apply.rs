@@ -16,11 +16,11 @@ use headwater_cluster::{Command, ImageRef, Level};
 use headwater_host::Backoff;
 use headwater_model::{Optime, SnapshotId, Ts};
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, Gauge, NextStep, Work};
+use headwater_node::work::{Gauge, NextStep, Work, WorkError};
 use headwater_oplog::entry::Entry;
-use headwater_protocol::agent::RefusalKind;
+use headwater_protocol::error::RequestErrorKind;
 use headwater_protocol::slices::documents;
-use headwater_restore::materialize::{MaterializeFault, look_ahead};
+use headwater_restore::materialize::{MaterializeError, look_ahead};
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
 use tokio::time::Instant;
 
@@ -73,7 +73,7 @@ const LOOKS_UNTIL_SETTLED: u32 = 5;
 const AGENT_GONE_AFTER: Duration = Duration::from_secs(15);
 
 /// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
-async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> Result<HeadStore, Fault> {
+async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> Result<HeadStore, WorkError> {
     let state = set.state()?;
     let is_usable = |id, image| state.is_readable(&set.id, id, image);
     let snapshots = state
@@ -93,12 +93,12 @@ async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> R
 
 impl OplogApplyActor {
     /// Opens the head from the last recovery image. `is_retry`: the former head failed.
-    pub async fn open(set: Arc<ReplicaSetContext>, is_retry: bool) -> Result<Self, Fault> {
+    pub async fn open(set: Arc<ReplicaSetContext>, is_retry: bool) -> Result<Self, WorkError> {
         let (_, record) = set.record()?;
         let recovery_image = record
             .recovery_image
             .clone()
-            .ok_or_else(|| Fault::Retry("no recovery image yet".into()))?;
+            .ok_or_else(|| WorkError::Retry("no recovery image yet".into()))?;
         let stores = set.stores(record.incarnation).await?;
         let mut head = open_head(&set, &recovery_image).await?;
         let watch = SourceWatch::new(set.clone(), &mut head.head);
@@ -138,7 +138,7 @@ impl OplogApplyActor {
         self.images.push((request, compactions));
     }
 
-    async fn publish_recovery_image(&mut self) -> Result<(), Fault> {
+    async fn publish_recovery_image(&mut self) -> Result<(), WorkError> {
         let (_, record) = self.set.record()?;
         self.head.publish_recovery_image(&record).await?;
         self.recovery_image_at = self.head.head.applied();
@@ -147,14 +147,14 @@ impl OplogApplyActor {
     }
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
-    async fn apply(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), Fault> {
+    async fn apply(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {
         let is_plain_noop = |entry| Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
         self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
         let outcome = apply_slice(&mut self.head, slice, until, Some(&mut self.watch));
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
         let stop = match &outcome {
-            Err(Fault::Blocked(why)) if known != Some(applied) && state.level >= Level::THIRD => {
+            Err(WorkError::Blocked(why)) if known != Some(applied) && state.level >= Level::THIRD => {
                 Some((applied, why.clone()))
             }
             // A newer release knows the entry.
@@ -172,11 +172,11 @@ impl OplogApplyActor {
             },
         )
         .await;
-        outcome.and(recorded.map(drop).map_err(Fault::from))
+        outcome.and(recorded.map(drop).map_err(WorkError::from))
     }
 
     /// Records the filter of the head if the control state has none: a recovery without the newest catalog has lost it.
-    async fn recover_filter(&self) -> Result<(), Fault> {
+    async fn recover_filter(&self) -> Result<(), WorkError> {
         let (control, name, filter) = (&self.set.ctx.control, self.set.id.deployment(), self.head.head.filter());
         if !filter.is_empty() && control.state().filter_of(name).is_none() {
             let (name, filter) = (name.clone(), filter.clone());
@@ -194,7 +194,7 @@ impl OplogApplyActor {
     }
 
     /// How far an open checkpoint lets the head go.
-    fn bound(&self) -> Result<ApplyLimit, Fault> {
+    fn bound(&self) -> Result<ApplyLimit, WorkError> {
         Ok(checkpoints::bound(&*self.set.state()?, &self.set.id))
     }
 
@@ -214,7 +214,7 @@ impl OplogApplyActor {
         id: &SnapshotId,
         attempt: u32,
         at: Ts,
-    ) -> Result<Option<NextStep>, Fault> {
+    ) -> Result<Option<NextStep>, WorkError> {
         let (state, record) = self.set.record()?;
         let applied = self.head.head.applied();
         if applied.ts > at {
@@ -260,16 +260,16 @@ impl OplogApplyActor {
         let known = submit(&self.set.ctx.control, command).await;
         if known
             .as_ref()
-            .is_err_and(|refusal| refusal.kind == RefusalKind::Unavailable)
+            .is_err_and(|refusal| refusal.kind == RequestErrorKind::Unavailable)
         {
             // The command may still be applied, so the image is kept for as long as that can take.
-            return known.map(|_| None).map_err(Fault::from);
+            return known.map(|_| None).map_err(WorkError::from);
         }
         self.set.image_published(&written.image);
         drop(written.unsettled);
         match known {
             Ok(_) => Ok(Some(NextStep::Again)),
-            Err(refusal) if refusal.kind == RefusalKind::Stale => Err(Fault::Fenced(refusal.message)),
+            Err(refusal) if refusal.kind == RequestErrorKind::Stale => Err(WorkError::Fenced(refusal.message)),
             // The checkpoint has failed meanwhile.
             Err(refusal) => {
                 let why = refusal.message;
@@ -280,12 +280,12 @@ impl OplogApplyActor {
     }
 
     /// The later commits that belong to the checkpoint; `None` while a transaction that was prepared by then is undecided.
-    async fn decided(&self, at: Ts) -> Result<Option<Vec<Bytes>>, Fault> {
+    async fn decided(&self, at: Ts) -> Result<Option<Vec<Bytes>>, WorkError> {
         let mut outlook = self.head.head.outlook(at);
         let read = look_ahead(&mut outlook, self.oplog.read(self.head.head.applied()), at).await;
         read.map_err(|error| match error {
-            MaterializeFault::Oplog(error) => error.into(),
-            other => Fault::Blocked(other.to_string()),
+            MaterializeError::Oplog(error) => error.into(),
+            other => WorkError::Blocked(other.to_string()),
         })?;
         Ok((outlook.undecided() == 0).then(|| outlook.into_commits()))
     }
@@ -309,7 +309,7 @@ impl OplogApplyActor {
 
     /// Answers the requests of a comparison with the source, if the head shows what the source shows at its position. It does
     /// not while a prepared transaction is undecided, which may count from an earlier cluster time than its commit entry's.
-    async fn answer_comparison(&mut self) -> Result<(), Fault> {
+    async fn answer_comparison(&mut self) -> Result<(), WorkError> {
         let head = &mut self.head.head;
         let (applied, is_asked) = (head.applied(), self.read.is_some() || self.repair.is_some());
         if !is_asked || head.is_ahead() {
@@ -341,7 +341,7 @@ impl OplogApplyActor {
 
     /// Lets a repair take effect, and publishes the image that preserves it. After a fault the head is opened again, so
     /// that it never goes on with a repair that the control state lacks.
-    async fn repair(&mut self, request: RepairRequest) -> Result<(), Fault> {
+    async fn repair(&mut self, request: RepairRequest) -> Result<(), WorkError> {
         let (_, record) = self.set.record()?;
         self.head.apply_repair(&request.repair).await?;
         let (example, is_copy) = match request.kind {
@@ -382,11 +382,11 @@ impl OplogApplyActor {
     }
 
     /// Fails if the head lacks a repair: a command that seemed to have failed was applied after the head was opened again.
-    fn require_repairs(&self) -> Result<(), Fault> {
+    fn require_repairs(&self) -> Result<(), WorkError> {
         let state = self.set.ctx.control.state();
         let record = self.set.record_in(&state)?;
         match state.repair_after(&self.set.id, record.incarnation, self.has_repairs_until.ts) {
-            Some(_) => Err(Fault::Retry(
+            Some(_) => Err(WorkError::Retry(
                 "the head is opened again from its repaired image".to_owned(),
             )),
             None => Ok(()),
@@ -421,7 +421,7 @@ impl OplogApplyActor {
     }
 
     /// Looks for slices that a former owner has stored, if it is time to. Returns whether there are any.
-    async fn adopt_slices(&mut self, is_waited_for: bool) -> Result<bool, Fault> {
+    async fn adopt_slices(&mut self, is_waited_for: bool) -> Result<bool, WorkError> {
         let now = Instant::now();
         if is_waited_for {
             self.looks.reset();
@@ -445,7 +445,7 @@ pub fn apply_slice(
     slice: &OplogSlice,
     until: Ts,
     mut watch: Option<&mut SourceWatch>,
-) -> Result<(), Fault> {
+) -> Result<(), WorkError> {
     for entry in slice.entries(head.head.applied().ts, until)? {
         let before = head.head.applied();
         head.head.apply(entry.clone())?;
@@ -457,7 +457,7 @@ pub fn apply_slice(
 }
 
 impl Work for OplogApplyActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.require_repairs()?;
         let (mut pace, mut has_applied) = (NextStep::Idle, false);
         let mut bound = ApplyLimit::Free;

@@ -15,10 +15,10 @@ use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, reten
 use headwater_model::{Incarnation, Optime, SnapshotId};
 use headwater_node::history;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_oplog::touched;
 use headwater_protocol::admin::RestoreRequest;
-use headwater_protocol::agent::RefusalKind;
+use headwater_protocol::error::RequestErrorKind;
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore};
 use serde::Deserialize;
@@ -63,15 +63,17 @@ impl RetentionActor {
     }
 
     /// Submits a command; returns `false` if it is refused because the state has changed. The next round decides again.
-    async fn submit(&self, command: Command) -> Result<bool, Fault> {
+    async fn submit(&self, command: Command) -> Result<bool, WorkError> {
         match submit(&self.set.ctx.control, command).await {
             Ok(_) => Ok(true),
-            Err(refusal) if matches!(refusal.kind, RefusalKind::Conflict | RefusalKind::NotFound) => Ok(false),
+            Err(refusal) if matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound) => {
+                Ok(false)
+            }
             Err(refusal) => Err(refusal.into()),
         }
     }
 
-    async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+    async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let now_ms = self.set.ctx.now_ms();
         let plan = retention::plan(state, &self.set.id, now_ms).unwrap_or_default();
         let goes = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
@@ -91,7 +93,7 @@ impl RetentionActor {
 
     /// Ends restores to an archive that no client fetches or reads any more. They would keep their image and its oplog
     /// permanently.
-    async fn end_forgotten_archives(&mut self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+    async fn end_forgotten_archives(&mut self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let now_ms = self.set.ctx.now_ms();
         let is_open = |restore: &Restore| {
             restore.replica_set == self.set.id && restore.state == RestoreState::Running && is_streamed(restore)
@@ -129,7 +131,7 @@ impl RetentionActor {
 
     /// Trims and merges the oplog of the current incarnation, and removes that of ended ones. A failure in one does not
     /// keep the others from their turn.
-    async fn trim_oplog(&mut self) -> Result<(), Fault> {
+    async fn trim_oplog(&mut self) -> Result<(), WorkError> {
         let (state, record) = self.set.record()?;
         let mut tended = self.trim_current(&state, &record).await;
         for incarnation in (1..record.incarnation.0).map(Incarnation) {
@@ -140,7 +142,7 @@ impl RetentionActor {
         tended
     }
 
-    async fn trim_current(&self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+    async fn trim_current(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let oplog = self.set.stores(record.incarnation).await?.oplog;
         let Some((start, _)) = oplog.range() else {
             return Ok(());
@@ -166,7 +168,7 @@ impl RetentionActor {
     }
 
     /// Removes the oplog between what holds protect and what the point-in-time window needs.
-    async fn trim_after_holds(&self, record: &ReplicaSet, oplog: &OplogStore, gaps: Vec<Gap>) -> Result<(), Fault> {
+    async fn trim_after_holds(&self, record: &ReplicaSet, oplog: &OplogStore, gaps: Vec<Gap>) -> Result<(), WorkError> {
         for Gap {
             after,
             deleted_after,
@@ -194,7 +196,7 @@ impl RetentionActor {
         state: &State,
         record: &ReplicaSet,
         incarnation: Incarnation,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), WorkError> {
         if retention::is_expired(state, &self.set.id, incarnation) || self.end(state, record, incarnation).await? {
             // Also if it was removed before: part of it may have been left, or a write that took effect late may have
             // restored some.
@@ -214,7 +216,7 @@ impl RetentionActor {
     }
 
     /// Releases the oplog of an ended incarnation once nothing needs it; returns whether it did.
-    async fn end(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<bool, Fault> {
+    async fn end(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<bool, WorkError> {
         let range = match self.set.oplog_to_read(incarnation).await {
             Err(StoreError::Damaged { .. }) => None,
             oplog => oplog?.range(),
@@ -239,7 +241,7 @@ impl RetentionActor {
         record: &ReplicaSet,
         incarnation: Incarnation,
         keep_after: Optime,
-    ) -> Result<bool, Fault> {
+    ) -> Result<bool, WorkError> {
         let command = Command::TrimOplog {
             set: self.set.id.clone(),
             incarnation,
@@ -252,7 +254,7 @@ impl RetentionActor {
 }
 
 impl Work for RetentionActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let now = Instant::now();
         // These read the control state only, so every step of the actor's timer can afford them.
         let (state, record) = self.set.record()?;

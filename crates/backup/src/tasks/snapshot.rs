@@ -8,7 +8,7 @@ use headwater_cluster::{Command, Snapshot, State, checkpoints};
 use headwater_host::Host;
 use headwater_model::{Incarnation, SnapshotId, limits};
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, Gauge, NextStep, Work};
+use headwater_node::work::{Gauge, NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
@@ -38,7 +38,7 @@ impl SnapshotActor {
     }
 
     /// Requests the snapshots that are due: the first of an incarnation, then one per interval.
-    async fn request_due(&self) -> Result<(), Fault> {
+    async fn request_due(&self) -> Result<(), WorkError> {
         let (state, record) = self.set.record()?;
         let now_ms = self.set.ctx.host.clock.now_ms();
         let Some(deployment) = state.deployments.get(self.set.id.deployment()) else {
@@ -94,7 +94,7 @@ impl SnapshotActor {
 
     /// Whether anything was stored since the newest snapshot. Without that, another one would show the same instant and
     /// only look newer.
-    async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, Fault> {
+    async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, WorkError> {
         let of_incarnation = state
             .snapshots_of(&self.set.id)
             .filter_map(|(_, snapshot)| snapshot.image.as_ref())
@@ -142,15 +142,16 @@ pub fn due(asked: Asked, next_ms: Option<i64>, timetable: &Timetable, now_ms: i6
 }
 
 /// The id of a new snapshot: the time of the request, and four random digits that distinguish two of the same second.
-pub fn new_id(host: &Host) -> Result<SnapshotId, Fault> {
+pub fn new_id(host: &Host) -> Result<SnapshotId, WorkError> {
     let second = headwater_cluster::times::compact(host.clock.now_ms());
     let mut random = [0; 2];
     host.entropy.fill(&mut random);
-    SnapshotId::new(&format!("{second}-{:02x}{:02x}", random[0], random[1])).map_err(|e| Fault::Retry(e.to_string()))
+    SnapshotId::new(&format!("{second}-{:02x}{:02x}", random[0], random[1]))
+        .map_err(|e| WorkError::Retry(e.to_string()))
 }
 
 impl Work for SnapshotActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.request_due().await?;
         let (state, record) = self.set.record()?;
         let wanted = state.snapshots_of(&self.set.id).find(|(_, s)| s.image.is_none());
@@ -175,11 +176,15 @@ impl Work for SnapshotActor {
             Ok(Some(written)) => written,
             Err(_) if gauge().achieved != before => return Ok(NextStep::Again),
             Err(_) => {
-                return Err(Fault::Retry(format!(
+                return Err(WorkError::Retry(format!(
                     "snapshot {id} waits for the head, which is behind or stuck"
                 )));
             }
-            Ok(None) => return Err(Fault::Retry(format!("the head failed before it wrote snapshot {id}"))),
+            Ok(None) => {
+                return Err(WorkError::Retry(format!(
+                    "the head failed before it wrote snapshot {id}"
+                )));
+            }
         };
         // The head had not seen the collection when it was asked.
         if written.image.coverage.missing > 0 && self.awaits_copy(asked) {

@@ -6,7 +6,7 @@
 use headwater_cluster::{Command, Level, State};
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_node::submit::submit;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::oplog_store::{OplogSlice, OplogStore};
 
 use crate::replica_set::ReplicaSetContext;
@@ -57,7 +57,7 @@ impl WindowImages {
     }
 
     /// Keeps the recovery image, if enough oplog lies before it.
-    pub async fn keep_if_due(&mut self, set: &ReplicaSetContext) -> Result<(), Fault> {
+    pub async fn keep_if_due(&mut self, set: &ReplicaSetContext) -> Result<(), WorkError> {
         let ((state, record), tuning) = (set.record()?, &set.ctx.tuning);
         let is_due = tuning.window_image_entries > 0 && self.entries >= tuning.window_image_entries;
         let Some(image) = record.recovery_image.filter(|_| is_due && state.level >= Level::FOURTH) else {
@@ -80,7 +80,7 @@ impl WindowImages {
 }
 
 /// Drops all window images, since one may need a damaged block.
-pub async fn drop_all(set: &ReplicaSetContext) -> Result<(), Fault> {
+pub async fn drop_all(set: &ReplicaSetContext) -> Result<(), WorkError> {
     let (_, record) = set.record()?;
     if !record.window_images.is_empty() {
         let (set_id, epoch) = (set.id.clone(), record.epoch);

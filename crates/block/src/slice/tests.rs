@@ -40,7 +40,7 @@ fn orders(count: i32) -> LeafSlice {
     slice(finished.leaves, count as usize)
 }
 
-fn received(bytes: Bytes) -> Result<Verified, SliceFault> {
+fn received(bytes: Bytes) -> Result<Verified, LeafSliceError> {
     LeafSlice::open(bytes)?.verify(|raw| BlockId::from_slice(&checksum(raw).to_le_bytes().repeat(4)).unwrap())
 }
 

@@ -8,7 +8,7 @@ use headwater_cluster::HoldCause;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
 use headwater_head::{Head, LostRange, Repair};
 use headwater_model::{Namespace, Ts, limits};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_protocol::comparison::ComparedMember::{Primary, Secondary};
 use headwater_protocol::comparison::Layout;
 use tokio::time::Instant;
@@ -86,7 +86,7 @@ impl Comparer {
     }
 
     /// Compares collections, options, indexes and views.
-    pub async fn definitions(&mut self) -> Result<(), Fault> {
+    pub async fn definitions(&mut self) -> Result<(), WorkError> {
         let suspects = definitions::look(&self.sides, Secondary).await?;
         if !suspects.is_empty() {
             let mut confirmed = definitions::look(&self.sides, Primary).await?;
@@ -120,7 +120,7 @@ impl Comparer {
     }
 
     /// Compares a range.
-    pub async fn range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), Fault> {
+    pub async fn range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), WorkError> {
         let (namespace, most) = (&ranges.of.namespace, limits::COMPARED_RANGE_MAX_DOCUMENTS as u64);
         // The other half of the limit is for documents that only the source has.
         if range.digest.documents > most / 2 {
@@ -152,7 +152,7 @@ impl Comparer {
     }
 
     /// Finds out which suspects differ. Only the primary is copied: a secondary may be the one that is wrong.
-    pub async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+    pub async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), WorkError> {
         if self.mode == Mode::Heal {
             return self.settle_lost(of, suspects).await;
         }
@@ -174,7 +174,7 @@ impl Comparer {
     }
 
     /// Copies the suspects that are lost. Any other difference is left to a comparison that reports it and places a hold.
-    async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), Fault> {
+    async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), WorkError> {
         suspects.retain(|key, _| self.lost.iter().any(|range| range.contains(key)));
         for _ in 0..LOOKS {
             let seen = documents::look(&self.sides, of, Primary, suspects).await?;
@@ -187,7 +187,7 @@ impl Comparer {
         Ok(())
     }
 
-    async fn correct(&mut self, of: &Compared, all: Vec<Difference>) -> Result<(), Fault> {
+    async fn correct(&mut self, of: &Compared, all: Vec<Difference>) -> Result<(), WorkError> {
         let Some(first) = all.first() else { return Ok(()) };
         let what = format!("{} {}", self.document(of, &first.suspect.id), first.what);
         let bytes: usize = all.iter().flat_map(|one| &one.source).map(|copy| copy.len()).sum();
@@ -219,7 +219,7 @@ impl Comparer {
     }
 
     /// Records differences, of which `what` is the first. Returns whether the caller shall correct them.
-    async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, Fault> {
+    async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, WorkError> {
         if self.mode == Mode::Report || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
             let cure = match self.mode == Mode::Report {
                 true => format!(
@@ -256,7 +256,7 @@ impl Comparer {
     }
 
     /// Records differences that stay.
-    async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, cure: &str) -> Result<(), Fault> {
+    async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, cure: &str) -> Result<(), WorkError> {
         self.progress.faults += count;
         self.position.has_differences = true;
         self.sides.left_open();
@@ -269,7 +269,7 @@ impl Comparer {
         Ok(())
     }
 
-    async fn record_damage(&self, namespace: &Namespace, detail: &str) -> Result<(), Fault> {
+    async fn record_damage(&self, namespace: &Namespace, detail: &str) -> Result<(), WorkError> {
         let finding = Finding {
             kind: DamageKind::Source,
             ..Finding::blocks(&object(namespace), detail)
@@ -290,7 +290,7 @@ impl Comparer {
         }
     }
 
-    async fn repair_if_due(&mut self) -> Result<(), Fault> {
+    async fn repair_if_due(&mut self) -> Result<(), WorkError> {
         let is_due =
             |pending: &Pending| pending.bytes >= limits::REPAIR_BYTES || pending.since.elapsed() >= CORRECTIONS_WAIT;
         if self.pending.as_ref().is_some_and(is_due) {
@@ -300,7 +300,7 @@ impl Comparer {
     }
 
     /// Lets the pending corrections take effect.
-    pub async fn repair(&mut self) -> Result<(), Fault> {
+    pub async fn repair(&mut self) -> Result<(), WorkError> {
         let collections = self
             .pending
             .take()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use headwater_head::{Collection, Head, Repair};
 use headwater_model::{CollectionUuid, Namespace};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_oplog::collection::Canonical;
 use headwater_protocol::agent::CollectionMeta;
 use headwater_protocol::comparison::{CompareRead, ComparedMember};
@@ -27,7 +27,7 @@ pub(super) struct Redefinition {
 pub(super) async fn look(
     sides: &Sides,
     member: ComparedMember,
-) -> Result<BTreeMap<CollectionUuid, Redefinition>, Fault> {
+) -> Result<BTreeMap<CollectionUuid, Redefinition>, WorkError> {
     let watch = |head: &Head, repair: &Repair| {
         head.watch_definitions(repair);
         let kept = head.collections().filter(|collection| collection.namespace().is_kept());
@@ -35,7 +35,7 @@ pub(super) async fn look(
     };
     let (at, known) = sides.head(watch).await?;
     let answer = sides.source(member, at, CompareRead::Definitions).await?;
-    let answer = answer.ok_or_else(|| Fault::Retry("a collection was dropped while it was listed".to_owned()))?;
+    let answer = answer.ok_or_else(|| WorkError::Retry("a collection was dropped while it was listed".to_owned()))?;
     let listed = answer.documents.iter().map(|meta| bson::deserialize_from_slice(meta));
     let mut found = differences(known, listed.collect::<Result<_, _>>().map_err(malformed)?);
     if !found.is_empty() {

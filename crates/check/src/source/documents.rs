@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headwater_head::{Head, Repair};
 use headwater_model::limits;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::comparison::{ComparedMember, FINGERPRINT, LENGTH, Layout, Wanted, is_view_of_buckets};
@@ -26,7 +26,7 @@ pub(super) async fn suspects(
     member: ComparedMember,
     ranges: &Ranges,
     range: &Range,
-) -> Result<Option<Suspects>, Fault> {
+) -> Result<Option<Suspects>, WorkError> {
     let read = |wanted: Wanted| sides.source(member, ranges.at, ranges.of.read(wanted));
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
@@ -37,7 +37,7 @@ pub(super) async fn suspects(
             // The source was read later than the head, so a bulk load may explain this. The next attempt has it.
             sides.reach(source.until).await?;
             let (namespace, name) = (&ranges.of.namespace, sides.set.id.deployment());
-            return Err(Fault::Retry(format!(
+            return Err(WorkError::Retry(format!(
                 "{namespace} has far more documents there; unless they are being loaded, run `headwater deployment resync {name}`"
             )));
         }
@@ -61,7 +61,7 @@ fn summary(sent: &[u8]) -> Summary {
     }
 }
 
-fn by_key(all: impl Iterator<Item = Summary>) -> Result<Suspects, Fault> {
+fn by_key(all: impl Iterator<Item = Summary>) -> Result<Suspects, WorkError> {
     all.map(|one| Ok((DocumentKey::of_document(&one.id).map_err(malformed)?, one)))
         .collect()
 }
@@ -118,7 +118,7 @@ pub(super) async fn look(
     of: &Compared,
     member: ComparedMember,
     suspects: Suspects,
-) -> Result<Verdicts, Fault> {
+) -> Result<Verdicts, WorkError> {
     let mut verdicts = Verdicts::default();
     if suspects.is_empty() {
         return Ok(verdicts);

@@ -10,7 +10,7 @@ use headwater_backup::replica_set::head_requests::RepairKind;
 use headwater_head::head::NextPage;
 use headwater_head::{Collection, Head, Repair};
 use headwater_model::{CollectionUuid, Ts};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_oplog::raw;
 use headwater_protocol::comparison::{ComparedMember, Wanted, is_page_full};
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use super::sides::{Reach, Sides};
 use super::{FAILURE_PAUSE, FAILURES};
 
 /// Copies every collection that the head lacks. Returns whether there were any.
-pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, Fault> {
+pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, WorkError> {
     let sides = Sides::open(set, reach).await?;
     let uncopied = |head: &Head, _: &Repair| Vec::from_iter(head.uncopied(head.filter()).map(Collection::uuid));
     let all = sides.head(uncopied).await?;
@@ -43,7 +43,7 @@ pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Res
     outcome
 }
 
-async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), Fault> {
+async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), WorkError> {
     sides
         .change_head(Ts::ZERO, move |head, repair| head.begin_copy(repair, uuid))
         .await?;
@@ -56,10 +56,12 @@ async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), Fault> {
 }
 
 /// Repeats a step, so that an election or a long checkpoint does not cost the pages that are there.
-async fn patiently<T>(step: impl AsyncFn() -> Result<T, Fault>) -> Result<T, Fault> {
+async fn patiently<T>(step: impl AsyncFn() -> Result<T, WorkError>) -> Result<T, WorkError> {
     for _ in 0..FAILURES {
         match step().await {
-            Err(Fault::Retry(why)) => tracing::info!("the copy of a collection is interrupted, and continues: {why}"),
+            Err(WorkError::Retry(why)) => {
+                tracing::info!("the copy of a collection is interrupted, and continues: {why}")
+            }
             ended => return ended,
         }
         tokio::time::sleep(FAILURE_PAUSE).await;
@@ -67,7 +69,7 @@ async fn patiently<T>(step: impl AsyncFn() -> Result<T, Fault>) -> Result<T, Fau
     step().await
 }
 
-async fn page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -> Result<NextPage, Fault> {
+async fn page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -> Result<NextPage, WorkError> {
     let begin = move |head: &Head, repair: &Repair| {
         let collection = head.begin_page(repair, uuid)?;
         Some((

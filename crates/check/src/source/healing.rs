@@ -18,7 +18,7 @@ use headwater_head::tree::Hole;
 use headwater_head::{Collection, Head, LostRange, Repair, loss};
 use headwater_model::{BlockId, ReplicaSetId, SnapshotId, limits};
 use headwater_node::submit::submit;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_oplog::key::DocumentKey;
 use tokio::time::Instant;
 
@@ -91,7 +91,7 @@ pub(crate) fn is_due(state: &State, set: &ReplicaSetId) -> bool {
 
 impl Run {
     /// Replaces what the head has lost, and records what that leaves of the damage.
-    pub(super) async fn heal(&mut self) -> Result<(), Fault> {
+    pub(super) async fn heal(&mut self) -> Result<(), WorkError> {
         let mut comparer = Comparer::new(
             Sides::open(&self.set, &self.reach).await?,
             CheckProgress::default(),
@@ -147,7 +147,7 @@ impl Run {
     }
 
     /// Requests a snapshot if the head is whole and the newest snapshot is not: only snapshots give restorable ranges.
-    async fn replace_damaged_snapshot(&self) -> Result<(), Fault> {
+    async fn replace_damaged_snapshot(&self) -> Result<(), WorkError> {
         let (state, record) = self.set.record()?;
         let id = &self.set.id;
         let is_damaged = newest_snapshot(&state, id).is_some_and(|newest| state.damage_of(id, newest).is_some());
@@ -167,7 +167,7 @@ impl Run {
 }
 
 /// Compares a span with the source. Returns whether every document in it is settled.
-async fn compare_span(comparer: &mut Comparer, of: &Compared, span: &Span) -> Result<bool, Fault> {
+async fn compare_span(comparer: &mut Comparer, of: &Compared, span: &Span) -> Result<bool, WorkError> {
     comparer.sides.take_left_open();
     let mut from = span.after.as_ref().and_then(|key| of.bound(key));
     loop {

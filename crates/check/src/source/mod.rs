@@ -22,7 +22,7 @@ use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
 use headwater_cluster::scrub;
 use headwater_head::{Collection, Head, HeadError};
 use headwater_model::{CollectionUuid, Phase};
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use tokio::time::Instant;
 
 use super::damage::clear_damage;
@@ -45,7 +45,7 @@ const DAILY_BYTES: u64 = 1 << 30;
 
 impl Run {
     /// Compares with the source: everything if `full` is set, otherwise a part, where the last comparison ended.
-    pub async fn compare(&mut self, full: bool, dry_run: bool) -> Result<(), Fault> {
+    pub async fn compare(&mut self, full: bool, dry_run: bool) -> Result<(), WorkError> {
         if self.standing.comparison.is_none() {
             let state = self.set.state()?;
             let last = state.integrity_of(&self.set.id).and_then(scrub::last_comparison);
@@ -55,7 +55,7 @@ impl Run {
         loop {
             let before = self.standing.comparison.clone();
             let why = match self.continue_comparison(full, dry_run).await {
-                Err(Fault::Retry(why)) => why,
+                Err(WorkError::Retry(why)) => why,
                 ended => return ended,
             };
             failures = if self.standing.comparison == before {
@@ -64,16 +64,16 @@ impl Run {
                 1
             };
             if failures >= FAILURES {
-                return Err(Fault::Blocked(format!("the source cannot be compared: {why}")));
+                return Err(WorkError::Blocked(format!("the source cannot be compared: {why}")));
             }
             tracing::info!("the comparison with the source is interrupted, and continues: {why}");
             tokio::time::sleep(FAILURE_PAUSE).await;
         }
     }
 
-    async fn continue_comparison(&mut self, full: bool, dry_run: bool) -> Result<(), Fault> {
+    async fn continue_comparison(&mut self, full: bool, dry_run: bool) -> Result<(), WorkError> {
         if self.set.record()?.1.phase != Phase::Complete {
-            return Err(Fault::Blocked(
+            return Err(WorkError::Blocked(
                 "the initial sync is not complete; compare after it".to_owned(),
             ));
         }
@@ -121,7 +121,7 @@ impl Run {
     }
 
     /// Compares ranges of one collection for as long as their position serves. Returns whether no collection can follow.
-    async fn compare_ranges(&mut self, comparer: &mut Comparer, mut ranges: Ranges) -> Result<bool, Fault> {
+    async fn compare_ranges(&mut self, comparer: &mut Comparer, mut ranges: Ranges) -> Result<bool, WorkError> {
         let opened = Instant::now();
         loop {
             let range = ranges.next().await?;
@@ -138,7 +138,7 @@ impl Run {
         }
     }
 
-    async fn save(&mut self, comparer: &Comparer) -> Result<(), Fault> {
+    async fn save(&mut self, comparer: &Comparer) -> Result<(), WorkError> {
         if let Some(progress) = comparer.durable_progress() {
             self.standing = progress;
         }
@@ -206,7 +206,7 @@ fn open(head: &Head, position: Comparison) -> Result<Option<Ranges>, HeadError> 
 }
 
 /// The names under which differences are recorded as damage.
-fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, Fault> {
+fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, WorkError> {
     let state = set.state()?;
     let damage = state.integrity_of(&set.id).into_iter().flat_map(|known| &known.damage);
     let damage = damage.filter(|(_, damage)| damage.kind == DamageKind::Source);
@@ -214,7 +214,7 @@ fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, Fault> {
 }
 
 /// Compares the definitions and records what differs, without a repair. Returns whether any of it was not known.
-pub(super) async fn record_definitions(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, Fault> {
+pub(super) async fn record_definitions(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, WorkError> {
     let known = differing(set)?;
     let mut comparer = Comparer::new(Sides::open(set, reach).await?, CheckProgress::default(), Mode::Report);
     comparer.definitions().await?;

@@ -11,8 +11,8 @@ use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_backup::replica_set::head_requests::{HeadOwner, ReadRequest, RepairKind, RepairRequest};
 use headwater_head::{Head, Repair};
 use headwater_model::Ts;
-use headwater_node::work::Fault;
-use headwater_protocol::agent::StreamFault;
+use headwater_node::work::WorkError;
+use headwater_protocol::agent::StreamProblem;
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember, ContentDigest};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -45,7 +45,7 @@ impl Reach {
         set: &ReplicaSetContext,
         at_least: Ts,
         read: impl FnOnce(&mut Head) -> T + Send + 'static,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, WorkError> {
         let (answer, answered) = oneshot::channel();
         let read = Box::new(move |head: &mut Head| _ = answer.send(read(head)));
         of_head(set, self.head.read(ReadRequest { at_least, read }), answered).await
@@ -67,7 +67,7 @@ async fn of_head<T>(
     set: &ReplicaSetContext,
     request: impl Future<Output = ()>,
     answer: oneshot::Receiver<T>,
-) -> Result<T, Fault> {
+) -> Result<T, WorkError> {
     match tokio::time::timeout(HEAD_WITHIN, request.then(|()| answer)).await {
         Ok(answer) => answer.map_err(|_| interrupted()),
         Err(_) => Err(late(set.live_status.undecided_from())),
@@ -75,8 +75,8 @@ async fn of_head<T>(
 }
 
 /// Why the head has not answered. It waits while a transaction is undecided.
-fn late(undecided_from: Option<Ts>) -> Fault {
-    Fault::Retry(match undecided_from {
+fn late(undecided_from: Option<Ts>) -> WorkError {
+    WorkError::Retry(match undecided_from {
         Some(prepared) => format!(
             "the transaction that was prepared at {prepared} is neither committed nor aborted; its coordinator may be down"
         ),
@@ -84,12 +84,12 @@ fn late(undecided_from: Option<Ts>) -> Fault {
     })
 }
 
-fn interrupted() -> Fault {
-    Fault::Retry("the head was opened again, or a collection was altered while it was repaired".to_owned())
+fn interrupted() -> WorkError {
+    WorkError::Retry("the head was opened again, or a collection was altered while it was repaired".to_owned())
 }
 
 impl Sides {
-    pub async fn open(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<Sides, Fault> {
+    pub async fn open(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<Sides, WorkError> {
         let repair = reach.read(set, Ts::ZERO, Head::begin_repair).await?;
         Ok(Sides {
             set: set.clone(),
@@ -104,12 +104,12 @@ impl Sides {
     pub async fn head<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, WorkError> {
         self.head_from(Ts::ZERO, read).await
     }
 
     /// Waits until the repair has followed all entries up to this position.
-    pub async fn reach(&self, at: Ts) -> Result<(), Fault> {
+    pub async fn reach(&self, at: Ts) -> Result<(), WorkError> {
         self.head_from(at, |_, _| ()).await
     }
 
@@ -117,7 +117,7 @@ impl Sides {
         &self,
         at_least: Ts,
         read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, WorkError> {
         self.change_head(at_least, move |head, repair| {
             head.as_if_without(repair, |head| read(head, repair))
         })
@@ -129,7 +129,7 @@ impl Sides {
         &self,
         at_least: Ts,
         change: impl FnOnce(&mut Head, &Repair) -> T + Send + 'static,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, WorkError> {
         let repair = self.repair.clone();
         let checked = move |head: &mut Head| head.is_followed_by(&repair).then(|| change(head, &repair));
         self.reach
@@ -139,7 +139,7 @@ impl Sides {
     }
 
     /// Lets the corrections take effect, and returns at which position.
-    pub async fn publish_repair(&self, kind: RepairKind) -> Result<Ts, Fault> {
+    pub async fn publish_repair(&self, kind: RepairKind) -> Result<Ts, WorkError> {
         let (repair, (answer, answered)) = (self.repair.clone(), oneshot::channel());
         of_head(
             &self.set,
@@ -150,7 +150,7 @@ impl Sides {
     }
 
     /// Lets corrections take effect that only add what the head lacks.
-    pub async fn publish_additions(&self, kind: RepairKind) -> Result<(), Fault> {
+    pub async fn publish_additions(&self, kind: RepairKind) -> Result<(), WorkError> {
         // The image must be newer than all others, and than every deletion that the answers have shown.
         let next = self.head(|head, _| Ts(head.applied().ts.0.saturating_add(1))).await?;
         let read_until = *self.read_until.lock();
@@ -174,7 +174,7 @@ impl Sides {
         member: ComparedMember,
         at: Ts,
         read: CompareRead,
-    ) -> Result<Option<SourceAnswer>, Fault> {
+    ) -> Result<Option<SourceAnswer>, WorkError> {
         // The header of a frame is BSON, which has signed numbers only.
         let number = self.set.ctx.host.entropy.number() >> 1;
         let order = CompareOrder {
@@ -197,18 +197,18 @@ impl Sides {
                 self.left_open();
                 Ok(None)
             }
-            Some((CompareOutcome::Failed { why }, _)) if member == ComparedMember::Primary => Err(Fault::Retry(
+            Some((CompareOutcome::Failed { why }, _)) if member == ComparedMember::Primary => Err(WorkError::Retry(
                 format!("a difference is neither confirmed nor repaired: {why}"),
             )),
-            Some((CompareOutcome::Failed { why }, _)) => Err(Fault::Retry(why)),
+            Some((CompareOutcome::Failed { why }, _)) => Err(WorkError::Retry(why)),
             Some((CompareOutcome::Reading, _)) | None => Err(unanswered(self.set.live_status.last_report().fault)),
         }
     }
 }
 
 /// Why an order got no report. An agent that has lost its source takes no orders, and reports that fault instead.
-fn unanswered(reported: Option<StreamFault>) -> Fault {
-    Fault::Retry(match reported {
+fn unanswered(reported: Option<StreamProblem>) -> WorkError {
+    WorkError::Retry(match reported {
         Some(fault) => fault.to_string(),
         None => format!(
             "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
@@ -218,8 +218,8 @@ fn unanswered(reported: Option<StreamFault>) -> Fault {
 }
 
 /// The fault for BSON that cannot be compared.
-pub(super) fn malformed(error: impl std::fmt::Display) -> Fault {
-    Fault::Blocked(format!("a document cannot be compared: {error}"))
+pub(super) fn malformed(error: impl std::fmt::Display) -> WorkError {
+    WorkError::Blocked(format!("a document cannot be compared: {error}"))
 }
 
 #[cfg(test)]
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn an_agent_without_its_source_is_not_called_absent() {
         let detail = "connection refused".to_owned();
-        let lost = unanswered(Some(StreamFault::Unreachable { detail }));
+        let lost = unanswered(Some(StreamProblem::Unreachable { detail }));
         assert_eq!(lost.to_string(), "source not reachable: connection refused");
         assert!(unanswered(None).to_string().starts_with("no agent"));
     }

@@ -7,7 +7,7 @@ use headwater_model::limits;
 use headwater_oplog::key::class;
 use headwater_oplog::raw::{self, kind};
 
-use super::Doubt;
+use super::IndexKeyError;
 
 /// A key that is being built.
 #[derive(Default)]
@@ -19,8 +19,8 @@ pub struct KeyString {
     is_collated: bool,
 }
 
-pub(super) fn fixed<const N: usize>(value: &[u8]) -> Result<[u8; N], Doubt> {
-    value.first_chunk().copied().ok_or(Doubt::Malformed)
+pub(super) fn fixed<const N: usize>(value: &[u8]) -> Result<[u8; N], IndexKeyError> {
+    value.first_chunk().copied().ok_or(IndexKeyError::Malformed)
 }
 
 impl KeyString {
@@ -38,7 +38,7 @@ impl KeyString {
     }
 
     /// Appends a value of a BSON element.
-    pub fn push(&mut self, of: u8, value: &[u8]) -> Result<(), Doubt> {
+    pub fn push(&mut self, of: u8, value: &[u8]) -> Result<(), IndexKeyError> {
         self.value(of, value, 0)
     }
 
@@ -72,13 +72,13 @@ impl KeyString {
         out.extend_from_slice(&self.type_bits);
     }
 
-    fn value(&mut self, of: u8, value: &[u8], depth: usize) -> Result<(), Doubt> {
+    fn value(&mut self, of: u8, value: &[u8], depth: usize) -> Result<(), IndexKeyError> {
         if matches!(of, kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DECIMAL128) {
             return self.number(of, value);
         }
         self.bytes.push(class(of) + u8::from(of == kind::BOOL && value != [0]));
         match of {
-            kind::STRING | kind::SYMBOL if self.is_collated => return Err(Doubt::Collation),
+            kind::STRING | kind::SYMBOL if self.is_collated => return Err(IndexKeyError::Collation),
             kind::STRING | kind::SYMBOL => {
                 self.bits((of == kind::SYMBOL).into(), 1);
                 self.text(value)?;
@@ -111,7 +111,7 @@ impl KeyString {
     }
 
     /// Appends the string at the start of a value, and returns what follows it.
-    fn text<'a>(&mut self, value: &'a [u8]) -> Result<&'a [u8], Doubt> {
+    fn text<'a>(&mut self, value: &'a [u8]) -> Result<&'a [u8], IndexKeyError> {
         let (text, rest) = string(value)?;
         for part in text.split_inclusive(|byte| *byte == 0) {
             self.bytes.extend_from_slice(part);
@@ -123,9 +123,9 @@ impl KeyString {
         Ok(rest)
     }
 
-    fn members(&mut self, document: &[u8], are_named: bool, depth: usize) -> Result<(), Doubt> {
+    fn members(&mut self, document: &[u8], are_named: bool, depth: usize) -> Result<(), IndexKeyError> {
         if depth >= limits::BSON_MAX_DEPTH {
-            return Err(Doubt::Malformed);
+            return Err(IndexKeyError::Malformed);
         }
         for member in raw::elements(document) {
             let member = member?;
@@ -140,11 +140,11 @@ impl KeyString {
 }
 
 /// Splits a value into the text of its leading string and the rest.
-fn string(value: &[u8]) -> Result<(&[u8], &[u8]), Doubt> {
+fn string(value: &[u8]) -> Result<(&[u8], &[u8]), IndexKeyError> {
     let length = u32::from_le_bytes(fixed(value)?) as usize;
     match value[4..].split_at_checked(length) {
         Some(([text @ .., 0], rest)) => Ok((text, rest)),
-        _ => Err(Doubt::Malformed),
+        _ => Err(IndexKeyError::Malformed),
     }
 }
 
@@ -152,7 +152,7 @@ fn string(value: &[u8]) -> Result<(&[u8], &[u8]), Doubt> {
 mod tests {
     use super::*;
 
-    fn encoded(value: &str, is_collated: bool) -> Result<String, Doubt> {
+    fn encoded(value: &str, is_collated: bool) -> Result<String, IndexKeyError> {
         let document = headwater_query::parse_document(&format!("{{_id: {value}}}")).unwrap();
         let value = raw::id_of(document.as_bytes()).unwrap();
         let (mut key, mut bits) = (KeyString::new(is_collated), Vec::new());
@@ -187,9 +187,12 @@ mod tests {
     #[test]
     fn uncertain_keys_are_not_guessed() {
         for decimal in ["0.1234567890123456", "1E+30", "1E-100", "1E+400", "9007199254740993"] {
-            assert_eq!(encoded(&format!("Decimal128('{decimal}')"), false), Err(Doubt::Decimal));
+            assert_eq!(
+                encoded(&format!("Decimal128('{decimal}')"), false),
+                Err(IndexKeyError::Decimal)
+            );
         }
-        assert_eq!(encoded("{a: ['text']}", true), Err(Doubt::Collation));
+        assert_eq!(encoded("{a: ['text']}", true), Err(IndexKeyError::Collation));
         assert_eq!(encoded("{a: 1.0}", true), encoded("{a: 1.0}", false));
     }
 }

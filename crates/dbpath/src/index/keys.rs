@@ -10,7 +10,7 @@ use headwater_oplog::raw::{self, kind};
 
 use super::sort::Entries;
 use super::spec::{Field, Opaque, Order, UNKNOWN_FILTER};
-use super::{Doubt, KeyString, Multikey, Pattern};
+use super::{IndexKeyError, KeyString, Multikey, Pattern};
 
 const END: u8 = 4;
 
@@ -31,7 +31,7 @@ enum Reached<'a> {
 
 /// Follows a path through objects, from one of its components on.
 #[inline]
-fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> Result<Reached<'a>, Doubt> {
+fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> Result<Reached<'a>, IndexKeyError> {
     for (component, name) in path.iter().enumerate().skip(from) {
         let found = if of == kind::DOCUMENT {
             raw::find(value, name)?
@@ -50,7 +50,7 @@ fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> 
 /// Like [`follow`], and into each array that has the position that the path names next. A server treats an array without that
 /// position as any other.
 #[inline]
-fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -> Result<Reached<'a>, Doubt> {
+fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -> Result<Reached<'a>, IndexKeyError> {
     let mut reached = follow(path, from, of, value)?;
     while let Reached::Array(array, component) = reached
         && let Some(position) = path.get(component + 1)
@@ -58,7 +58,9 @@ fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -
         && let Some(member) = raw::find(array, position)?
     {
         if member.kind == kind::ARRAY {
-            return Err(Doubt::Definition("a position at which an array holds another array"));
+            return Err(IndexKeyError::Definition(
+                "a position at which an array holds another array",
+            ));
         }
         for other in raw::elements(array) {
             // The name would be ambiguous.
@@ -69,7 +71,7 @@ fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -
                 .flatten()
                 .is_some()
             {
-                return Err(Doubt::Malformed);
+                return Err(IndexKeyError::Malformed);
             }
         }
         reached = follow(path, component + 2, member.kind, member.value)?;
@@ -104,7 +106,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    pub fn add(&mut self, document: &'a [u8], record_id: &[u8]) -> Result<(), Doubt> {
+    pub fn add(&mut self, document: &'a [u8], record_id: &[u8]) -> Result<(), IndexKeyError> {
         for path in &self.pattern.null_paths {
             if let Reached::Array(..) | Reached::Value(kind::UNDEFINED, _) = follow(path, 0, kind::DOCUMENT, document)?
             {
@@ -131,7 +133,7 @@ impl<'a> Generator<'a> {
     }
 
     /// A server may mark an index as multikey for a document without a key, so no field may meet an array either.
-    fn require_no_key(&self, opaque: &Opaque, document: &[u8]) -> Result<(), Doubt> {
+    fn require_no_key(&self, opaque: &Opaque, document: &[u8]) -> Result<(), IndexKeyError> {
         let reached = |path: &[String]| follow(path, 0, kind::DOCUMENT, document);
         let is_missing = |path: &Vec<String>| matches!(reached(path), Ok(Reached::Missing));
         let is_flat = |field: &Field| matches!(reached(&field.path), Ok(Reached::Missing | Reached::Value(..)));
@@ -148,7 +150,7 @@ impl<'a> Generator<'a> {
 
     /// Adds an entry for the row that begins at `row`, or for each member of the array in it. Paths through the same array
     /// advance together.
-    fn expand(&mut self, row: usize, record_id: &[u8]) -> Result<(), Doubt> {
+    fn expand(&mut self, row: usize, record_id: &[u8]) -> Result<(), IndexKeyError> {
         let array = self.reached[row..].iter().find_map(|reached| match reached {
             Reached::Array(array, _) => Some(*array),
             _ => None,
@@ -158,7 +160,7 @@ impl<'a> Generator<'a> {
         };
         let (fields, next_row) = (&self.pattern.fields, self.reached.len());
         if self.pattern.is_on_id || fields.iter().any(|field| field.order == Order::Hashed) {
-            return Err(Doubt::Malformed);
+            return Err(IndexKeyError::Malformed);
         }
         let members = raw::elements(array).map(|member| member.map(|member| (member.kind, member.value)));
         let of_empty = (array == raw::EMPTY_DOCUMENT).then_some(Ok((kind::UNDEFINED, &[][..])));
@@ -166,7 +168,7 @@ impl<'a> Generator<'a> {
             let (of, value) = member?;
             for (number, field) in fields.iter().enumerate() {
                 let next = match self.reached[row + number] {
-                    Reached::Array(other, _) if !std::ptr::eq(other, array) => return Err(Doubt::Malformed),
+                    Reached::Array(other, _) if !std::ptr::eq(other, array) => return Err(IndexKeyError::Malformed),
                     Reached::Array(_, component) => {
                         self.keys.multikey[number][component] = 1;
                         follow_positions(&field.path, component + 1, of, value)?
@@ -181,7 +183,7 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    fn emit(&mut self, row: usize, record_id: &[u8]) -> Result<(), Doubt> {
+    fn emit(&mut self, row: usize, record_id: &[u8]) -> Result<(), IndexKeyError> {
         let (pattern, row, key) = (self.pattern, &self.reached[row..], &mut self.key);
         if pattern.is_sparse && row.iter().all(|reached| matches!(reached, Reached::Missing)) {
             return Ok(());
@@ -194,7 +196,7 @@ impl<'a> Generator<'a> {
             };
             let start = key.bytes.len();
             match field.order {
-                Order::Hashed if pattern.is_collated => return Err(Doubt::Collation),
+                Order::Hashed if pattern.is_collated => return Err(IndexKeyError::Collation),
                 Order::Hashed => key.push(kind::INT64, &hash::of(of, value)?.to_le_bytes())?,
                 _ => key.push(of, value)?,
             }
@@ -213,6 +215,8 @@ impl<'a> Generator<'a> {
         key.write_type_bits(&mut self.value);
         let entries = &mut self.keys.entries;
         let added = entries.push(&key.bytes, &self.value);
-        added.filter(|()| entries.memory() <= self.budget).ok_or(Doubt::Size)
+        added
+            .filter(|()| entries.memory() <= self.budget)
+            .ok_or(IndexKeyError::Size)
     }
 }

@@ -1,4 +1,4 @@
-//! Indexes. One is written only if each of its keys is certain; after the first [`Doubt`], a server has to build it.
+//! Indexes. One is written only if each of its keys is certain; after the first [`IndexKeyError`], a server has to build it.
 
 mod key_string;
 mod keys;
@@ -8,7 +8,7 @@ mod sort;
 mod spec;
 
 use bson::RawDocument;
-use headwater_oplog::raw::BsonFault;
+use headwater_oplog::raw::BsonError;
 
 pub(crate) use key_string::KeyString;
 pub(crate) use keys::{Generator, Keys};
@@ -17,7 +17,7 @@ pub(crate) use spec::{Multikey, Pattern, Spec};
 
 /// Why an index is not written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Doubt {
+pub enum IndexKeyError {
     /// It is a text, geospatial or wildcard index.
     #[error("only a server computes the keys of a {0} index")]
     Kind(String),
@@ -41,14 +41,14 @@ pub enum Doubt {
     Duplicate,
 }
 
-impl From<BsonFault> for Doubt {
-    fn from(_: BsonFault) -> Doubt {
-        Doubt::Malformed
+impl From<BsonError> for IndexKeyError {
+    fn from(_: BsonError) -> IndexKeyError {
+        IndexKeyError::Malformed
     }
 }
 
 /// The doubt that the definition of an index raises for nearly every document.
-pub fn foreseen_doubt(index: &RawDocument) -> Option<Doubt> {
+pub fn foreseen_doubt(index: &RawDocument) -> Option<IndexKeyError> {
     match Spec(index).pattern() {
         Ok(pattern) => pattern.opaque.map(|opaque| opaque.doubt),
         Err(doubt) => Some(doubt),

@@ -7,7 +7,7 @@ use bytes::BufMut;
 use headwater_oplog::key::{Decimal, floor_double};
 use headwater_oplog::raw::kind;
 
-use super::Doubt;
+use super::IndexKeyError;
 use super::key_string::{KeyString, fixed};
 
 const NAN: u8 = 0x1e;
@@ -28,7 +28,7 @@ fn doubled_length(whole: u64) -> usize {
 }
 
 impl KeyString {
-    pub(super) fn number(&mut self, of: u8, value: &[u8]) -> Result<(), Doubt> {
+    pub(super) fn number(&mut self, of: u8, value: &[u8]) -> Result<(), IndexKeyError> {
         match of {
             kind::INT32 => {
                 self.bits(0b00, 2);
@@ -96,7 +96,7 @@ impl KeyString {
         self.ranked(is_negative, rank, body, 8);
     }
 
-    fn decimal(&mut self, bytes: [u8; 16]) -> Result<(), Doubt> {
+    fn decimal(&mut self, bytes: [u8; 16]) -> Result<(), IndexKeyError> {
         match Decimal::decode(bytes) {
             Decimal::Nan => {
                 self.bits(0b11, 2);
@@ -113,7 +113,7 @@ impl KeyString {
             } => {
                 // A coefficient beyond 34 digits counts as zero too.
                 if u128::from_le_bytes(bytes) << 15 != 0 || bytes[15] & 0x60 == 0x60 {
-                    return Err(Doubt::Decimal);
+                    return Err(IndexKeyError::Decimal);
                 }
                 let which = (exponent + EXPONENT_BIAS) as u32 + if negative { 12288 } else { 0 };
                 self.bits(26 + (which >> 12), 5);
@@ -129,7 +129,7 @@ impl KeyString {
                 let further_digits = (coefficient.ilog10() + 1).saturating_sub(15);
                 let is_short = coefficient.is_multiple_of(10_u128.pow(further_digits));
                 if !(is_exact || is_short && (power_of_two(-255)..power_of_two(53)).contains(&below)) {
-                    return Err(Doubt::Decimal);
+                    return Err(IndexKeyError::Decimal);
                 }
                 self.bits(0b11, 2);
                 self.bits((exponent + EXPONENT_BIAS) as u32, 6);

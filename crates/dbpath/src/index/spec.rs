@@ -4,7 +4,7 @@ use bson::RawDocument;
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_query::{Collation, Filter};
 
-use super::Doubt;
+use super::IndexKeyError;
 use super::key_string::fixed;
 use crate::definition::{field, is_collated};
 use crate::table::Layout;
@@ -32,7 +32,7 @@ pub struct Pattern {
 
 /// What is known of an index whose keys are not.
 pub struct Opaque {
-    pub doubt: Doubt,
+    pub doubt: IndexKeyError,
     /// A document that has none of these paths has no key. `None` if any document may have one.
     pub sources: Option<Vec<Vec<String>>>,
 }
@@ -83,17 +83,17 @@ impl<'a> Spec<'a> {
         self.fields().map(|field| vec![0; components(field)]).collect()
     }
 
-    fn flag(self, name: &str) -> Result<bool, Doubt> {
+    fn flag(self, name: &str) -> Result<bool, IndexKeyError> {
         field(self.0, name).map_or(Ok(false), |flag| match flag.bool() {
             Some(is_set) => Ok(is_set),
             None => Ok(number(flag)? != 0.0),
         })
     }
 
-    pub fn pattern(self) -> Result<Pattern, Doubt> {
+    pub fn pattern(self) -> Result<Pattern, IndexKeyError> {
         // Tables of another version have another format, even if they are empty.
         if field(self.0, "v").and_then(|version| version.number()) != Some(2) {
-            return Err(Doubt::Definition("a version other than 2"));
+            return Err(IndexKeyError::Definition("a version other than 2"));
         }
         let fields = self.fields().map(Field::of).collect::<Result<Vec<_>, _>>()?;
         self.flag("unique")?;
@@ -115,13 +115,13 @@ impl<'a> Spec<'a> {
     }
 
     /// What is known of a text, geospatial or wildcard index.
-    fn opaque(self) -> Result<Option<Opaque>, Doubt> {
+    fn opaque(self) -> Result<Option<Opaque>, IndexKeyError> {
         let kind_of = |field: Element<'a>| field.str().or(is_wildcard(field).then_some("wildcard"));
         let Some(kind) = self.fields().filter_map(kind_of).find(|kind| *kind != "hashed") else {
             return Ok(None);
         };
         let (doubt, own) = (
-            Doubt::Kind(kind.to_owned()),
+            IndexKeyError::Kind(kind.to_owned()),
             self.fields().filter(|one| kind_of(*one) == Some(kind)),
         );
         // The first version has a key for every document.
@@ -152,7 +152,8 @@ impl<'a> Spec<'a> {
     }
 }
 
-pub(super) const UNKNOWN_FILTER: Doubt = Doubt::Definition("a partial filter that only a server evaluates");
+pub(super) const UNKNOWN_FILTER: IndexKeyError =
+    IndexKeyError::Definition("a partial filter that only a server evaluates");
 
 fn members(of: Element<'_>) -> impl Iterator<Item = Element<'_>> {
     of.document()
@@ -181,22 +182,22 @@ fn is_wildcard(field: Element<'_>) -> bool {
     field.name.ends_with(b"$**")
 }
 
-fn number(value: Element<'_>) -> Result<f64, Doubt> {
+fn number(value: Element<'_>) -> Result<f64, IndexKeyError> {
     match (value.kind, value.number()) {
         (kind::DOUBLE, _) => Ok(f64::from_le_bytes(fixed(value.value)?)),
         (_, Some(whole)) => Ok(whole as f64),
-        _ => Err(Doubt::Definition("a direction or an option of an unusual type")),
+        _ => Err(IndexKeyError::Definition("a direction or an option of an unusual type")),
     }
 }
 
-fn path_of(name: &[u8]) -> Result<Vec<String>, Doubt> {
-    let name = str::from_utf8(name).map_err(|_| Doubt::Definition("a path that is not UTF-8"))?;
+fn path_of(name: &[u8]) -> Result<Vec<String>, IndexKeyError> {
+    let name = str::from_utf8(name).map_err(|_| IndexKeyError::Definition("a path that is not UTF-8"))?;
     Ok(name.split('.').map(str::to_owned).collect())
 }
 
 impl Field {
     /// The order means nothing in an [`Opaque`] index.
-    fn of(field: Element<'_>) -> Result<Field, Doubt> {
+    fn of(field: Element<'_>) -> Result<Field, IndexKeyError> {
         let order = match field.str() {
             Some("hashed") => Order::Hashed,
             None if number(field)? < 0.0 => Order::Descending,

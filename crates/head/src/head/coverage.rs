@@ -15,7 +15,7 @@ use headwater_oplog::key::DocumentKey;
 
 use super::Head;
 use crate::collection::Collection;
-use crate::error::HeadFault;
+use crate::error::ApplyError;
 use crate::live::Counts;
 use crate::repair::Repair;
 
@@ -43,8 +43,8 @@ impl Head {
     }
 
     /// Takes over the filter that an entry announces, before its effects are applied.
-    pub fn follow_filter(&mut self, entry: &Entry<'_>) -> Result<(), HeadFault> {
-        if let Some(filter) = announced(entry).map_err(HeadFault::Unreadable)? {
+    pub fn follow_filter(&mut self, entry: &Entry<'_>) -> Result<(), ApplyError> {
+        if let Some(filter) = announced(entry).map_err(ApplyError::Unreadable)? {
             self.set_filter(filter);
         }
         Ok(())
@@ -103,7 +103,7 @@ impl Head {
 
     /// Adds the page. The head must reach the position at which it was read before the repair takes effect, and for a capped
     /// collection before this call.
-    pub fn end_page(&mut self, repair: &Repair, documents: Vec<Bytes>, is_last: bool) -> Result<NextPage, HeadFault> {
+    pub fn end_page(&mut self, repair: &Repair, documents: Vec<Bytes>, is_last: bool) -> Result<NextPage, ApplyError> {
         let (page, bound) = {
             let mut all = repair.0.lock();
             (all.page.take(), all.bound.take())
@@ -124,7 +124,7 @@ impl Head {
         {
             all.bound = Some((
                 uuid,
-                DocumentKey::of_document(last).map_err(HeadFault::Unreadable)?,
+                DocumentKey::of_document(last).map_err(ApplyError::Unreadable)?,
                 false,
             ));
             since.iter().for_each(|effect| all.follow_bound(effect));
@@ -172,10 +172,10 @@ impl Head {
 
 /// The documents of a page, followed by the effects that they overwrite. New documents are inserted again too, which puts them
 /// behind the page in a capped collection.
-fn replacing(collection: CollectionUuid, documents: Vec<Bytes>, since: &[Effect]) -> Result<Vec<Effect>, HeadFault> {
+fn replacing(collection: CollectionUuid, documents: Vec<Bytes>, since: &[Effect]) -> Result<Vec<Effect>, ApplyError> {
     let (mut effects, mut replaced) = (Vec::new(), BTreeSet::new());
     for doc in documents {
-        let key = DocumentKey::of_document(&doc).map_err(HeadFault::Unreadable)?;
+        let key = DocumentKey::of_document(&doc).map_err(ApplyError::Unreadable)?;
         // A frame may have arrived twice.
         if replaced.insert(key.clone()) {
             effects.push(Effect::Put {

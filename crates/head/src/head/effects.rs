@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Optime};
 use headwater_oplog::collection as definitions;
-use headwater_oplog::diff::DiffFault;
+use headwater_oplog::diff::DiffError;
 use headwater_oplog::effect::Effect;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{CappedOrder, Record};
@@ -13,16 +13,16 @@ use headwater_oplog::source::Source;
 
 use super::Head;
 use crate::collection::{Amount, Collection, Definition};
-use crate::error::HeadFault;
+use crate::error::ApplyError;
 
 impl Head {
     /// Applies the effects of one entry. After an error the head is broken, because part of the entry may be applied.
-    pub(super) fn apply_effects(&mut self, at: Optime, effects: &mut Vec<Effect>) -> Result<(), HeadFault> {
+    pub(super) fn apply_effects(&mut self, at: Optime, effects: &mut Vec<Effect>) -> Result<(), ApplyError> {
         for effect in effects.drain(..) {
             let collection = subject(&effect);
             self.apply_effect(at, effect).map_err(|fault| {
                 self.broken = true;
-                HeadFault::Effect { at, collection, fault }
+                ApplyError::Effect { at, collection, fault }
             })?;
         }
         Ok(())
@@ -30,7 +30,7 @@ impl Head {
 
     /// Adapts to changes of the source that an entry reveals, such as an upgrade; `before` is the source before the
     /// entry.
-    pub(super) fn follow_source(&mut self, at: Optime, before: Source) -> Result<(), HeadFault> {
+    pub(super) fn follow_source(&mut self, at: Optime, before: Source) -> Result<(), ApplyError> {
         let source = self.interpreter.source();
         if source.logs_capped_overflow() && !before.logs_capped_overflow() {
             self.hold_capped();
@@ -48,13 +48,13 @@ impl Head {
             Err(fault) => {
                 self.broken = true;
                 let (collection, fault) = (uuid, fault.into());
-                return Err(HeadFault::Effect { at, collection, fault });
+                return Err(ApplyError::Effect { at, collection, fault });
             }
         }
         Ok(())
     }
 
-    fn apply_effect(&mut self, at: Optime, effect: Effect) -> Result<(), DiffFault> {
+    fn apply_effect(&mut self, at: Optime, effect: Effect) -> Result<(), DiffError> {
         if let Effect::Omitted { collection, inserted } = effect {
             self.leave_out(collection);
             self.collections
@@ -209,7 +209,7 @@ impl Head {
 
     /// Puts the definition of a view into `system.views`, or removes it. Only for changes of views that the source does
     /// not log as documents. If that collection is new, its own entry comes before.
-    fn put_view(&mut self, at: Optime, view: &Namespace, definition: Option<&Bytes>) -> Result<(), DiffFault> {
+    fn put_view(&mut self, at: Optime, view: &Namespace, definition: Option<&Bytes>) -> Result<(), DiffError> {
         let id = bson::rawdoc! { "_id": view.to_string() };
         let key = DocumentKey::of_document(id.as_bytes())?;
         let views = Namespace::new(&view.db, "system.views");
@@ -232,7 +232,7 @@ impl Head {
         Ok(())
     }
 
-    fn apply_definition(&mut self, effect: Effect) -> Result<(), DiffFault> {
+    fn apply_definition(&mut self, effect: Effect) -> Result<(), DiffError> {
         match effect {
             Effect::Create {
                 collection,

@@ -13,7 +13,7 @@ use headwater_protocol::agent::CollectionMeta;
 use super::Head;
 use crate::collection::{Definition, Layer, is_capped};
 use crate::compact::Surveyed;
-use crate::error::{HeadError, HeadFault};
+use crate::error::{ApplyError, HeadError};
 use crate::repair::Repair;
 use crate::scan::Lookup;
 use crate::tree;
@@ -89,7 +89,7 @@ impl Head {
 
     /// Lets all corrections take effect at the head's position; [`Head::is_followed_by`] must hold. No oplog entry has
     /// these changes, so only an image preserves them.
-    pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), HeadFault> {
+    pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), ApplyError> {
         let corrections = std::mem::take(&mut *repair.0.lock());
         repair.0.lock().omitted = corrections.omitted;
         for (uuid, _) in corrections.copies.iter().filter(|(_, is_complete)| **is_complete) {

@@ -12,7 +12,7 @@ use headwater_store::blocks::Blocks;
 use super::{Begin, Head};
 use crate::collection::Collection;
 use crate::difference::Lookup;
-use crate::error::{HeadError, HeadFault};
+use crate::error::{ApplyError, HeadError};
 
 impl Head {
     /// An interpreter for the entries after [`Head::applied`].
@@ -21,7 +21,7 @@ impl Head {
     }
 
     /// Applies one effect of the entry at `at`. [`Head::applied`] does not move, so no image may be made of this head.
-    pub fn apply_one(&mut self, at: Optime, effect: Effect) -> Result<(), HeadFault> {
+    pub fn apply_one(&mut self, at: Optime, effect: Effect) -> Result<(), ApplyError> {
         self.apply_effects(at, &mut vec![effect])
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_block::node::{Entry, Interior, Leaf, Node, NodeFault};
+use headwater_block::node::{Entry, Interior, Leaf, Node, NodeError};
 use headwater_model::{BlockId, limits};
 use headwater_store::blocks::Blocks;
 
@@ -167,7 +167,7 @@ impl Cursor {
         }
         let fault = |fault| HeadError::Node { id, fault };
         if self.path.len() > limits::TREE_MAX_LEVELS {
-            return Err(fault(NodeFault::TooDeep));
+            return Err(fault(NodeError::TooDeep));
         }
         let parents = match self.path.iter().nth_back(1) {
             Some(Open::Interior { node, at }) => Some(&node.children[*at..]),

@@ -232,7 +232,7 @@ fn a_lost_or_foreign_block_is_an_error_and_no_panic() {
     assert!(matches!(
         read(foreign),
         Err(HeadError::Node {
-            fault: NodeFault::Format,
+            fault: NodeError::Format,
             ..
         })
     ));
@@ -242,7 +242,7 @@ fn a_lost_or_foreign_block_is_an_error_and_no_panic() {
             ..root.clone()
         }),
         Err(HeadError::Node {
-            fault: NodeFault::Level { .. },
+            fault: NodeError::Level { .. },
             ..
         })
     ));
@@ -256,28 +256,28 @@ fn nodes_with_lying_counts_lengths_and_orders_are_refused() {
         let raw = [b"HWN\x01".as_slice(), &[level], &count.to_le_bytes(), items].concat();
         Node::decode(raw.into(), level).map(drop)
     };
-    assert_eq!(node(0, 0, b""), Err(NodeFault::Empty));
+    assert_eq!(node(0, 0, b""), Err(NodeError::Empty));
     assert_eq!(node(0, 1, b"\x01\x01kv"), Ok(()));
-    assert_eq!(node(0, u32::MAX, b"\x01\x01kv"), Err(NodeFault::Length(13)));
-    assert_eq!(node(0, 1, b"\x01\x01kvx"), Err(NodeFault::Length(13)));
-    assert_eq!(node(0, 2, b"\x01\0b\x01\0a"), Err(NodeFault::Order(1)));
-    assert_eq!(node(0, 2, b"\x01\0a\x01\0a"), Err(NodeFault::Order(1)));
+    assert_eq!(node(0, u32::MAX, b"\x01\x01kv"), Err(NodeError::Length(13)));
+    assert_eq!(node(0, 1, b"\x01\x01kvx"), Err(NodeError::Length(13)));
+    assert_eq!(node(0, 2, b"\x01\0b\x01\0a"), Err(NodeError::Order(1)));
+    assert_eq!(node(0, 2, b"\x01\0a\x01\0a"), Err(NodeError::Order(1)));
     assert_eq!(
         node(0, 1, b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\0"),
-        Err(NodeFault::Length(20))
+        Err(NodeError::Length(20))
     );
     assert_eq!(
         node(0, 1, b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02\0"),
-        Err(NodeFault::Length(9))
+        Err(NodeError::Length(9))
     );
     assert_eq!(
         node(0, 1, b"\x81\x00\x01kv"),
-        Err(NodeFault::Length(9)),
+        Err(NodeError::Length(9)),
         "not the shortest form"
     );
     let child = [&b"\x01k"[..], &[7; 32], b"\x01\x01\x02"].concat();
-    assert_eq!(node(1, 1, &child), Err(NodeFault::Format), "an unknown flag");
-    assert_eq!(node(60, 1, &child), Err(NodeFault::TooDeep));
+    assert_eq!(node(1, 1, &child), Err(NodeError::Format), "an unknown flag");
+    assert_eq!(node(60, 1, &child), Err(NodeError::TooDeep));
 }
 
 proptest! {

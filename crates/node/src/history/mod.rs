@@ -17,7 +17,7 @@ use headwater_store::objects::{Objects, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::context::NodeContext;
-use crate::work::Fault;
+use crate::work::WorkError;
 
 /// How old a check may be for deletions that follow from the control state alone. It spares a daemon with many replica sets a
 /// listing for each.
@@ -93,12 +93,12 @@ pub async fn agrees(ctx: &NodeContext, age: Duration) -> Result<bool, StoreError
 }
 
 /// Fails unless [`agrees`] by a recent check.
-pub async fn require_agreement(ctx: &NodeContext) -> Result<(), Fault> {
+pub async fn require_agreement(ctx: &NodeContext) -> Result<(), WorkError> {
     let why =
         "nothing is deleted while the control state and the store differ in their history; see `headwater alerts list`";
     match agrees(ctx, RECENT).await? {
         true => Ok(()),
-        false => Err(Fault::Retry(why.to_owned())),
+        false => Err(WorkError::Retry(why.to_owned())),
     }
 }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::raw::{self, BsonFault, Element, Writer};
+use crate::raw::{self, BsonError, Element, Writer};
 
 /// The fields of a document.
 pub struct Fields<'a>(Vec<Field<'a>>);
@@ -17,7 +17,7 @@ struct Field<'a> {
 
 impl<'a> Fields<'a> {
     /// Splits a document into its fields.
-    pub fn of(document: &'a [u8]) -> Result<Self, BsonFault> {
+    pub fn of(document: &'a [u8]) -> Result<Self, BsonError> {
         let field = |Element { kind, name, value }| Field {
             kind,
             name,
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Writes the fields as a document.
-    pub fn write(&self) -> Result<Bytes, BsonFault> {
+    pub fn write(&self) -> Result<Bytes, BsonError> {
         let mut out = Vec::new();
         let writer = Writer::begin(&mut out);
         for Field { kind, name, value } in &self.0 {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fields::Fields;
 use super::series::{MIXED_SCHEMA, rebucketed};
-use crate::raw::{self, BsonFault, EMPTY_DOCUMENT, Element, kind};
+use crate::raw::{self, BsonError, EMPTY_DOCUMENT, Element, kind};
 use crate::version::SourceVersion;
 
 /// Fields of the command that are known to be no options.
@@ -39,7 +39,7 @@ pub struct Modified {
 }
 
 /// Applies the command `body` to options and indexes, as a server of this version does.
-pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body: &[u8]) -> Result<Modified, BsonFault> {
+pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body: &[u8]) -> Result<Modified, BsonError> {
     let mut indexes = indexes.to_vec();
     let mut after = Fields::of(options)?;
     match raw::find(body, "recordPreImages")? {
@@ -70,7 +70,7 @@ pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body:
 
 /// The options with `recordPreImages` as an entry shows it ([`crate::source::Source::pre_images`]); `None` if they
 /// agree already.
-pub fn with_pre_images(options: &[u8], recorded: bool) -> Result<Option<Bytes>, BsonFault> {
+pub fn with_pre_images(options: &[u8], recorded: bool) -> Result<Option<Bytes>, BsonError> {
     const NAME: &str = "recordPreImages";
     if raw::find(options, NAME)?.is_some_and(|option| option.is_true()) == recorded {
         return Ok(None);
@@ -90,7 +90,7 @@ fn modify_option<'a>(
     options: &mut Fields<'a>,
     change: Element<'a>,
     unknown: &mut Vec<String>,
-) -> Result<(), BsonFault> {
+) -> Result<(), BsonError> {
     match change.name {
         b"cappedSize" => options.set("size", change.kind, change.value),
         b"cappedMax" => options.set("max", change.kind, change.value),
@@ -137,7 +137,7 @@ fn bson_text(text: &str) -> Vec<u8> {
     value
 }
 
-fn modify_index(indexes: &mut [Bytes], change: &[u8]) -> Result<(), BsonFault> {
+fn modify_index(indexes: &mut [Bytes], change: &[u8]) -> Result<(), BsonError> {
     let name = raw::find(change, "name")?;
     let key = raw::find(change, "keyPattern")?;
     for spec in indexes {
@@ -154,7 +154,7 @@ fn modify_index(indexes: &mut [Bytes], change: &[u8]) -> Result<(), BsonFault> {
     Ok(())
 }
 
-fn modified_index(spec: &[u8], change: &[u8]) -> Result<Bytes, BsonFault> {
+fn modified_index(spec: &[u8], change: &[u8]) -> Result<Bytes, BsonError> {
     let mut after = Fields::of(spec)?;
     for part in raw::elements(change) {
         let part = part?;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use headwater_model::Namespace;
 
 use super::fields::Fields;
-use crate::raw::{self, BsonFault, Element, kind};
+use crate::raw::{self, BsonError, Element, kind};
 
 /// How the name of a collection with buckets begins, with a feature compatibility version below 9.0.
 pub const BUCKETS: &str = "system.buckets.";
@@ -63,10 +63,10 @@ pub struct Converted {
 
 /// Gives a time-series collection another form, as a change of the feature compatibility version does. A collection
 /// that has this form already stays as it is.
-pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result<Converted, BsonFault> {
+pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result<Converted, BsonError> {
     let mut after = Fields::of(options)?;
     let old = raw::find(options, "timeseries")?.and_then(|series| series.document());
-    let old = old.ok_or(BsonFault::NoField("timeseries"))?;
+    let old = old.ok_or(BsonError::NoField("timeseries"))?;
     let mut bucketing = Fields::of(old)?;
     for name in ["validator", "validationLevel", "validationAction"] {
         after.remove(name);
@@ -82,7 +82,7 @@ pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result
         SeriesForm::Buckets { has_view } => {
             bucketing.remove(FIXED);
             let time_field = raw::find(old, "timeField")?.and_then(|field| field.str());
-            let time_field = time_field.ok_or(BsonFault::NoField("timeField"))?;
+            let time_field = time_field.ok_or(BsonError::NoField("timeField"))?;
             after.set("validator", kind::DOCUMENT, validator(time_field)?);
             let buckets = Namespace::new(&series.db, format!("{BUCKETS}{}", series.coll));
             let view = has_view.then(|| view(options, old, series, &buckets)).transpose()?;
@@ -99,10 +99,10 @@ pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result
 }
 
 /// The view that shows buckets as measurements.
-fn view(options: &[u8], bucketing: &[u8], series: &Namespace, buckets: &Namespace) -> Result<Bytes, BsonFault> {
+fn view(options: &[u8], bucketing: &[u8], series: &Namespace, buckets: &Namespace) -> Result<Bytes, BsonError> {
     const KEPT: [&[u8]; 3] = [b"timeField", b"metaField", b"bucketMaxSpanSeconds"];
     let stage = raw::filtered(bucketing, |field| KEPT.contains(&field.name))?;
-    let stage = RawDocumentBuf::from_bytes(stage).map_err(|_| BsonFault::NoField("timeseries"))?;
+    let stage = RawDocumentBuf::from_bytes(stage).map_err(|_| BsonError::NoField("timeseries"))?;
     let mut pipeline = RawArrayBuf::new();
     pipeline.push(rawdoc! { "$_internalUnpackBucket": stage });
     let view = rawdoc! { "_id": series.to_string(), "viewOn": buckets.coll.as_str(), "pipeline": pipeline };
@@ -114,7 +114,7 @@ fn view(options: &[u8], bucketing: &[u8], series: &Namespace, buckets: &Namespac
 }
 
 /// The validator that a server gives to the collection with the buckets when it converts a series.
-fn validator(time_field: &str) -> Result<Vec<u8>, BsonFault> {
+fn validator(time_field: &str) -> Result<Vec<u8>, BsonError> {
     let bound = doc! {
         "bsonType": "object", "required": [time_field], "properties": { time_field: { "bsonType": "date" } },
     };
@@ -137,7 +137,7 @@ fn validator(time_field: &str) -> Result<Vec<u8>, BsonFault> {
     };
     let validator: Document = doc! { "$jsonSchema": schema };
     // Only a name with a zero byte cannot be written, and no server accepts one.
-    validator.to_vec().map_err(|_| BsonFault::NoField("timeField"))
+    validator.to_vec().map_err(|_| BsonError::NoField("timeField"))
 }
 
 /// The option that promises equally divided buckets (from 9.0 on).
@@ -160,7 +160,7 @@ struct Bucketing<'a> {
 
 impl<'a> Bucketing<'a> {
     /// Either a granularity says it, or both numbers do.
-    fn of(series: &'a [u8]) -> Result<Option<Self>, BsonFault> {
+    fn of(series: &'a [u8]) -> Result<Option<Self>, BsonError> {
         let granularity = raw::find(series, "granularity")?;
         let text = granularity.and_then(|granularity| granularity.str());
         if let Some((_, span, rounding)) = GRANULARITIES.iter().find(|(name, ..)| Some(*name) == text) {
@@ -171,7 +171,7 @@ impl<'a> Bucketing<'a> {
                 rounding,
             }));
         }
-        let number = |name| Ok::<_, BsonFault>(raw::find(series, name)?.and_then(|number| number.number()));
+        let number = |name| Ok::<_, BsonError>(raw::find(series, name)?.and_then(|number| number.number()));
         let numbers = number("bucketMaxSpanSeconds")?.zip(number("bucketRoundingSeconds")?);
         Ok(numbers.map(|(span, rounding)| Bucketing {
             granularity: None,
@@ -182,7 +182,7 @@ impl<'a> Bucketing<'a> {
 }
 
 /// The option `timeseries` after a `collMod` with this `change`; `None` if it stays as it is.
-pub(super) fn rebucketed(series: Option<Element<'_>>, change: &[u8]) -> Result<Option<Bytes>, BsonFault> {
+pub(super) fn rebucketed(series: Option<Element<'_>>, change: &[u8]) -> Result<Option<Bytes>, BsonError> {
     let Some(new) = Bucketing::of(change)? else {
         return Ok(None);
     };

@@ -9,9 +9,9 @@ use std::cmp::Ordering;
 
 use headwater_model::limits;
 
-use super::DiffFault;
+use super::DiffError;
 use crate::key::DocumentKey;
-use crate::raw::{self, BsonFault, Element, Writer, kind};
+use crate::raw::{self, BsonError, Element, Writer, kind};
 
 /// The order in which the server that wrote the update visits names on the same level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,19 +32,19 @@ impl NameOrder {
 }
 
 /// Applies modifiers to a document and returns the new one.
-pub fn apply(document: &[u8], modifiers: &[u8], order: NameOrder) -> Result<Vec<u8>, DiffFault> {
+pub fn apply(document: &[u8], modifiers: &[u8], order: NameOrder) -> Result<Vec<u8>, DiffError> {
     let mut out = Vec::with_capacity(document.len() + modifiers.len());
     Branch::read(modifiers, order)?.apply_to_document(&mut out, document, 0)?;
     Ok(out)
 }
 
 /// Whether the modifiers can be replayed. If so, [`apply`] can fail only because of size or a damaged document.
-pub fn check(modifiers: &[u8], order: NameOrder) -> Result<(), DiffFault> {
+pub fn check(modifiers: &[u8], order: NameOrder) -> Result<(), DiffError> {
     Branch::read(modifiers, order).map(|_| ())
 }
 
 /// The order in which a server wrote these modifiers, if it can be seen: a server logs fields in the order in which it set them.
-pub fn written_in(modifiers: &[u8]) -> Result<Option<NameOrder>, BsonFault> {
+pub fn written_in(modifiers: &[u8]) -> Result<Option<NameOrder>, BsonError> {
     let set = raw::find(modifiers, "$set")?.and_then(|set| set.document());
     let mut before: Option<&[u8]> = None;
     for path in set.into_iter().flat_map(raw::elements) {
@@ -94,7 +94,7 @@ struct Branch<'a> {
 }
 
 impl<'a> Branch<'a> {
-    fn read(modifiers: &'a [u8], order: NameOrder) -> Result<Self, DiffFault> {
+    fn read(modifiers: &'a [u8], order: NameOrder) -> Result<Self, DiffError> {
         let mut root = Branch {
             order,
             children: Vec::new(),
@@ -105,11 +105,11 @@ impl<'a> Branch<'a> {
                 b"$v" => continue,
                 b"$set" => Kind::Set,
                 b"$unset" => Kind::Unset,
-                _ => return Err(DiffFault::NotReplayable),
+                _ => return Err(DiffError::NotReplayable),
             };
             let paths = operator
                 .document()
-                .ok_or(DiffFault::Grammar("a modifier is not an object"))?;
+                .ok_or(DiffError::Grammar("a modifier is not an object"))?;
             for path in raw::elements(paths) {
                 root.add(path?, kind)?;
             }
@@ -117,7 +117,7 @@ impl<'a> Branch<'a> {
         Ok(root)
     }
 
-    fn add(&mut self, path: Element<'a>, kind: Kind) -> Result<(), DiffFault> {
+    fn add(&mut self, path: Element<'a>, kind: Kind) -> Result<(), DiffError> {
         let mut parts = path.name.split(|&b| b == b'.').peekable();
         let mut branch = self;
         let mut depth = 0;
@@ -126,7 +126,7 @@ impl<'a> Branch<'a> {
             let found = branch.position(part);
             let node = match (found, parts.peek().is_some()) {
                 (Ok(at), true) => &mut branch.children[at].1,
-                (Ok(_), false) => return Err(DiffFault::Grammar("two paths conflict")),
+                (Ok(_), false) => return Err(DiffError::Grammar("two paths conflict")),
                 (Err(at), more) => {
                     let node = match kind {
                         _ if more => Node::Branch(Branch {
@@ -143,11 +143,11 @@ impl<'a> Branch<'a> {
             branch = match node {
                 Node::Branch(inner) => inner,
                 _ if parts.peek().is_none() => return Ok(()),
-                _ => return Err(DiffFault::Grammar("two paths conflict")),
+                _ => return Err(DiffError::Grammar("two paths conflict")),
             };
             depth += 1;
             if depth >= limits::BSON_MAX_DEPTH {
-                return Err(BsonFault::TooDeep.into());
+                return Err(BsonError::TooDeep.into());
             }
         }
         Ok(())
@@ -165,7 +165,7 @@ impl<'a> Branch<'a> {
             .binary_search_by(|(other, _)| self.order.compare(other, name))
     }
 
-    fn apply_to_document(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffFault> {
+    fn apply_to_document(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffError> {
         let writer = Writer::begin(out);
         let mut found = vec![false; self.children.len()];
         for field in raw::elements(document) {
@@ -185,7 +185,7 @@ impl<'a> Branch<'a> {
         Ok(writer.end(out)?)
     }
 
-    fn apply_to_array(&self, out: &mut Vec<u8>, array: &[u8], depth: usize) -> Result<(), DiffFault> {
+    fn apply_to_array(&self, out: &mut Vec<u8>, array: &[u8], depth: usize) -> Result<(), DiffError> {
         let mut items = raw::elements(array)
             .map(|item| {
                 item.map(|item| Item {
@@ -231,9 +231,9 @@ impl<'a> Branch<'a> {
 /// The most null elements that the server inserts before a new one.
 const PADDING_MAX: usize = 1_500_000;
 
-fn pad(items: &mut Vec<Item<'_>>, to: usize) -> Result<(), DiffFault> {
+fn pad(items: &mut Vec<Item<'_>>, to: usize) -> Result<(), DiffError> {
     if to - items.len() > PADDING_MAX {
-        return Err(DiffFault::Grammar("an array index too far beyond the end"));
+        return Err(DiffError::Grammar("an array index too far beyond the end"));
     }
     for at in items.len()..to {
         let name = raw::decimal(at, &mut [0; 20]).to_vec();
@@ -254,12 +254,12 @@ struct Item<'a> {
 }
 
 impl Node<'_> {
-    fn apply_to_field(&self, out: &mut Vec<u8>, old: Element<'_>, depth: usize) -> Result<(), DiffFault> {
+    fn apply_to_field(&self, out: &mut Vec<u8>, old: Element<'_>, depth: usize) -> Result<(), DiffError> {
         let is_id = depth == 0 && old.name == b"_id";
         match self {
             Node::Set(new) => {
                 if is_id && DocumentKey::of_id(new.kind, new.value)? != DocumentKey::of_id(old.kind, old.value)? {
-                    return Err(DiffFault::Id);
+                    return Err(DiffError::Id);
                 }
                 raw::element(out, Element { name: old.name, ..*new });
             }
@@ -281,7 +281,7 @@ impl Node<'_> {
         Ok(())
     }
 
-    fn apply_to_item(&self, item: &mut Item<'_>, depth: usize) -> Result<(), DiffFault> {
+    fn apply_to_item(&self, item: &mut Item<'_>, depth: usize) -> Result<(), DiffError> {
         match self {
             Node::Set(new) => {
                 item.kind = new.kind;
@@ -306,7 +306,7 @@ impl Node<'_> {
 
     /// Writes the field for a path that does not exist, with objects on the way, never arrays. If the tree only unsets
     /// fields, it writes nothing and returns `false`.
-    fn create(&self, out: &mut Vec<u8>, name: &[u8]) -> Result<bool, DiffFault> {
+    fn create(&self, out: &mut Vec<u8>, name: &[u8]) -> Result<bool, DiffError> {
         match self {
             Node::Set(new) => {
                 raw::element(out, Element { name, ..*new });

@@ -12,25 +12,25 @@ mod document;
 
 use headwater_model::limits;
 
-use super::DiffFault;
-use crate::raw::{self, BsonFault, Element, kind};
+use super::DiffError;
+use crate::raw::{self, BsonError, Element, kind};
 
 use array::{ArrayEdit, ArrayEdits};
 use document::{Action, Edits};
 
 /// Applies a delta to a document and returns the new one.
-pub fn apply(document: &[u8], diff: &[u8]) -> Result<Vec<u8>, DiffFault> {
+pub fn apply(document: &[u8], diff: &[u8]) -> Result<Vec<u8>, DiffError> {
     let mut out = Vec::with_capacity(document.len() + diff.len());
     Edits::read(diff)?.apply(&mut out, document, 0)?;
     Ok(out)
 }
 
 /// Whether the delta is valid. If so, [`apply`] can fail only because of size, a damaged document, or a change of `_id`.
-pub fn check(diff: &[u8]) -> Result<(), DiffFault> {
+pub fn check(diff: &[u8]) -> Result<(), DiffError> {
     check_at(diff, 0)
 }
 
-fn check_at(diff: &[u8], depth: usize) -> Result<(), DiffFault> {
+fn check_at(diff: &[u8], depth: usize) -> Result<(), DiffError> {
     let depth = deeper(depth)?;
     for edit in &Edits::read(diff)?.all {
         match edit.action {
@@ -42,7 +42,7 @@ fn check_at(diff: &[u8], depth: usize) -> Result<(), DiffFault> {
     Ok(())
 }
 
-fn check_array(diff: &[u8], depth: usize) -> Result<(), DiffFault> {
+fn check_array(diff: &[u8], depth: usize) -> Result<(), DiffError> {
     let depth = deeper(depth)?;
     let mut steps = ArrayEdits::read(diff)?;
     while let Some((_, edit)) = steps.next()? {
@@ -55,9 +55,9 @@ fn check_array(diff: &[u8], depth: usize) -> Result<(), DiffFault> {
     Ok(())
 }
 
-fn deeper(depth: usize) -> Result<usize, BsonFault> {
+fn deeper(depth: usize) -> Result<usize, BsonError> {
     if depth >= limits::BSON_MAX_DEPTH {
-        Err(BsonFault::TooDeep)
+        Err(BsonError::TooDeep)
     } else {
         Ok(depth + 1)
     }
@@ -71,13 +71,13 @@ enum Sub<'a> {
 }
 
 impl<'a> Sub<'a> {
-    fn read(element: &Element<'a>) -> Result<Self, DiffFault> {
+    fn read(element: &Element<'a>) -> Result<Self, DiffError> {
         let inner = element
             .document()
-            .ok_or(DiffFault::Grammar("a sub-diff is not an object"))?;
+            .ok_or(DiffError::Grammar("a sub-diff is not an object"))?;
         let first = raw::elements(inner)
             .next()
-            .ok_or(DiffFault::Grammar("an empty sub-diff"))??;
+            .ok_or(DiffError::Grammar("an empty sub-diff"))??;
         Ok(if first.name == b"a" {
             Sub::Array(inner)
         } else {
@@ -86,7 +86,7 @@ impl<'a> Sub<'a> {
     }
 
     /// Writes the element with its new value, or null if the old one does not exist or has another type.
-    fn apply(self, out: &mut Vec<u8>, name: &[u8], old: Option<Element<'_>>, depth: usize) -> Result<(), DiffFault> {
+    fn apply(self, out: &mut Vec<u8>, name: &[u8], old: Option<Element<'_>>, depth: usize) -> Result<(), DiffError> {
         match (self, old.map(|old| (old.kind, old.value))) {
             (Sub::Document(diff), Some((kind::DOCUMENT, value))) => {
                 raw::name(out, kind::DOCUMENT, name);

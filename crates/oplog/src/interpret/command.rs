@@ -200,6 +200,6 @@ impl<'a> Command<'a> {
 }
 
 /// The spec without its namespace, which servers up to 4.2 write into it.
-fn without_ns(spec: &[u8]) -> Result<Bytes, raw::BsonFault> {
+fn without_ns(spec: &[u8]) -> Result<Bytes, raw::BsonError> {
     Ok(raw::filtered(spec, |field| field.name != b"ns")?.into())
 }

@@ -7,7 +7,7 @@ use crate::diff::{NameOrder, v1, v2};
 use crate::effect::Effect;
 use crate::entry::{Entry, Op};
 use crate::key::DocumentKey;
-use crate::raw::{self, BsonFault, Element, Writer};
+use crate::raw::{self, BsonError, Element, Writer};
 use crate::record::{CappedOrder, Change, ChangeBody};
 
 /// How to interpret an operation.
@@ -51,10 +51,10 @@ pub fn interpret(
             key: DocumentKey::of_document(operation.o)?,
         },
         _ => {
-            let id = raw::id_of(operation.o2.ok_or(BsonFault::NoField("o2"))?)?;
+            let id = raw::id_of(operation.o2.ok_or(BsonError::NoField("o2"))?)?;
             let key = DocumentKey::of_id(id.kind, id.value)?;
             match update(rules, bytes, operation.o)? {
-                Update::Whole(new_key) if new_key != key => return Err(crate::diff::DiffFault::Id.into()),
+                Update::Whole(new_key) if new_key != key => return Err(crate::diff::DiffError::Id.into()),
                 Update::Whole(key) => Effect::Put {
                     collection,
                     named,
@@ -84,7 +84,7 @@ pub fn interpret(
 
 /// A document that replaces another one. The entry has the fields in the order of the user, but the server stores `_id` as
 /// the first one after every update (`ensureIdFieldIsFirst` in its source).
-fn with_id_first(bytes: &Bytes, document: &[u8]) -> Result<Bytes, BsonFault> {
+fn with_id_first(bytes: &Bytes, document: &[u8]) -> Result<Bytes, BsonError> {
     let is_id = |field: &raw::Element<'_>| field.name == b"_id";
     if raw::elements(document).next().transpose()?.as_ref().is_some_and(is_id) {
         return Ok(bytes.slice_ref(document));
@@ -120,7 +120,7 @@ fn update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProb
         Some(2) => {
             let diff = raw::find(body, "diff")?
                 .and_then(|diff| diff.document())
-                .ok_or(BsonFault::NoField("diff"))?;
+                .ok_or(BsonError::NoField("diff"))?;
             v2::check(diff)?;
             Ok(Update::Part(ChangeBody::V2(bytes.slice_ref(diff))))
         }
@@ -142,7 +142,7 @@ fn modifiers(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryP
 }
 
 /// `{_id: …}`
-fn only(id: Element<'_>) -> Result<Bytes, BsonFault> {
+fn only(id: Element<'_>) -> Result<Bytes, BsonError> {
     let mut out = Vec::with_capacity(id.value.len() + 10);
     let writer = Writer::begin(&mut out);
     raw::element(&mut out, id);

@@ -12,7 +12,7 @@ use headwater_model::Ts;
 
 use super::transactions::{self, TransactionKey};
 use crate::entry::{Entry, Op};
-use crate::raw::{self, BsonFault};
+use crate::raw::{self, BsonError};
 
 /// Finds the commits that belong to a checkpoint. Made by [`super::Interpreter::lookahead`]; give it every entry after
 /// the checkpoint time, in order.
@@ -33,7 +33,7 @@ impl Lookahead {
     }
 
     /// Records the transaction that the entry decides, if any.
-    pub fn observe(&mut self, entry: &Bytes) -> Result<(), BsonFault> {
+    pub fn observe(&mut self, entry: &Bytes) -> Result<(), BsonError> {
         if self.undecided.is_empty() {
             return Ok(());
         }
@@ -47,7 +47,7 @@ impl Lookahead {
             return Ok(());
         }
         let time = raw::find(read.o, "commitTimestamp")?.and_then(|time| time.timestamp());
-        let time = time.ok_or(BsonFault::NoField("commitTimestamp"))?;
+        let time = time.ok_or(BsonError::NoField("commitTimestamp"))?;
         if Ts(time) <= self.checkpoint_time {
             self.commits.push(Bytes::copy_from_slice(entry));
         }

@@ -13,7 +13,7 @@ use headwater_model::{Optime, Ts};
 
 use super::EntryProblem;
 use crate::entry::{Batch, Entry};
-use crate::raw::{self, BsonFault};
+use crate::raw::{self, BsonError};
 
 /// Whether the command is part of a transaction or of another chain of entries, or decides one.
 pub fn is_part_of_chain(entry: &Entry<'_>) -> Result<bool, EntryProblem> {
@@ -29,7 +29,7 @@ pub fn is_part_of_chain(entry: &Entry<'_>) -> Result<bool, EntryProblem> {
 
 /// Whether an `applyOps` shows by itself that others belong to it: `partialTxn` stands in all but the last, `count` in
 /// the last.
-fn is_linked(entry: &Entry<'_>) -> Result<bool, BsonFault> {
+fn is_linked(entry: &Entry<'_>) -> Result<bool, BsonError> {
     if entry.previous.is_none() {
         return Ok(false);
     }
@@ -65,8 +65,8 @@ enum Role {
 }
 
 impl Role {
-    fn of(entry: &Entry<'_>) -> Result<Role, BsonFault> {
-        let says = |name| Ok::<_, BsonFault>(raw::find(entry.o, name)?.is_some_and(|flag| flag.is_true()));
+    fn of(entry: &Entry<'_>) -> Result<Role, BsonError> {
+        let says = |name| Ok::<_, BsonError>(raw::find(entry.o, name)?.is_some_and(|flag| flag.is_true()));
         Ok(match entry.command()?.name {
             b"commitTransaction" => Role::Commit,
             b"abortTransaction" => Role::Abort,
@@ -100,7 +100,7 @@ fn may_begin(entry: &Entry<'_>) -> bool {
 }
 
 /// Whether these are all entries of the chain: the last one counts the operations.
-fn is_complete(last: &Entry<'_>, chain: &[Bytes]) -> Result<bool, BsonFault> {
+fn is_complete(last: &Entry<'_>, chain: &[Bytes]) -> Result<bool, BsonError> {
     let mut operations = 0;
     for entry in chain {
         let listed = Entry::read(entry)?.command()?.array();
@@ -142,7 +142,7 @@ impl OpenTransactions {
 
     /// Stores a part of a transaction, and removes a transaction that is decided. If the first part was not seen, the
     /// whole chain is dropped. Should that transaction commit, [`OpenTransactions::decided_by`] returns an error.
-    pub fn record(&mut self, bytes: &Bytes, entry: &Entry<'_>) -> Result<(), BsonFault> {
+    pub fn record(&mut self, bytes: &Bytes, entry: &Entry<'_>) -> Result<(), BsonError> {
         let key = key(entry);
         self.early.remove(&key);
         let earlier = self

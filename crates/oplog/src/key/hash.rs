@@ -15,15 +15,15 @@ use headwater_model::limits;
 use md5::{Digest, Md5};
 
 use super::fixed;
-use crate::raw::{self, BsonFault, kind};
+use crate::raw::{self, BsonError, kind};
 
 /// The hash of a value with this type and these bytes.
-pub fn of(kind: u8, value: &[u8]) -> Result<i64, BsonFault> {
+pub fn of(kind: u8, value: &[u8]) -> Result<i64, BsonError> {
     let mut md5 = Md5::new();
     md5.update(0_i32.to_le_bytes());
     hash_element(&mut md5, kind, None, value, 0)?;
     let digest: [u8; 16] = md5.finalize().into();
-    let (first, _) = digest.split_first_chunk::<8>().ok_or(BsonFault::Truncated)?;
+    let (first, _) = digest.split_first_chunk::<8>().ok_or(BsonError::Truncated)?;
     Ok(i64::from_le_bytes(*first))
 }
 
@@ -50,9 +50,9 @@ fn rank(of: u8) -> i32 {
     }
 }
 
-fn hash_element(md5: &mut Md5, of: u8, name: Option<&[u8]>, value: &[u8], depth: usize) -> Result<(), BsonFault> {
+fn hash_element(md5: &mut Md5, of: u8, name: Option<&[u8]>, value: &[u8], depth: usize) -> Result<(), BsonError> {
     if depth > limits::BSON_MAX_DEPTH {
-        return Err(BsonFault::TooDeep);
+        return Err(BsonError::TooDeep);
     }
     md5.update(rank(of).to_le_bytes());
     if let Some(name) = name {
@@ -63,9 +63,9 @@ fn hash_element(md5: &mut Md5, of: u8, name: Option<&[u8]>, value: &[u8], depth:
         kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => md5.update(whole(of, value)?.to_le_bytes()),
         kind::DOCUMENT | kind::ARRAY => members(md5, value, depth)?,
         kind::CODE_WITH_SCOPE => {
-            let length = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonFault::Truncated)?;
+            let length = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonError::Truncated)?;
             let text_and_scope = value.get(8..).and_then(|rest| rest.split_at_checked(length));
-            let (text, scope) = text_and_scope.ok_or(BsonFault::Truncated)?;
+            let (text, scope) = text_and_scope.ok_or(BsonError::Truncated)?;
             md5.update(text);
             members(md5, scope, depth)?;
         }
@@ -74,7 +74,7 @@ fn hash_element(md5: &mut Md5, of: u8, name: Option<&[u8]>, value: &[u8], depth:
     Ok(())
 }
 
-fn members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonFault> {
+fn members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonError> {
     for element in raw::elements(document) {
         let element = element?;
         hash_element(md5, element.kind, Some(element.name), element.value, depth + 1)?;
@@ -84,7 +84,7 @@ fn members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonFault
 }
 
 /// Converts a number to an integer.
-fn whole(of: u8, value: &[u8]) -> Result<i64, BsonFault> {
+fn whole(of: u8, value: &[u8]) -> Result<i64, BsonError> {
     match of {
         kind::INT32 => Ok(i64::from(i32::from_le_bytes(fixed(value)?))),
         kind::INT64 => Ok(i64::from_le_bytes(fixed(value)?)),

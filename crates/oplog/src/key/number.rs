@@ -12,7 +12,7 @@
 
 use super::decimal::{self, Decimal};
 use super::fixed;
-use crate::raw::{BsonFault, kind};
+use crate::raw::{BsonError, kind};
 
 const NAN: u8 = 0;
 const NEGATIVE: u8 = 1;
@@ -20,7 +20,7 @@ const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 
 /// Writes the payload of a number of any type.
-pub fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonFault> {
+pub fn payload(out: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonError> {
     match kind {
         kind::DOUBLE => double(out, f64::from_le_bytes(fixed(value)?)),
         kind::INT32 => double(out, f64::from(i32::from_le_bytes(fixed(value)?))),

@@ -2,7 +2,7 @@
 
 use headwater_model::limits;
 
-use super::{BsonFault, Element, elements};
+use super::{BsonError, Element, elements};
 
 /// An empty document.
 pub const EMPTY_DOCUMENT: [u8; 5] = [5, 0, 0, 0, 0];
@@ -22,11 +22,11 @@ impl Writer {
     }
 
     /// Ends the document.
-    pub fn end(self, out: &mut Vec<u8>) -> Result<(), BsonFault> {
+    pub fn end(self, out: &mut Vec<u8>) -> Result<(), BsonError> {
         out.push(0);
         let length = out.len() - self.0;
         if length > limits::BSON_MAX_BYTES {
-            return Err(BsonFault::TooLarge(length));
+            return Err(BsonError::TooLarge(length));
         }
         out[self.0..self.0 + 4].copy_from_slice(&(length as u32).to_le_bytes());
         Ok(())
@@ -66,7 +66,7 @@ pub fn decimal(mut number: usize, digits: &mut [u8; 20]) -> &[u8] {
 }
 
 /// A copy of the document with only the elements for which `keep` returns true.
-pub fn filtered(document: &[u8], mut keep: impl FnMut(&Element<'_>) -> bool) -> Result<Vec<u8>, BsonFault> {
+pub fn filtered(document: &[u8], mut keep: impl FnMut(&Element<'_>) -> bool) -> Result<Vec<u8>, BsonError> {
     let mut out = Vec::with_capacity(document.len());
     let writer = Writer::begin(&mut out);
     for each in elements(document) {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::{CappedOrder, Change, ChangeBody, Record};
 use crate::diff::NameOrder;
-use crate::raw::{self, BsonFault};
+use crate::raw::{self, BsonError};
 
 /// The tag before a document of a collection that is not capped.
 pub const DOCUMENT: u8 = 1;
@@ -31,7 +31,7 @@ const HAS_UPSERT: u8 = 0b1000;
 
 /// Bytes are not a record. Their block passed its checksum, so a newer version wrote them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecordFault {
+pub enum RecordError {
     /// A tag or flag that does not exist.
     #[error("unknown record tag {0:#04x}: the store was written by a newer version")]
     Tag(u8),
@@ -40,7 +40,7 @@ pub enum RecordFault {
     Length(usize),
     /// A document within is broken.
     #[error("a record has no valid document: {0}")]
-    Bson(#[from] BsonFault),
+    Bson(#[from] BsonError),
 }
 
 impl Record {
@@ -68,12 +68,12 @@ impl Record {
     }
 
     /// Decodes a record; its documents are copies.
-    pub fn decode(bytes: &[u8]) -> Result<Record, RecordFault> {
+    pub fn decode(bytes: &[u8]) -> Result<Record, RecordError> {
         Record::decode_shared(&Bytes::copy_from_slice(bytes))
     }
 
     /// Decodes a record; its documents are slices of `bytes` and keep that alive.
-    pub fn decode_shared(bytes: &Bytes) -> Result<Record, RecordFault> {
+    pub fn decode_shared(bytes: &Bytes) -> Result<Record, RecordError> {
         let mut rest = Reader { all: bytes, at: 0 };
         let record = match rest.byte()? {
             DOCUMENT => Record::Document {
@@ -97,12 +97,12 @@ impl Record {
                         .collect::<Result<_, _>>()?,
                 )
             }
-            tag => return Err(RecordFault::Tag(tag)),
+            tag => return Err(RecordError::Tag(tag)),
         };
         if rest.at == bytes.len() {
             Ok(record)
         } else {
-            Err(RecordFault::Length(bytes.len()))
+            Err(RecordError::Length(bytes.len()))
         }
     }
 }
@@ -131,10 +131,10 @@ impl Change {
         out.extend_from_slice(self.upsert.as_deref().unwrap_or(&[]));
     }
 
-    fn decode(rest: &mut Reader<'_>) -> Result<Change, RecordFault> {
+    fn decode(rest: &mut Reader<'_>) -> Result<Change, RecordError> {
         let flags = rest.byte()?;
         if flags & !(BODY | HAS_PLACE | HAS_UPSERT) != 0 {
-            return Err(RecordFault::Tag(flags));
+            return Err(RecordError::Tag(flags));
         }
         let document = rest.document()?;
         let body = match flags & BODY {
@@ -165,28 +165,28 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], RecordFault> {
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], RecordError> {
         let taken = self
             .all
             .get(self.at..self.at + N)
             .and_then(|bytes| bytes.try_into().ok());
         self.at += N;
-        taken.ok_or(RecordFault::Length(self.all.len()))
+        taken.ok_or(RecordError::Length(self.all.len()))
     }
 
-    fn byte(&mut self) -> Result<u8, RecordFault> {
+    fn byte(&mut self) -> Result<u8, RecordError> {
         self.take().map(|[byte]| byte)
     }
 
-    fn u32(&mut self) -> Result<u32, RecordFault> {
+    fn u32(&mut self) -> Result<u32, RecordError> {
         self.take().map(u32::from_le_bytes)
     }
 
-    fn u64(&mut self) -> Result<u64, RecordFault> {
+    fn u64(&mut self) -> Result<u64, RecordError> {
         self.take().map(u64::from_le_bytes)
     }
 
-    fn document(&mut self) -> Result<Bytes, RecordFault> {
+    fn document(&mut self) -> Result<Bytes, RecordError> {
         let (document, _) = raw::split_document(&self.all[self.at..])?;
         let start = self.at;
         self.at += document.len();

@@ -125,7 +125,7 @@ fn an_operator_without_a_definite_outcome_is_refused() {
     let body = extended(&serde_json::json!({"$inc": {"a": 1}}));
     assert_eq!(
         v1::check(&body, NameOrder::Numeric),
-        Err(headwater_oplog::diff::DiffFault::NotReplayable)
+        Err(headwater_oplog::diff::DiffError::NotReplayable)
     );
 }
 

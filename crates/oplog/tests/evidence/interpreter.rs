@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use headwater_model::{Optime, Ts};
-use headwater_oplog::diff::DiffFault;
-use headwater_oplog::{Effect, EntryFault, EntryProblem, Interpreter};
+use headwater_oplog::diff::DiffError;
+use headwater_oplog::{Effect, EntryError, EntryProblem, Interpreter};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ fn part(at: u32, term: i64, previous: u32, o: Value) -> Bytes {
     )
 }
 
-fn run(interpreter: &mut Interpreter, entry: &Bytes) -> Result<Vec<Effect>, EntryFault> {
+fn run(interpreter: &mut Interpreter, entry: &Bytes) -> Result<Vec<Effect>, EntryError> {
     let mut effects = Vec::new();
     let done = interpreter.interpret(entry, &mut effects);
     assert!(done.is_ok() || effects.is_empty(), "a fault leaves nothing behind");
@@ -52,7 +52,7 @@ fn at(ordinal: u32) -> Optime {
 
 #[test]
 fn what_is_not_known_stops_the_stream_at_that_entry() {
-    let fault = |what| EntryFault {
+    let fault = |what| EntryError {
         at: at(7),
         version: "6.0.5".parse().unwrap(),
         what,
@@ -72,7 +72,7 @@ fn what_is_not_known_stops_the_stream_at_that_entry() {
     );
     assert!(matches!(
         import,
-        Err(EntryFault {
+        Err(EntryError {
             what: EntryProblem::OutsideData(_),
             ..
         })
@@ -89,7 +89,7 @@ fn an_apply_ops_that_fails_half_way_has_no_effect_at_all() {
     let entry = envelope(7, 1, json!({"op": "c", "o": {"applyOps": [insert(1), push]}}));
     let mut effects = Vec::new();
     let fault = interpreter().interpret(&entry, &mut effects).unwrap_err();
-    assert_eq!(fault.what, EntryProblem::Update(DiffFault::NotReplayable));
+    assert_eq!(fault.what, EntryProblem::Update(DiffError::NotReplayable));
     assert_eq!(effects, []);
 }
 

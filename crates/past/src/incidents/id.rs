@@ -16,7 +16,7 @@ use std::str::FromStr;
 use bytes::Buf;
 use crc_fast::{CrcAlgorithm, Digest};
 use headwater_model::{Namespace, Ts, limits};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 
 use crate::replay::Event;
@@ -300,14 +300,14 @@ impl fmt::Display for IncidentId {
 }
 
 impl FromStr for IncidentId {
-    type Err = Refusal;
+    type Err = RequestError;
 
-    fn from_str(text: &str) -> Result<IncidentId, Refusal> {
+    fn from_str(text: &str) -> Result<IncidentId, RequestError> {
         let digit = |byte: u8| DIGITS.iter().position(|digit| *digit == byte.to_ascii_lowercase());
         let digits: Option<Vec<u8>> = text.trim().bytes().map(|byte| Some(digit(byte)? as u8)).collect();
         let id = digits.and_then(|digits| IncidentId::decode(&regrouped(&digits, 5, 8)[..digits.len() * 5 / 8]));
         id.ok_or_else(|| {
-            Refusal::invalid("--incident is not the id of an incident; copy it whole from `headwater changes`")
+            RequestError::invalid("--incident is not the id of an incident; copy it whole from `headwater changes`")
         })
     }
 }

@@ -6,7 +6,7 @@ use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, UndoView};
 use headwater_restore::load::create::making;
@@ -25,13 +25,13 @@ use crate::writer::{Outcome, Purpose, Session};
 impl UndoPlan {
     /// Requires that the collections of the server have the UUIDs of the backup. If the plan has only dropped
     /// collections, any other one is asked.
-    pub async fn check(&self, live: &LiveDatabase, out: &Lines) -> Result<(), Refusal> {
+    pub async fn check(&self, live: &LiveDatabase, out: &Lines) -> Result<(), RequestError> {
         let other = |name: &str| {
             let message = format!(
                 "the server at --to-uri does not have the {name} of this backup; pass the address of the source, or \
                  run the command again if a collection was created or dropped just now"
             );
-            Err(Refusal::new(RefusalKind::Conflict, message))
+            Err(RequestError::new(RequestErrorKind::Conflict, message))
         };
         let fates = self
             .catalog
@@ -85,7 +85,7 @@ impl UndoPlan {
         is_alone: &(dyn Fn() -> bool + Sync),
         view: &mut UndoView,
         out: &Lines,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let (live, features) = (session.live, session.features);
         let mut undoing = Undoing {
             intent,
@@ -100,7 +100,7 @@ impl UndoPlan {
         self.writes.carry_out(session, &mut undoing).await?;
         for action in &self.catalog.last {
             match action.run(live, features).await {
-                Err(refusal) if refusal.kind == RefusalKind::Conflict => {
+                Err(refusal) if refusal.kind == RequestErrorKind::Conflict => {
                     undoing.view.definition_conflicts += 1;
                     undoing
                         .view
@@ -118,7 +118,7 @@ impl UndoPlan {
 }
 
 impl Action {
-    async fn run(&self, live: &LiveDatabase, features: Features) -> Result<(), Refusal> {
+    async fn run(&self, live: &LiveDatabase, features: Features) -> Result<(), RequestError> {
         let (db, mut command) = self.command(features);
         command.insert("writeConcern", majority());
         let reply = live.target.try_run(db, &command).await;
@@ -179,7 +179,12 @@ impl Purpose for Undoing<'_> {
         conflict.map_or(Ok(wanted), Err)
     }
 
-    async fn record(&mut self, name: &Namespace, write: &Write, outcome: Outcome<Conflict>) -> Result<(), Refusal> {
+    async fn record(
+        &mut self,
+        name: &Namespace,
+        write: &Write,
+        outcome: Outcome<Conflict>,
+    ) -> Result<(), RequestError> {
         let conflict = match outcome {
             Outcome::Written => {
                 self.view.written += 1;
@@ -202,7 +207,7 @@ impl Purpose for Undoing<'_> {
             .await
     }
 
-    async fn report(&mut self) -> Result<(), Refusal> {
+    async fn report(&mut self) -> Result<(), RequestError> {
         self.out.send(PastLine::Undo(Box::new(self.view.clone()))).await
     }
 }

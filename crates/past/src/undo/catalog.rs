@@ -14,7 +14,7 @@ use headwater_head::Count;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::Operation;
 use headwater_restore::definitions;
 use headwater_restore::materialize::described;
@@ -117,7 +117,7 @@ impl CatalogPlan {
         histories: &Histories,
         start: &Dataset,
         end: &Dataset,
-    ) -> Result<CatalogPlan, Refusal> {
+    ) -> Result<CatalogPlan, RequestError> {
         let mut history: Vec<_> = survey.definitions.iter().collect();
         history.sort_by_key(|(event, _)| event.at);
         let mut planner = Planner {
@@ -150,7 +150,7 @@ impl CatalogPlan {
     }
 
     /// The existing collections that get documents.
-    pub fn names(&self) -> Result<Namespaces, Refusal> {
+    pub fn names(&self) -> Result<Namespaces, RequestError> {
         named(self.fates.values().flatten().flat_map(|fate| &fate.known_as))
     }
 }
@@ -197,11 +197,11 @@ impl<'a> Planner<'a> {
     }
 
     /// A collection as it is after the renames of this plan.
-    fn present(&self, uuid: CollectionUuid) -> Result<Option<PointInTimeCollection>, Refusal> {
+    fn present(&self, uuid: CollectionUuid) -> Result<Option<PointInTimeCollection>, RequestError> {
         let Some(found) = self.at_end.get(&uuid).and_then(|name| self.end.definition(name)) else {
             return Ok(None);
         };
-        let found = described(found, Count::default()).map_err(Refusal::internal)?;
+        let found = described(found, Count::default()).map_err(RequestError::internal)?;
         Ok(Some(PointInTimeCollection {
             namespace: self.names[&uuid].clone(),
             ..found
@@ -319,7 +319,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn drops(&mut self) -> Result<(), Refusal> {
+    fn drops(&mut self) -> Result<(), RequestError> {
         let mut by_name: BTreeMap<&Namespace, Vec<&Event>> = BTreeMap::new();
         for event in self.selected(Operation::Drop) {
             if self.plan.fates.insert(event.collection, None).is_none() {
@@ -342,7 +342,7 @@ impl<'a> Planner<'a> {
             .try_for_each(|(name, drops)| self.bring_back(name, &drops))
     }
 
-    fn bring_back(&mut self, name: &Namespace, drops: &[&'a Event]) -> Result<(), Refusal> {
+    fn bring_back(&mut self, name: &Namespace, drops: &[&'a Event]) -> Result<(), RequestError> {
         let (uuid, holder) = (drops[0].collection, self.holder(name));
         let old = before(drops[0])?;
         let present = holder.map(|uuid| self.present(uuid)).transpose()?.flatten();
@@ -491,7 +491,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Decides about the collections that have no fate yet.
-    fn documents(&mut self, histories: &Histories) -> Result<(), Refusal> {
+    fn documents(&mut self, histories: &Histories) -> Result<(), RequestError> {
         let at_start = self.start.names_by_uuid();
         for (uuid, trail) in &histories.trails {
             let first = &trail.names[0];
@@ -499,7 +499,7 @@ impl<'a> Planner<'a> {
                 let message = format!(
                     "{first} was resharded or moved after --since, so its changes cannot be followed; choose a later --since"
                 );
-                return Err(Refusal::new(RefusalKind::NotRestorable, message));
+                return Err(RequestError::new(RequestErrorKind::NotRestorable, message));
             }
             if self.plan.fates.contains_key(uuid) {
                 continue;
@@ -531,7 +531,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Builds dropped indexes again. Whatever would remove or change something is left to a person.
-    fn others(&mut self) -> Result<(), Refusal> {
+    fn others(&mut self) -> Result<(), RequestError> {
         use Operation::{Create, CreateIndex, DropIndex, Modify};
         let mut dropped = Vec::new();
         for event in [DropIndex, CreateIndex, Modify, Create]
@@ -597,9 +597,9 @@ fn handle(name: &Namespace) -> String {
     format!("db.getSiblingDB({db}).getCollection({collection})")
 }
 
-fn before(event: &Event) -> Result<&PointInTimeCollection, Refusal> {
+fn before(event: &Event) -> Result<&PointInTimeCollection, RequestError> {
     let before = event.redefined().and_then(|it| it.before.as_ref());
-    before.ok_or_else(|| Refusal::internal(format!("the definition of {} cannot be read", event.namespace)))
+    before.ok_or_else(|| RequestError::internal(format!("the definition of {} cannot be read", event.namespace)))
 }
 
 fn name_of(index: &Document) -> String {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use headwater_model::Ts;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::ConflictKind;
 
@@ -88,7 +88,7 @@ impl<'a> Course<'a> {
     }
 
     /// Follows changes that became visible together.
-    pub fn commit(&mut self, steps: Vec<Step>) -> Result<(), Refusal> {
+    pub fn commit(&mut self, steps: Vec<Step>) -> Result<(), RequestError> {
         let mut steps = in_order(steps, self.present.is_some()).into_iter().peekable();
         while let Some(step) = steps.next() {
             let (mut after, mut is_candidate, mut entries) =
@@ -118,7 +118,7 @@ impl<'a> Course<'a> {
         Ok(())
     }
 
-    fn after(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, Refusal> {
+    fn after(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, RequestError> {
         self.is_ambiguous |= before.is_some() == (step.operation == Operation::Insert);
         let after = step.apply(&before)?;
         self.sample = self.sample.take().or_else(|| after.clone());

@@ -21,7 +21,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::undo::{Preference, UndoRequest};
 
 use super::replay::Origin;
@@ -49,15 +49,15 @@ pub struct Intent {
 
 impl Intent {
     /// Checks a request before anything is read.
-    pub fn new(request: &UndoRequest) -> Result<Intent, Refusal> {
+    pub fn new(request: &UndoRequest) -> Result<Intent, RequestError> {
         let is_invalid = |path: &&String| path.split('.').any(str::is_empty) || path.split('.').next() == Some("_id");
         if let Some(path) = request.counters.iter().chain(&request.keep_fields).find(is_invalid) {
-            return Err(Refusal::invalid(format!(
+            return Err(RequestError::invalid(format!(
                 "{path:?} is not the path of a mutable field; use a path such as stats.logins"
             )));
         }
         if request.prefer.is_none() && !request.ids.is_empty() {
-            return Err(Refusal::invalid("--id needs --prefer; --filter selects documents"));
+            return Err(RequestError::invalid("--id needs --prefer; --filter selects documents"));
         }
         Ok(Intent {
             selector: Selector::new(&request.selection)?,

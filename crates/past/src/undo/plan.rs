@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, UndoConflict, UndoView};
 use headwater_query::KeyRange;
@@ -62,7 +62,7 @@ impl UndoPlan {
         [start, end]: [&Dataset; 2],
         replacements: &BTreeMap<Ts, Dataset>,
         scratch: &Arc<dyn Blocks>,
-    ) -> Result<UndoPlan, Refusal> {
+    ) -> Result<UndoPlan, RequestError> {
         let selected = survey.definitions.iter().filter(|(_, is_selected)| *is_selected);
         let mut draft = Draft {
             survey: &*survey,
@@ -97,7 +97,7 @@ impl UndoPlan {
         if draft.view.changes == 0 {
             let message =
                 "no change is selected; `headwater changes` takes the same options, and shows what they select";
-            return Err(Refusal::new(RefusalKind::Conflict, message));
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let filtered = draft.filtered;
         let mut plan = draft.finish(end, scratch).await?;
@@ -114,7 +114,7 @@ impl UndoPlan {
     }
 
     /// Sends the times, the warnings, the conflicts and the counts.
-    pub async fn announce(&self, out: &Lines) -> Result<(), Refusal> {
+    pub async fn announce(&self, out: &Lines) -> Result<(), RequestError> {
         out.send(PastLine::From(self.since.into())).await?;
         out.send(PastLine::To(self.until.into())).await?;
         for remark in self.catalog.remarks.iter().chain(&self.writes.remarks) {
@@ -123,7 +123,7 @@ impl UndoPlan {
         let mut conflicts = self.conflicts.read();
         while let Some((_, row)) = conflicts.next().await? {
             out.send(PastLine::Conflict(
-                serde_json::from_slice(&row).map_err(Refusal::internal)?,
+                serde_json::from_slice(&row).map_err(RequestError::internal)?,
             ))
             .await?;
         }
@@ -166,7 +166,7 @@ impl Draft<'_> {
         (start, name): (&Dataset, Option<&Namespace>),
         end: &Dataset,
         reader: &mut Reader<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let destination = self
             .planner
             .destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
@@ -239,7 +239,7 @@ impl Draft<'_> {
         }
     }
 
-    async fn document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), Refusal> {
+    async fn document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), RequestError> {
         if !self.names.contains(&fate.name) {
             self.names.insert(fate.name.clone());
         }
@@ -256,7 +256,7 @@ impl Draft<'_> {
         }
         if self.transactions.len() + self.ties.edges() / 2 > limits::WRITE_DEPENDENCIES_MAX {
             let most = limits::WRITE_DEPENDENCIES_MAX;
-            return Err(Refusal::invalid(format!(
+            return Err(RequestError::invalid(format!(
                 "the selected transactions changed more than {most} documents; undo shorter time ranges, the latest \
                  first"
             )));
@@ -295,7 +295,7 @@ impl Draft<'_> {
         }
     }
 
-    async fn write(&mut self, write: &Write, is_merged: bool) -> Result<(), Refusal> {
+    async fn write(&mut self, write: &Write, is_merged: bool) -> Result<(), RequestError> {
         self.view.write += 1;
         self.view.merged += u64::from(is_merged);
         if !self.has_clear_example && self.view.write <= EXAMPLE_CANDIDATES {
@@ -308,9 +308,12 @@ impl Draft<'_> {
         self.planner.add(write).await
     }
 
-    async fn list(&mut self, conflict: UndoConflict) -> Result<(), Refusal> {
+    async fn list(&mut self, conflict: UndoConflict) -> Result<(), RequestError> {
         self.conflicts
-            .push(Vec::new(), serde_json::to_vec(&conflict).map_err(Refusal::internal)?)
+            .push(
+                Vec::new(),
+                serde_json::to_vec(&conflict).map_err(RequestError::internal)?,
+            )
             .await
     }
 
@@ -330,7 +333,7 @@ impl Draft<'_> {
         }
     }
 
-    async fn finish(mut self, end: &Dataset, scratch: &Arc<dyn Blocks>) -> Result<UndoPlan, Refusal> {
+    async fn finish(mut self, end: &Dataset, scratch: &Arc<dyn Blocks>) -> Result<UndoPlan, RequestError> {
         let mut held_back = BTreeSet::new();
         self.ties.reach(self.tied_conflicts.iter().copied(), &mut held_back);
         let tied = std::mem::replace(&mut self.tied, Spool::new(scratch)).finish();
@@ -429,7 +432,7 @@ pub(super) async fn follow(
     mut reader: Option<&mut Reader<'_>>,
     drops: &[Dropped],
     replacements: &[Option<Bytes>],
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let mut drops = drops.iter().zip(replacements).peekable();
     while let Some(reader) = &mut reader {
         let steps = reader.next_commit().await?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::{CollectionUuid, Ts, limits};
 use headwater_oplog::raw;
 use headwater_oplog::record::Record;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use super::Intent;
 use super::leftovers::{Findings, Leftovers};
@@ -68,7 +68,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Takes a change of any collection.
-    pub async fn add(&mut self, event: Event, member: u32, journal: &mut Journal) -> Result<(), Refusal> {
+    pub async fn add(&mut self, event: Event, member: u32, journal: &mut Journal) -> Result<(), RequestError> {
         // A cluster keeps its routing tables and its operations in `config`.
         if event.namespace.db == "config" {
             if let ("collections", Detail::Document(_, Record::Document { doc, .. })) =

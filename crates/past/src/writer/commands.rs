@@ -4,7 +4,7 @@ use bson::{Bson, RawDocumentBuf, doc};
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::raw;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::definitions;
 use headwater_restore::load::batch;
 use headwater_restore::load::batch::Verb;
@@ -26,7 +26,7 @@ pub(super) struct Command {
 
 /// Joins neighbouring statements of one kind, and plain updates into one statement. A router takes a change of the shard key only
 /// alone.
-pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result<Vec<Command>, Refusal> {
+pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result<Vec<Command>, RequestError> {
     let (mut commands, mut rest) = (Vec::<Command>::new(), writes);
     while let Some(write) = rest.first() {
         let (destination, to, mut bytes) = (write.destination, &destinations[write.destination], 0);
@@ -86,19 +86,21 @@ pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result
     Ok(commands)
 }
 
-pub(super) fn id_of(document: &[u8]) -> Result<Bson, Refusal> {
-    raw::id_of(document).map(definitions::value).map_err(Refusal::internal)
+pub(super) fn id_of(document: &[u8]) -> Result<Bson, RequestError> {
+    raw::id_of(document)
+        .map(definitions::value)
+        .map_err(RequestError::internal)
 }
 
 /// The query that finds a document on its shard.
-fn query(to: &Destination, document: &[u8]) -> Result<RawDocumentBuf, Refusal> {
+fn query(to: &Destination, document: &[u8]) -> Result<RawDocumentBuf, RequestError> {
     // Only a plain value gets the server's shortcut for `_id`, but a document could be taken for operators.
     let mut query = match id_of(document)? {
         id @ Bson::Document(_) => doc! { "_id": { "$eq": id } },
         id => doc! { "_id": id },
     };
     if let Some(chunks) = &to.chunks {
-        query.extend(chunks.key().conditions(document).map_err(Refusal::internal)?);
+        query.extend(chunks.key().conditions(document).map_err(RequestError::internal)?);
     }
-    definitions::encode(&query).map_err(Refusal::internal)
+    definitions::encode(&query).map_err(RequestError::internal)
 }

@@ -18,14 +18,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use tokio::time::Instant;
 
 use super::spool::{Sorted, Spool};
 pub use plan::Writes;
 use plan::{Tried, Unit, Write, sequence};
 pub use session::Session;
-use session::{Found, Setback};
+use session::{Found, TransactionError};
 
 /// The pause after a failed attempt is this, times the attempts so far: half a second in all, longer than most transactions.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -61,16 +61,20 @@ pub(super) trait Purpose: Send + Sync {
         name: &Namespace,
         write: &Write,
         outcome: Outcome<Self::Conflict>,
-    ) -> impl Future<Output = Result<(), Refusal>> + Send;
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Reports the progress after a batch.
-    fn report(&mut self) -> impl Future<Output = Result<(), Refusal>> + Send;
+    fn report(&mut self) -> impl Future<Output = Result<(), RequestError>> + Send;
 }
 
 impl Writes {
     /// Carries out the writes. Those that the server rejects are tried again while others succeed, since the plan does not
     /// know every value that a unique index takes for equal.
-    pub(super) async fn carry_out(&self, session: &mut Session<'_>, purpose: &mut impl Purpose) -> Result<(), Refusal> {
+    pub(super) async fn carry_out(
+        &self,
+        session: &mut Session<'_>,
+        purpose: &mut impl Purpose,
+    ) -> Result<(), RequestError> {
         let (mut rejected, mut is_last) = (None, false);
         loop {
             let mut round = Round {
@@ -101,7 +105,7 @@ impl Round<'_> {
         units: &Sorted,
         session: &mut Session<'_>,
         purpose: &mut impl Purpose,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         let (mut rows, mut waiting) = (units.read(), VecDeque::new());
         let (mut most, mut contended, mut failed) = (limits::WRITE_BATCH_FIRST_DOCUMENTS, 0, 0);
         loop {
@@ -137,20 +141,22 @@ impl Round<'_> {
                     (count.min(most) / 2).max(1)
                 }
             };
-            if let Err(Setback::Rejected(_, Some(number))) = &attempt {
+            if let Err(TransactionError::Rejected(_, Some(number))) = &attempt {
                 let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != *number));
                 waiting = others.chain(waiting).collect();
             }
-            contended += u32::from(batch.len() == 1 && matches!(attempt, Err(Setback::Contended)));
-            failed += u32::from(matches!(attempt, Err(Setback::Transient(_))));
+            contended += u32::from(batch.len() == 1 && matches!(attempt, Err(TransactionError::Contended)));
+            failed += u32::from(matches!(attempt, Err(TransactionError::Transient(_))));
             let outcomes = match (attempt, &batch[..]) {
                 (Ok(outcomes), _) => outcomes,
-                (Err(Setback::Fatal(refusal)), _) => return Err(refusal),
-                (Err(Setback::Transient(refusal)), _) if failed == limits::WRITE_ATTEMPTS => return Err(refusal),
-                (Err(Setback::Contended), _) if contended == limits::WRITE_ATTEMPTS => {
+                (Err(TransactionError::Fatal(refusal)), _) => return Err(refusal),
+                (Err(TransactionError::Transient(refusal)), _) if failed == limits::WRITE_ATTEMPTS => {
+                    return Err(refusal);
+                }
+                (Err(TransactionError::Contended), _) if contended == limits::WRITE_ATTEMPTS => {
                     (0..count).map(|_| Outcome::Busy).collect()
                 }
-                (Err(Setback::Rejected(reason, _)), [unit]) => self.reject(unit, &reason).await?,
+                (Err(TransactionError::Rejected(reason, _)), [unit]) => self.reject(unit, &reason).await?,
                 (Err(_), _) => {
                     waiting = batch.into_iter().chain(waiting).collect();
                     tokio::time::sleep(PAUSE * (contended + failed)).await;
@@ -167,7 +173,7 @@ impl Round<'_> {
         batch: &[Unit],
         outcomes: Vec<Outcome<P::Conflict>>,
         purpose: &mut P,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestError> {
         for (write, outcome) in writes_of(batch).into_iter().zip(outcomes) {
             self.has_written |= matches!(outcome, Outcome::Written);
             purpose
@@ -183,7 +189,7 @@ impl Round<'_> {
         batch: &mut Vec<Unit>,
         session: &mut Session<'_>,
         purpose: &mut impl Purpose,
-    ) -> Result<Option<Vec<Unit>>, Refusal> {
+    ) -> Result<Option<Vec<Unit>>, RequestError> {
         let destinations = &self.writes.destinations;
         if batch.iter().any(|unit| unit.plain_insert(destinations).is_none()) {
             return Ok(None);
@@ -207,7 +213,7 @@ impl Round<'_> {
     }
 
     /// The outcomes of a rejected unit: none yet, if another round follows.
-    async fn reject<C>(&mut self, unit: &Unit, reason: &str) -> Result<Vec<Outcome<C>>, Refusal> {
+    async fn reject<C>(&mut self, unit: &Unit, reason: &str) -> Result<Vec<Outcome<C>>, RequestError> {
         let Some(again) = &mut self.rejected else {
             return Ok(unit
                 .writes
@@ -226,7 +232,7 @@ impl Round<'_> {
         batch: &[Unit],
         session: &mut Session<'_>,
         purpose: &P,
-    ) -> Result<Vec<Outcome<P::Conflict>>, Setback> {
+    ) -> Result<Vec<Outcome<P::Conflict>>, TransactionError> {
         let destinations = &self.writes.destinations;
         session.begin().await?;
         let found = session.read(&writes_of(batch), destinations).await?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{Namespace, limits};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::load::batch::{Verb, has_empty_timestamp};
 use headwater_restore::routing::Table;
 use headwater_store::blocks::Blocks;
@@ -174,7 +174,7 @@ impl Planner {
         &self.destinations[write.destination].name
     }
 
-    pub async fn add(&mut self, write: &Write) -> Result<(), Refusal> {
+    pub async fn add(&mut self, write: &Write) -> Result<(), RequestError> {
         if self.givers.len() < limits::WRITE_DEPENDENCIES_MAX {
             let (gives, _) = write.moves(&self.destinations);
             self.givers.extend(gives.into_iter().map(|value| (value, write.number)));
@@ -183,7 +183,7 @@ impl Planner {
     }
 
     /// Orders the writes. `needs` ties those that belong into one transaction.
-    pub async fn finish(self, mut needs: Graph) -> Result<Writes, Refusal> {
+    pub async fn finish(self, mut needs: Graph) -> Result<Writes, RequestError> {
         let Planner {
             scratch,
             destinations,
@@ -219,7 +219,7 @@ impl Planner {
 }
 
 impl Writes {
-    async fn in_units(&self, needs: Graph) -> Result<Sorted, Refusal> {
+    async fn in_units(&self, needs: Graph) -> Result<Sorted, RequestError> {
         let mut places = BTreeMap::new();
         for (level, members) in needs.components() {
             let unit = members.get(1).copied();
@@ -237,7 +237,7 @@ impl Writes {
         Ok(units.finish())
     }
 
-    async fn remarks(&self) -> Result<Vec<String>, Refusal> {
+    async fn remarks(&self) -> Result<Vec<String>, RequestError> {
         let (mut rows, mut remarks, mut previous) = (self.units.read(), BTreeSet::new(), Bytes::new());
         while let Some(Unit { key, writes, .. }) = Unit::read(&mut rows).await? {
             if key == previous {
@@ -285,7 +285,7 @@ impl Unit {
     }
 
     /// The next unit, or as much of it as fits into a transaction.
-    pub async fn read(rows: &mut Rows<'_>) -> Result<Option<Unit>, Refusal> {
+    pub async fn read(rows: &mut Rows<'_>) -> Result<Option<Unit>, RequestError> {
         let Some(key) = rows.peek().await?.cloned() else {
             return Ok(None);
         };

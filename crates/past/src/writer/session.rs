@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_mongo::message;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::definitions;
 use headwater_restore::load::batch;
 use headwater_restore::load::data_collection::DataCollection;
@@ -30,7 +30,7 @@ const OF_DOCUMENTS: [i32; 4] = [FAILED_VALIDATION, 257, 388, code::DUPLICATE_KEY
 const OF_BYPASSING: [i32; 3] = [code::UNAUTHORIZED, code::BAD_VALUE, 72];
 
 /// Why a transaction has not committed.
-pub(super) enum Setback {
+pub(super) enum TransactionError {
     /// An application wrote one of its documents.
     Contended,
     /// The server rejected one of its documents, for this reason. Most replies also show the number of its write.
@@ -38,13 +38,13 @@ pub(super) enum Setback {
     /// A validator rejected a document, or the server rejected bypassing it. The next attempt differs.
     Validated,
     /// Another attempt may succeed, as after an election.
-    Transient(Refusal),
-    Fatal(Refusal),
+    Transient(RequestError),
+    Fatal(RequestError),
 }
 
-impl From<Refusal> for Setback {
-    fn from(refusal: Refusal) -> Setback {
-        Setback::Fatal(refusal)
+impl From<RequestError> for TransactionError {
+    fn from(refusal: RequestError) -> TransactionError {
+        TransactionError::Fatal(refusal)
     }
 }
 
@@ -66,7 +66,7 @@ pub struct Session<'a> {
 
 impl<'a> Session<'a> {
     /// Starts a session; nothing is written yet.
-    pub async fn start(live: &'a LiveDatabase) -> Result<Session<'a>, Refusal> {
+    pub async fn start(live: &'a LiveDatabase) -> Result<Session<'a>, RequestError> {
         let driver = async { live.target.client().await?.start_session().await }.await;
         let driver = driver.map_err(|error| live.refusal("a session", &error))?;
         let id = match driver.id().get("id") {
@@ -75,7 +75,7 @@ impl<'a> Session<'a> {
         };
         Ok(Session {
             live,
-            run: RunId::of(id.ok_or_else(|| Refusal::internal("the session has no UUID"))?),
+            run: RunId::of(id.ok_or_else(|| RequestError::internal("the session has no UUID"))?),
             features: Features::of(&live.target.about().await.map_err(|fault| live.explained(fault))?),
             driver,
             number: 0,
@@ -83,7 +83,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    pub(super) async fn begin(&mut self) -> Result<(), Setback> {
+    pub(super) async fn begin(&mut self) -> Result<(), TransactionError> {
         let concern = WriteConcern::builder()
             .w(Acknowledgment::Majority)
             .w_timeout(MAJORITY_WITHIN)
@@ -129,7 +129,7 @@ impl<'a> Session<'a> {
     }
 
     /// The driver repeats a commit once. If its result is still unknown, the run stops, and the next one finds it in the oplog.
-    pub(super) async fn commit(&mut self) -> Result<(), Setback> {
+    pub(super) async fn commit(&mut self) -> Result<(), TransactionError> {
         let committed = self.driver.commit_transaction().await;
         committed.map_err(|error| self.setback("a commit", &error))
     }
@@ -141,7 +141,11 @@ impl<'a> Session<'a> {
 
     /// Reads the documents of writes. It asks all shards, since an application may have changed a shard key. The collation
     /// stays that of the collection, because only that can use the index, so the keys are compared here.
-    pub(super) async fn read(&mut self, writes: &[&Write], destinations: &[Destination]) -> Result<Found, Setback> {
+    pub(super) async fn read(
+        &mut self,
+        writes: &[&Write],
+        destinations: &[Destination],
+    ) -> Result<Found, TransactionError> {
         let (mut ids, mut found) = (BTreeMap::<usize, Vec<Bson>>::new(), Found::new());
         for write in writes {
             ids.entry(write.destination).or_default().push(id_of(write.document())?);
@@ -151,10 +155,10 @@ impl<'a> Session<'a> {
             let find =
                 doc! { "find": &name.coll, "batchSize": ids.len() as i32 + 1, "filter": { "_id": { "$in": ids } } };
             let documents = self
-                .find(&name.db, definitions::encode(&find).map_err(Refusal::internal)?)
+                .find(&name.db, definitions::encode(&find).map_err(RequestError::internal)?)
                 .await;
             for document in documents.map_err(|error| self.setback(&format!("reading {name}"), &error))? {
-                let key = DocumentKey::of_document(&document).map_err(Refusal::internal)?;
+                let key = DocumentKey::of_document(&document).map_err(RequestError::internal)?;
                 found.entry((destination, key)).or_default().push(document);
             }
         }
@@ -175,10 +179,14 @@ impl<'a> Session<'a> {
     }
 
     /// Sends writes in their order.
-    pub(super) async fn write(&mut self, writes: &[Write], destinations: &[Destination]) -> Result<(), Setback> {
+    pub(super) async fn write(
+        &mut self,
+        writes: &[Write],
+        destinations: &[Destination],
+    ) -> Result<(), TransactionError> {
         for command in commands(writes, destinations)? {
             let to = self.collection(&destinations[command.destination]);
-            let raw = batch::in_transaction(&to, command.verb, &command.statements).map_err(Refusal::internal)?;
+            let raw = batch::in_transaction(&to, command.verb, &command.statements).map_err(RequestError::internal)?;
             let database = self.driver.client().database(&to.name.db);
             let reply = database.run_raw_command(raw).session(&mut self.driver).await;
             let failure = match &reply {
@@ -193,19 +201,19 @@ impl<'a> Session<'a> {
             };
             if let Some(bypass) = bypass {
                 self.bypasses.insert(to.name, bypass);
-                return Err(Setback::Validated);
+                return Err(TransactionError::Validated);
             }
             let reply = reply.map_err(|error| match is_unreadable(&error) {
-                true => Setback::Rejected(
+                true => TransactionError::Rejected(
                     "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
                     None,
                 ),
                 false => self.setback(&format!("writing to {}", to.name), &error),
             });
             match reply.and_then(|reply| check(&reply, &command)) {
-                Err(Setback::Rejected(reason, number)) if failure == Some(FAILED_VALIDATION) => {
+                Err(TransactionError::Rejected(reason, number)) if failure == Some(FAILED_VALIDATION) => {
                     let fix = "a user with the right bypassDocumentValidation, as in the role dbAdmin, can write it";
-                    return Err(Setback::Rejected(format!("{reason}; {fix}"), number));
+                    return Err(TransactionError::Rejected(format!("{reason}; {fix}"), number));
                 }
                 outcome => outcome?,
             }
@@ -213,14 +221,16 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn setback(&self, what: &str, error: &Error) -> Setback {
+    fn setback(&self, what: &str, error: &Error) -> TransactionError {
         match error_code(error) {
-            Some(WRITE_CONFLICT) => Setback::Contended,
-            Some(code) if OF_DOCUMENTS.contains(&code) => Setback::Rejected(message::plain(&error.to_string()), None),
-            _ if error.contains_label(TRANSIENT_TRANSACTION_ERROR) => {
-                Setback::Transient(self.live.refusal(what, error))
+            Some(WRITE_CONFLICT) => TransactionError::Contended,
+            Some(code) if OF_DOCUMENTS.contains(&code) => {
+                TransactionError::Rejected(message::plain(&error.to_string()), None)
             }
-            _ => Setback::Fatal(self.live.refusal(what, error)),
+            _ if error.contains_label(TRANSIENT_TRANSACTION_ERROR) => {
+                TransactionError::Transient(self.live.refusal(what, error))
+            }
+            _ => TransactionError::Fatal(self.live.refusal(what, error)),
         }
     }
 }
@@ -235,16 +245,16 @@ fn written(reply: &Document) -> Option<usize> {
 }
 
 /// Requires that every statement has written its documents.
-fn check(reply: &Document, command: &Command) -> Result<(), Setback> {
+fn check(reply: &Document, command: &Command) -> Result<(), TransactionError> {
     if let Some(error) = first_error(reply) {
         let reason = error.get_str("errmsg").unwrap_or_default().to_owned();
         return Err(match error.get_i32("code").unwrap_or_default() {
-            WRITE_CONFLICT => Setback::Contended,
-            code::WRITES_BLOCKED => Setback::Fatal(Refusal::new(RefusalKind::Conflict, reason)),
+            WRITE_CONFLICT => TransactionError::Contended,
+            code::WRITES_BLOCKED => TransactionError::Fatal(RequestError::new(RequestErrorKind::Conflict, reason)),
             code if code::PASSING.contains(&code) || code::OF_THE_PLACE.contains(&code) => {
-                Setback::Transient(Refusal::new(RefusalKind::Unavailable, reason))
+                TransactionError::Transient(RequestError::new(RequestErrorKind::Unavailable, reason))
             }
-            _ => Setback::Rejected(
+            _ => TransactionError::Rejected(
                 reason,
                 error
                     .get_i32("index")
@@ -255,6 +265,9 @@ fn check(reply: &Document, command: &Command) -> Result<(), Setback> {
     }
     match written(reply) == Some(command.documents) {
         true => Ok(()),
-        false => Err(Setback::Rejected("the write matched no document".to_owned(), None)),
+        false => Err(TransactionError::Rejected(
+            "the write matched no document".to_owned(),
+            None,
+        )),
     }
 }

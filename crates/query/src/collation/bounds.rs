@@ -11,11 +11,11 @@ use crate::error::{QueryError, Result};
 pub struct Bounds {
     pub low: DocumentKey,
     /// `None` if `low` is the key.
-    pub doubt: Option<Box<Doubt>>,
+    pub doubt: Option<Box<KeyBounds>>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Doubt {
+pub struct KeyBounds {
     pub high: DocumentKey,
     /// The key under the simple collation. Values that are equal there are equal under all.
     pub simple: DocumentKey,

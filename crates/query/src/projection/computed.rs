@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonFault, Element, kind};
+use headwater_oplog::raw::{self, BsonError, Element, kind};
 use headwater_oplog::validate;
 
 use crate::error::{Result, at_most, invalid, quoted};
@@ -83,7 +83,7 @@ impl Computed {
 
     fn nested(&self, node: &Node, value: &Value, scope: &mut Scope<'_>, depth: usize) -> Result<Value> {
         if depth >= limits::BSON_MAX_DEPTH {
-            return Err(BsonFault::TooDeep.into());
+            return Err(BsonError::TooDeep.into());
         }
         let present = match value.kind {
             kind::ARRAY => {

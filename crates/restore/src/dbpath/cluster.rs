@@ -7,7 +7,7 @@ use headwater_dbpath::{Seed, derived_id};
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Namespace, Ts};
 use headwater_protocol::admin::ClusterHosts;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use super::Sender;
 use super::contents::{Compatibility, Contents, Documents, id_of, version_row, versions};
@@ -17,7 +17,7 @@ use crate::rebuild::settle::{CARDINALITY, NO_PLACEMENT_HISTORY};
 use crate::rebuild::tables::{Change, TABLES};
 use crate::rebuild::{OldCluster, identity};
 use crate::reconcile::{Written, reconcile};
-use crate::source::SourceFault;
+use crate::source::SourceError;
 
 /// What all directories agree on, also if separate commands write them.
 struct Cluster<'a> {
@@ -32,7 +32,7 @@ struct Cluster<'a> {
 
 impl Sender {
     /// Sends the directories of a cluster. `config` is the name of the config servers' replica set.
-    pub async fn cluster(&mut self, old: &OldCluster, config: &str, new: &ClusterHosts) -> Result<(), Refusal> {
+    pub async fn cluster(&mut self, old: &OldCluster, config: &str, new: &ClusterHosts) -> Result<(), RequestError> {
         let routing = &old.catalog.routing;
         let shard_of = |member: &str| {
             routing
@@ -91,7 +91,7 @@ impl Sender {
 }
 
 impl Cluster<'_> {
-    async fn member(&self, shard: &str, seed: Seed) -> Result<Contents<'_>, SourceFault> {
+    async fn member(&self, shard: &str, seed: Seed) -> Result<Contents<'_>, SourceError> {
         let (catalog, config) = (&self.old.catalog, &*self.old.catalog.config);
         let mut contents = Contents::new(Some(seed.clone()), &self.compatibility)?;
         if let Some((owned, chosen)) = self.old.shards.iter().find(|(owned, _)| owned.shard() == shard) {

@@ -14,7 +14,7 @@ use crate::load::{compatible, never_expiring};
 use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
 use crate::rebuild::tables::TableRows;
 use crate::reconcile::Written;
-use crate::source::{PointInTimeCollection, Source, SourceFault};
+use crate::source::{PointInTimeCollection, Source, SourceError};
 
 pub(super) fn versions() -> Namespace {
     Namespace::new("admin", "system.version")
@@ -25,7 +25,7 @@ pub(super) fn id_of(row: &Document) -> &str {
 }
 
 /// The document of `admin.system.version` with this `_id`.
-pub(super) async fn version_row(source: &dyn Source, id: &str) -> Result<Option<Document>, SourceFault> {
+pub(super) async fn version_row(source: &dyn Source, id: &str) -> Result<Option<Document>, SourceError> {
     Ok(rows(source, &versions())
         .await?
         .into_iter()
@@ -41,7 +41,7 @@ pub(super) struct Compatibility {
 }
 
 impl Compatibility {
-    pub async fn of(source: &dyn Source) -> Result<Compatibility, SourceFault> {
+    pub async fn of(source: &dyn Source) -> Result<Compatibility, SourceError> {
         let row = version_row(source, "featureCompatibilityVersion").await?;
         let field = |name: &str| row.as_ref()?.get_str(name).ok();
         let version = field("version").unwrap_or("unknown");
@@ -69,12 +69,12 @@ pub(super) struct Contents<'a> {
     pub written: Written,
 }
 
-fn encoded(of: &Namespace, document: &Document) -> Result<RawDocumentBuf, SourceFault> {
-    definitions::encode(document).map_err(|detail| SourceFault::malformed(of, detail))
+fn encoded(of: &Namespace, document: &Document) -> Result<RawDocumentBuf, SourceError> {
+    definitions::encode(document).map_err(|detail| SourceError::malformed(of, detail))
 }
 
 impl<'a> Contents<'a> {
-    pub fn new(seed: Option<Seed>, compatibility: &'a Compatibility) -> Result<Self, SourceFault> {
+    pub fn new(seed: Option<Seed>, compatibility: &'a Compatibility) -> Result<Self, SourceError> {
         let mut contents = Contents {
             seed,
             compatibility,
@@ -92,7 +92,7 @@ impl<'a> Contents<'a> {
         name: Namespace,
         data: &PointInTimeCollection,
         documents: Documents<'a>,
-    ) -> Result<(), SourceFault> {
+    ) -> Result<(), SourceError> {
         // No server checks what it finds in its catalog.
         let (mut options, _) = Features::of_release(self.compatibility.release).options(&data.options, &name);
         options.remove("uuid");
@@ -116,7 +116,7 @@ impl<'a> Contents<'a> {
     }
 
     /// Adds documents to a collection that is made for this directory.
-    pub fn add_rows(&mut self, name: &Namespace, rows: impl IntoIterator<Item = Document>) -> Result<(), SourceFault> {
+    pub fn add_rows(&mut self, name: &Namespace, rows: impl IntoIterator<Item = Document>) -> Result<(), SourceError> {
         let salt = self.seed.as_ref().map_or("", |seed| &seed.name).as_bytes();
         for row in rows {
             let new = || {
@@ -128,7 +128,7 @@ impl<'a> Contents<'a> {
             match self.collections.entry(name.clone()).or_insert_with(new) {
                 (_, Documents::Made(made)) => made.push(encoded(name, &row)?),
                 _ => {
-                    return Err(SourceFault::malformed(
+                    return Err(SourceError::malformed(
                         name,
                         "a restored collection has this name, which the server reserves",
                     ));
@@ -144,7 +144,7 @@ impl<'a> Contents<'a> {
         source: &'a dyn Source,
         chosen: &'a Chosen,
         has_view: &(dyn Fn(&Namespace) -> bool + Sync),
-    ) -> Result<(), SourceFault> {
+    ) -> Result<(), SourceError> {
         for item in &chosen.items {
             let (to, views) = (&item.to, Namespace::new(&item.to.db, "system.views"));
             match (&item.kind, &item.data) {
@@ -169,7 +169,7 @@ impl<'a> Contents<'a> {
     }
 
     /// Adds the settings in a collection of `config`, without those that would stop the new servers.
-    pub async fn add_settings(&mut self, source: &dyn Source, name: &Namespace) -> Result<(), SourceFault> {
+    pub async fn add_settings(&mut self, source: &dyn Source, name: &Namespace) -> Result<(), SourceError> {
         let set = Acknowledgers::untagged(self.seed.as_ref().map_or(1, |seed| seed.members.len()));
         self.written.add(name);
         for row in rows(source, name).await? {
@@ -187,13 +187,13 @@ impl<'a> Contents<'a> {
     }
 }
 
-fn view_of_series(name: &Namespace, options: &Document) -> Result<Option<Document>, SourceFault> {
+fn view_of_series(name: &Namespace, options: &Document) -> Result<Option<Document>, SourceError> {
     let form = SeriesForm::Buckets { has_view: true };
     let series =
-        converted(encoded(name, options)?.as_bytes(), name, form).map_err(|e| SourceFault::malformed(name, e))?;
+        converted(encoded(name, options)?.as_bytes(), name, form).map_err(|e| SourceError::malformed(name, e))?;
     series
         .view
         .map(|view| definitions::decode(&view))
         .transpose()
-        .map_err(|e| SourceFault::malformed(name, e))
+        .map_err(|e| SourceError::malformed(name, e))
 }

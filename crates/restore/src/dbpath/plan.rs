@@ -12,7 +12,7 @@ use crate::definitions;
 use crate::load::index_of;
 use crate::naming::Chosen;
 use crate::routing::Routing;
-use crate::source::{Source, SourceFault};
+use crate::source::{Source, SourceError};
 
 /// Checks the names and addresses of the new servers, which no server checks before it has the data.
 pub fn check(topology: &Topology) -> Result<(), String> {
@@ -104,7 +104,7 @@ pub fn renamed_sets<'a>(routing: &'a Routing, new: &'a ClusterHosts) -> impl Ite
 }
 
 /// Adds to a plan which servers fit, and which indexes they have to build.
-pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePlanView) -> Result<(), SourceFault> {
+pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePlanView) -> Result<(), SourceError> {
     let compatibility = Compatibility::of(source).await?.text;
     view.remarks.push(match servers_for(&compatibility) {
         Ok(servers) => format!("MongoDB {} starts on this directory", servers.join(" or ")),

@@ -9,13 +9,13 @@ use futures::{SinkExt, Stream, StreamExt};
 use headwater_dbpath::stream::{self, Batcher, Directory};
 use headwater_dbpath::{Definition, Seed, term_after};
 use headwater_protocol::admin::{Position, Topology};
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 
 use super::contents::{Compatibility, Contents, Documents};
 use crate::accounts::is_given;
 use crate::naming::{Chosen, Item};
 use crate::reconcile::reconcile;
-use crate::source::{Row, Rows, Source, SourceFault};
+use crate::source::{Row, Rows, Source, SourceError};
 
 /// Collections whose first documents are read at once, so that small ones do not each wait for a bucket. A capped one
 /// holds up to 64 MiB.
@@ -52,7 +52,7 @@ struct Opened<'a> {
     accounts: Option<&'a Item>,
 }
 
-async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened<'_>, SourceFault> {
+async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened<'_>, SourceError> {
     let (mut batch, mut accounts) = (Vec::new(), None);
     let mut rest: Option<Box<dyn Rows>> = match documents {
         Documents::Item(source, item) => {
@@ -105,7 +105,12 @@ impl Sender {
     }
 
     /// Sends the directory of a standalone server or of a replica set.
-    pub async fn single(&mut self, source: &dyn Source, chosen: &Chosen, topology: &Topology) -> Result<(), Refusal> {
+    pub async fn single(
+        &mut self,
+        source: &dyn Source,
+        chosen: &Chosen,
+        topology: &Topology,
+    ) -> Result<(), RequestError> {
         let seed = match topology {
             Topology::ReplicaSet(set) => Some(Seed {
                 name: set.name.clone(),
@@ -123,7 +128,7 @@ impl Sender {
     }
 
     /// Sends a directory. Each has all search indexes of the plan, since they belong to no member.
-    pub(super) async fn directory(&mut self, contents: Contents<'_>, plan: &Chosen) -> Result<(), Refusal> {
+    pub(super) async fn directory(&mut self, contents: Contents<'_>, plan: &Chosen) -> Result<(), RequestError> {
         let search_indexes = Some(&plan.search_indexes).filter(|all| !all.is_empty());
         let directory = Directory {
             compatibility: contents.compatibility.text.clone(),
@@ -133,9 +138,9 @@ impl Sender {
             search_indexes: search_indexes
                 .map(serde_json::to_string)
                 .transpose()
-                .map_err(Refusal::internal)?,
+                .map_err(RequestError::internal)?,
         };
-        self.send(stream::directory(&directory).map_err(Refusal::internal)?)
+        self.send(stream::directory(&directory).map_err(RequestError::internal)?)
             .await?;
         let mut waiting = contents.collections;
         while !waiting.is_empty() {
@@ -150,7 +155,7 @@ impl Sender {
         Ok(())
     }
 
-    async fn collection(&mut self, mut opened: Opened<'_>) -> Result<(), Refusal> {
+    async fn collection(&mut self, mut opened: Opened<'_>) -> Result<(), RequestError> {
         self.send(stream::collection(&opened.definition)).await?;
         let mut batcher = Batcher::default();
         while !opened.batch.is_empty() {
@@ -167,12 +172,12 @@ impl Sender {
         }
     }
 
-    async fn send(&mut self, frame: Bytes) -> Result<(), Refusal> {
-        self.frames.send(frame).await.map_err(Refusal::internal)
+    async fn send(&mut self, frame: Bytes) -> Result<(), RequestError> {
+        self.frames.send(frame).await.map_err(RequestError::internal)
     }
 
     /// Ends the stream. Returns what is left out, and the remarks for the user.
-    pub async fn finish(mut self) -> Result<(Vec<String>, Vec<String>), Refusal> {
+    pub async fn finish(mut self) -> Result<(Vec<String>, Vec<String>), RequestError> {
         self.send(stream::end()).await?;
         Ok((self.left_out, self.remarks))
     }

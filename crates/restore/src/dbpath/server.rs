@@ -5,7 +5,7 @@ use headwater_dbpath::{Definition, Error};
 use headwater_oplog::raw::split_document;
 
 use crate::definitions;
-use crate::load::{LoadFault, Target};
+use crate::load::{LoadError, Target};
 use crate::naming::{Chosen, Selection, choose};
 use crate::source::PointInTimeCollection;
 
@@ -34,7 +34,7 @@ pub fn pending_indexes(mut file: &[u8]) -> Result<Chosen, Error> {
 
 /// Creates a user who can read all data and the state of the server, and change nothing. Then the server makes a checkpoint,
 /// so that it can be killed.
-pub async fn create_reader(target: &Target, user: &str, password: &str) -> Result<(), LoadFault> {
+pub async fn create_reader(target: &Target, user: &str, password: &str) -> Result<(), LoadError> {
     // mongodump also reads accounts and settings. The role `backup` would allow that, and some writes too.
     let reads = doc! { "resource": { "anyResource": true }, "actions": ["find", "listCollections", "listIndexes"] };
     let role =
@@ -50,7 +50,7 @@ pub async fn create_reader(target: &Target, user: &str, password: &str) -> Resul
 }
 
 /// How many queries the server has begun, and whether one runs.
-pub async fn queries(target: &Target) -> Result<(i64, bool), LoadFault> {
+pub async fn queries(target: &Target) -> Result<(i64, bool), LoadError> {
     const READS: [&str; 6] = ["find", "getMore", "aggregate", "count", "distinct", "mapReduce"];
     let status = target.run("admin", &doc! { "serverStatus": 1 }).await?;
     let commands = status

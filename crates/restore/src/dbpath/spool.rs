@@ -13,9 +13,9 @@ use headwater_model::CollectionUuid;
 use headwater_oplog::raw::split_document;
 
 use super::server::collection_of;
-use crate::load::{Cursor, LoadFault, Observer, Settings, Step, Target, load};
+use crate::load::{Cursor, LoadError, Observer, Settings, Step, Target, load};
 use crate::naming::{Selection, choose};
-use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault, views};
+use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError, views};
 
 /// The collections of a stream. The key of a row is where it ends in the file.
 pub struct Spool {
@@ -56,7 +56,7 @@ impl Spool {
     }
 
     /// Loads everything into an empty server, and returns what that has rejected. `progress` hears the step and the bytes.
-    pub async fn load(&self, target: &Target, progress: &(dyn Fn(&str, u64) + Sync)) -> Result<Vec<String>, LoadFault> {
+    pub async fn load(&self, target: &Target, progress: &(dyn Fn(&str, u64) + Sync)) -> Result<Vec<String>, LoadError> {
         let chosen = choose(self.collections(), views(self).await?.views, &Selection::default()).map_err(unreadable)?;
         let settings = Settings {
             allow_older_target: true,
@@ -70,8 +70,8 @@ impl Spool {
     }
 }
 
-fn unreadable(error: impl ToString) -> SourceFault {
-    SourceFault::Backup(error.to_string())
+fn unreadable(error: impl ToString) -> SourceError {
+    SourceError::Backup(error.to_string())
 }
 
 /// The observer of a load that is never resumed.
@@ -97,12 +97,12 @@ impl Source for Spool {
             .collect()
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let (_, places) = self
             .collections
             .iter()
             .find(|(one, _)| one.uuid == uuid)
-            .ok_or(SourceFault::Unknown(uuid))?;
+            .ok_or(SourceError::Unknown(uuid))?;
         let at = after
             .and_then(|key| key.first_chunk().copied())
             .map_or(0, u64::from_be_bytes);
@@ -122,7 +122,7 @@ struct SpooledRows<'a> {
 
 #[async_trait]
 impl Rows for SpooledRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let Some(place) = self.places.find(|place| place.end > self.at) else {
             return Ok(Vec::new());
         };

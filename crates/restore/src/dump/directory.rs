@@ -23,7 +23,7 @@ const BUFFER: usize = 256 << 10;
 
 /// Why the directory cannot be written.
 #[derive(Debug, thiserror::Error)]
-pub enum DirectoryFault {
+pub enum DirectoryError {
     /// A file or directory with this name exists.
     #[error("{0} already exists: choose another name, or remove it")]
     Exists(PathBuf),
@@ -59,8 +59,8 @@ pub enum DirectoryFault {
     },
 }
 
-fn io(path: &Path) -> impl FnOnce(std::io::Error) -> DirectoryFault + '_ {
-    |source| DirectoryFault::Io {
+fn io(path: &Path) -> impl FnOnce(std::io::Error) -> DirectoryError + '_ {
+    |source| DirectoryError::Io {
         path: path.to_owned(),
         source,
     }
@@ -72,8 +72,8 @@ pub fn file_mode(has_accounts: bool) -> u32 {
 }
 
 /// Checks whether a new directory can get the name `root`: it must be free, or that of an empty directory.
-pub fn check_root(root: &Path) -> Result<(), DirectoryFault> {
-    let fixed = |what| DirectoryFault::Fixed {
+pub fn check_root(root: &Path) -> Result<(), DirectoryError> {
+    let fixed = |what| DirectoryError::Fixed {
         path: root.to_owned(),
         what,
     };
@@ -85,12 +85,12 @@ pub fn check_root(root: &Path) -> Result<(), DirectoryFault> {
         return Ok(());
     };
     if !there.is_dir() {
-        return Err(DirectoryFault::Exists(root.to_owned()));
+        return Err(DirectoryError::Exists(root.to_owned()));
     }
     let mut entries = std::fs::read_dir(root).map_err(io(root))?;
     match entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)) {
         true => Ok(()),
-        false => Err(DirectoryFault::Exists(root.to_owned())),
+        false => Err(DirectoryError::Exists(root.to_owned())),
     }
 }
 
@@ -129,7 +129,7 @@ pub struct DirectoryWriter {
 
 impl DirectoryWriter {
     /// Creates the partial directory, if [`check_root`] allows it.
-    pub async fn create(root: &Path) -> Result<Self, DirectoryFault> {
+    pub async fn create(root: &Path) -> Result<Self, DirectoryError> {
         check_root(root)?;
         let partial = partial_of(root);
         fs::create_dir_all(parent(&partial))
@@ -143,13 +143,13 @@ impl DirectoryWriter {
                 unsynced: Vec::new(),
                 begun: BTreeSet::new(),
             }),
-            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => Err(DirectoryFault::Exists(partial)),
+            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => Err(DirectoryError::Exists(partial)),
             Err(e) => Err(io(&partial)(e)),
         }
     }
 
     /// Writes `prelude.json`, from which newer tools read the version of the source.
-    pub async fn prelude(&mut self, server_version: &str) -> Result<(), DirectoryFault> {
+    pub async fn prelude(&mut self, server_version: &str) -> Result<(), DirectoryError> {
         let text = serde_json::json!({
             "ServerVersion": server_version,
             "ToolVersion": concat!("headwater ", env!("CARGO_PKG_VERSION")),
@@ -161,26 +161,26 @@ impl DirectoryWriter {
     }
 
     /// Writes the metadata file of a collection or view.
-    pub async fn metadata(&mut self, namespace: &Namespace, text: &str) -> Result<(), DirectoryFault> {
+    pub async fn metadata(&mut self, namespace: &Namespace, text: &str) -> Result<(), DirectoryError> {
         let path = self.path(namespace, ".metadata.json")?;
         self.append_to(namespace, path.clone(), text.as_bytes()).await?;
         self.close_file(path).await
     }
 
     /// Appends documents. Empty `bytes` still create the file.
-    pub async fn documents(&mut self, namespace: &Namespace, bytes: &[u8]) -> Result<(), DirectoryFault> {
+    pub async fn documents(&mut self, namespace: &Namespace, bytes: &[u8]) -> Result<(), DirectoryError> {
         let path = self.path(namespace, ".bson")?;
         self.append_to(namespace, path, bytes).await
     }
 
     /// Closes the file of a collection, once all its documents were written.
-    pub async fn end(&mut self, namespace: &Namespace) -> Result<(), DirectoryFault> {
+    pub async fn end(&mut self, namespace: &Namespace) -> Result<(), DirectoryError> {
         let path = self.path(namespace, ".bson")?;
         self.close_file(path).await
     }
 
     /// Makes all files durable and gives the directory its final name.
-    pub async fn finish(mut self) -> Result<(), DirectoryFault> {
+    pub async fn finish(mut self) -> Result<(), DirectoryError> {
         while let Some(path) = self.open.keys().next().cloned() {
             self.close_file(path).await?;
         }
@@ -207,10 +207,10 @@ impl DirectoryWriter {
     }
 
     /// The path of a collection's file. Names come from an archive, so none may lead out of the directory.
-    fn path(&self, namespace: &Namespace, ending: &str) -> Result<PathBuf, DirectoryFault> {
+    fn path(&self, namespace: &Namespace, ending: &str) -> Result<PathBuf, DirectoryError> {
         let db = namespace.db.as_str();
         if db.is_empty() || db == "." || db == ".." || db.contains(['/', '\\', '\0']) {
-            return Err(DirectoryFault::Database(db.to_owned()));
+            return Err(DirectoryError::Database(db.to_owned()));
         }
         Ok(self
             .partial
@@ -218,7 +218,7 @@ impl DirectoryWriter {
             .join(format!("{}{ending}", file_name(&namespace.coll))))
     }
 
-    async fn append_to(&mut self, namespace: &Namespace, path: PathBuf, bytes: &[u8]) -> Result<(), DirectoryFault> {
+    async fn append_to(&mut self, namespace: &Namespace, path: PathBuf, bytes: &[u8]) -> Result<(), DirectoryError> {
         if !self.open.contains_key(&path) {
             if self.open.len() >= OPEN_MAX
                 && let Some(other) = self.open.keys().next().cloned()
@@ -239,7 +239,7 @@ impl DirectoryWriter {
                 .open(&path)
                 .await;
             let file = opened.map_err(|e| match e.kind() {
-                std::io::ErrorKind::AlreadyExists => DirectoryFault::Shared {
+                std::io::ErrorKind::AlreadyExists => DirectoryError::Shared {
                     namespace: namespace.clone(),
                     path: path.clone(),
                 },
@@ -253,7 +253,7 @@ impl DirectoryWriter {
         }
     }
 
-    async fn close_file(&mut self, path: PathBuf) -> Result<(), DirectoryFault> {
+    async fn close_file(&mut self, path: PathBuf) -> Result<(), DirectoryError> {
         let Some(mut file) = self.open.remove(&path) else {
             return Ok(());
         };
@@ -265,13 +265,13 @@ impl DirectoryWriter {
         Ok(())
     }
 
-    async fn sync_files(&mut self) -> Result<(), DirectoryFault> {
+    async fn sync_files(&mut self) -> Result<(), DirectoryError> {
         let sync = |(path, file): (PathBuf, File)| async move { file.sync_all().await.map_err(io(&path)) };
         try_join_all(self.unsynced.drain(..).map(sync)).await.map(drop)
     }
 }
 
-async fn sync_directory(path: &Path) -> Result<(), DirectoryFault> {
+async fn sync_directory(path: &Path) -> Result<(), DirectoryError> {
     File::open(path)
         .await
         .map_err(io(path))?

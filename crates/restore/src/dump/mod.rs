@@ -27,21 +27,21 @@ mod writer;
 use headwater_model::Namespace;
 
 pub use archive::{Entry, EntryType};
-pub use directory::{DirectoryFault, DirectoryWriter, check_root, file_mode, partial_of};
+pub use directory::{DirectoryError, DirectoryWriter, check_root, file_mode, partial_of};
 pub use expressible::expressible;
 pub use file_name::file_name;
-pub use parser::{ArchiveFault, ArchiveParser, Event};
-pub use to_directory::{ArchiveToDirectory, ExtractFault, Extracted};
+pub use parser::{ArchiveError, ArchiveParser, Event};
+pub use to_directory::{ArchiveToDirectory, ExtractError, Extracted};
 pub use writer::archive;
 
-use crate::source::SourceFault;
+use crate::source::SourceError;
 
 /// Why an export failed. What was written of it is incomplete and cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum DumpFault {
+pub enum DumpError {
     /// The backup cannot be read.
     #[error(transparent)]
-    Source(#[from] SourceFault),
+    Source(#[from] SourceError),
     /// A document is larger than any tool accepts in an archive.
     #[error(
         "{namespace} holds a document of {bytes} bytes, over the 16 MiB an archive may hold; leave the collection out or restore with --to-uri"

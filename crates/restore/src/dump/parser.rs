@@ -30,7 +30,7 @@ pub enum Event {
 
 /// The archive is invalid, damaged or incomplete.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ArchiveFault {
+pub enum ArchiveError {
     /// It does not begin like an archive.
     #[error("this is not a mongodump archive (a compressed one must be unpacked first)")]
     Magic,
@@ -100,7 +100,7 @@ impl ArchiveParser {
     }
 
     /// The next event; `None` if more bytes are needed. After an error the archive cannot be used.
-    pub fn next_event(&mut self) -> Result<Option<Event>, ArchiveFault> {
+    pub fn next_event(&mut self) -> Result<Option<Event>, ArchiveError> {
         loop {
             match self.state {
                 State::Magic => {
@@ -108,7 +108,7 @@ impl ArchiveParser {
                         return Ok(None);
                     }
                     if self.buffer[..4] != MAGIC.to_le_bytes() {
-                        return Err(ArchiveFault::Magic);
+                        return Err(ArchiveError::Magic);
                     }
                     self.advance(4);
                     self.state = State::Header;
@@ -175,11 +175,11 @@ impl ArchiveParser {
     }
 
     /// Call this at the end of the stream, after all events. Fails if the archive is incomplete.
-    pub fn finish(&self) -> Result<(), ArchiveFault> {
+    pub fn finish(&self) -> Result<(), ArchiveError> {
         match self.state {
             State::Finished if self.buffer.is_empty() => Ok(()),
             State::Finished => Err(self.malformed("there is more after the last namespace")),
-            _ => Err(ArchiveFault::Truncated {
+            _ => Err(ArchiveError::Truncated {
                 at: self.consumed + self.buffer.len() as u64,
                 open: self.entries.iter().filter(|e| !e.ended).count(),
                 all: self.entries.len(),
@@ -187,8 +187,8 @@ impl ArchiveParser {
         }
     }
 
-    fn malformed(&self, detail: impl Into<String>) -> ArchiveFault {
-        ArchiveFault::Malformed {
+    fn malformed(&self, detail: impl Into<String>) -> ArchiveError {
+        ArchiveError::Malformed {
             at: self.consumed,
             detail: detail.into(),
         }
@@ -208,7 +208,7 @@ impl ArchiveParser {
     }
 
     /// Takes a whole document from the buffer, after checking its length and its last byte.
-    fn document(&mut self, max: usize) -> Result<Option<Bytes>, ArchiveFault> {
+    fn document(&mut self, max: usize) -> Result<Option<Bytes>, ArchiveError> {
         let Some(len) = self.buffer.first_chunk::<4>().map(|b| u32::from_le_bytes(*b) as usize) else {
             return Ok(None);
         };
@@ -226,7 +226,7 @@ impl ArchiveParser {
         Ok(Some(document))
     }
 
-    fn header(&self, document: &[u8]) -> Result<String, ArchiveFault> {
+    fn header(&self, document: &[u8]) -> Result<String, ArchiveError> {
         let fields = ["concurrent_collections", "version", "server_version", "tool_version"];
         let [_, version, server_version, _] = self.fields(document, fields)?;
         match version.as_str() {
@@ -235,7 +235,7 @@ impl ArchiveParser {
         }
     }
 
-    fn entry(&mut self, document: &[u8]) -> Result<Entry, ArchiveFault> {
+    fn entry(&mut self, document: &[u8]) -> Result<Entry, ArchiveError> {
         let fields = ["db", "collection", "metadata", "size", "type"];
         let [db, collection, metadata, _, kind] = self.fields(document, fields)?;
         let entry = Entry {
@@ -257,7 +257,7 @@ impl ArchiveParser {
         Ok(entry)
     }
 
-    fn segment(&mut self, document: &[u8]) -> Result<State, ArchiveFault> {
+    fn segment(&mut self, document: &[u8]) -> Result<State, ArchiveError> {
         let [db, collection, end, crc] = self.fields(document, ["db", "collection", "EOF", "CRC"])?;
         let name = Namespace::new(self.text(db)?, self.text(collection)?);
         let n = self.by_name.get(&name).copied();
@@ -270,7 +270,7 @@ impl ArchiveParser {
             (RawBsonRef::Boolean(true), RawBsonRef::Int64(crc)) => {
                 let progress = &mut self.entries[n];
                 if progress.crc.finalize() as i64 != crc {
-                    return Err(ArchiveFault::Checksum { namespace: name });
+                    return Err(ArchiveError::Checksum { namespace: name });
                 }
                 progress.ended = true;
                 Ok(State::Ending(n))
@@ -284,7 +284,7 @@ impl ArchiveParser {
         &self,
         document: &'d [u8],
         names: [&str; N],
-    ) -> Result<[RawBsonRef<'d>; N], ArchiveFault> {
+    ) -> Result<[RawBsonRef<'d>; N], ArchiveError> {
         let wrong = || self.malformed(format!("fields other than {}", names.join(", ")));
         let document = RawDocument::from_bytes(document).map_err(|e| self.malformed(e.to_string()))?;
         let mut values = [RawBsonRef::Null; N];
@@ -306,7 +306,7 @@ impl ArchiveParser {
         }
     }
 
-    fn text<'d>(&self, value: RawBsonRef<'d>) -> Result<&'d str, ArchiveFault> {
+    fn text<'d>(&self, value: RawBsonRef<'d>) -> Result<&'d str, ArchiveError> {
         value.as_str().ok_or_else(|| self.malformed("a value is not a string"))
     }
 }

@@ -32,7 +32,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
         .block_on(future)
 }
 
-fn written(held: InMemoryCollections, chosen: Chosen) -> Result<Vec<u8>, DumpFault> {
+fn written(held: InMemoryCollections, chosen: Chosen) -> Result<Vec<u8>, DumpError> {
     run(async {
         let mut out = Vec::new();
         let mut chunks = std::pin::pin!(archive(Arc::new(held), Arc::new(chosen), "6.0.5", Arc::default()));
@@ -43,7 +43,7 @@ fn written(held: InMemoryCollections, chosen: Chosen) -> Result<Vec<u8>, DumpFau
     })
 }
 
-fn parsed(bytes: &[u8], chunk: usize) -> Result<Vec<Event>, ArchiveFault> {
+fn parsed(bytes: &[u8], chunk: usize) -> Result<Vec<Event>, ArchiveError> {
     let mut parser = ArchiveParser::default();
     let mut events = Vec::new();
     for chunk in bytes.chunks(chunk) {
@@ -160,7 +160,7 @@ fn a_flipped_bit_in_a_document_is_refused() {
         let mut damaged = whole.clone();
         damaged[at + bit / 8] ^= 1 << (bit % 8);
         assert!(
-            matches!(parsed(&damaged, 100), Err(ArchiveFault::Checksum { .. })),
+            matches!(parsed(&damaged, 100), Err(ArchiveError::Checksum { .. })),
             "bit {bit}"
         );
     }
@@ -207,7 +207,7 @@ fn hostile_archives_are_refused_without_taking_memory() {
         ),
     ] {
         let fault = parsed(&bytes, 3).unwrap_err();
-        assert!(!matches!(fault, ArchiveFault::Truncated { .. }), "{what}: {fault}");
+        assert!(!matches!(fault, ArchiveError::Truncated { .. }), "{what}: {fault}");
     }
 }
 
@@ -216,7 +216,7 @@ fn a_document_no_archive_takes_ends_the_stream_with_an_error() {
     let big = raw(doc! { "_id": 1, "x": "x".repeat(16 << 20) });
     let held = InMemoryCollections::default().with(collection("d.c", doc! {}), vec![big]);
     let chosen = choose_all(&held, vec![]);
-    assert!(matches!(written(held, chosen), Err(DumpFault::DocumentTooLarge { .. })));
+    assert!(matches!(written(held, chosen), Err(DumpError::DocumentTooLarge { .. })));
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn an_archive_becomes_a_dump_directory() {
 
     let truncated = run(extract(&bytes[..bytes.len() - 1])).unwrap_err();
     assert!(
-        matches!(truncated, ExtractFault::Archive(ArchiveFault::Truncated { .. })),
+        matches!(truncated, ExtractError::Archive(ArchiveError::Truncated { .. })),
         "{truncated}"
     );
     assert!(!root.exists(), "a truncated archive must not look complete");
@@ -286,7 +286,7 @@ fn an_archive_becomes_a_dump_directory() {
     }
     assert!(matches!(
         run(extract(&bytes)),
-        Err(ExtractFault::Directory(DirectoryFault::Exists(_)))
+        Err(ExtractError::Directory(DirectoryError::Exists(_)))
     ));
 }
 
@@ -302,7 +302,7 @@ fn a_directory_that_no_new_one_can_replace_is_refused_before_anything_is_written
     }
     for taken in [folder.path().to_owned(), at("file"), at("link")] {
         assert!(
-            matches!(check_root(&taken), Err(DirectoryFault::Exists(_))),
+            matches!(check_root(&taken), Err(DirectoryError::Exists(_))),
             "{taken:?}"
         );
     }
@@ -323,7 +323,7 @@ fn a_database_name_that_leads_out_of_the_directory_is_refused() {
             let mut writer = DirectoryWriter::create(&folder.path().join("dump")).await?;
             writer.documents(&Namespace::new(db, "c"), &[]).await
         });
-        assert!(matches!(refused, Err(DirectoryFault::Database(_))), "{db:?}");
+        assert!(matches!(refused, Err(DirectoryError::Database(_))), "{db:?}");
         std::fs::remove_dir_all(folder.path().join("dump.partial")).unwrap();
     }
 }

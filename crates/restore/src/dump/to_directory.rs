@@ -3,18 +3,18 @@
 use std::path::Path;
 
 use super::archive::{Entry, EntryType};
-use super::directory::{DirectoryFault, DirectoryWriter};
-use super::parser::{ArchiveFault, ArchiveParser, Event};
+use super::directory::{DirectoryError, DirectoryWriter};
+use super::parser::{ArchiveError, ArchiveParser, Event};
 
 /// Why the directory was not completed. What was written of it has the name `<root>.partial`.
 #[derive(Debug, thiserror::Error)]
-pub enum ExtractFault {
+pub enum ExtractError {
     /// The stream is not a complete archive.
     #[error(transparent)]
-    Archive(#[from] ArchiveFault),
+    Archive(#[from] ArchiveError),
     /// The directory cannot be written.
     #[error(transparent)]
-    Directory(#[from] DirectoryFault),
+    Directory(#[from] DirectoryError),
 }
 
 /// What was written.
@@ -38,7 +38,7 @@ pub struct ArchiveToDirectory {
 
 impl ArchiveToDirectory {
     /// Creates the partial directory, if [`check_root`](super::check_root) allows it.
-    pub async fn create(root: &Path) -> Result<Self, ExtractFault> {
+    pub async fn create(root: &Path) -> Result<Self, ExtractError> {
         Ok(ArchiveToDirectory {
             parser: ArchiveParser::default(),
             writer: DirectoryWriter::create(root).await?,
@@ -49,7 +49,7 @@ impl ArchiveToDirectory {
     }
 
     /// Processes the next bytes of the stream.
-    pub async fn write(&mut self, chunk: &[u8]) -> Result<(), ExtractFault> {
+    pub async fn write(&mut self, chunk: &[u8]) -> Result<(), ExtractError> {
         self.parser.push(chunk);
         while let Some(event) = self.parser.next_event()? {
             if !matches!(event, Event::Document(n, _) if n == self.run.0) {
@@ -60,7 +60,7 @@ impl ArchiveToDirectory {
         self.write_run().await
     }
 
-    async fn write_run(&mut self) -> Result<(), ExtractFault> {
+    async fn write_run(&mut self) -> Result<(), ExtractError> {
         let (n, documents) = &mut self.run;
         if !documents.is_empty() {
             self.writer.documents(&self.entries[*n].data_name(), documents).await?;
@@ -70,13 +70,13 @@ impl ArchiveToDirectory {
     }
 
     /// Call this at the end of the stream. The directory gets its name only now, and only if the archive was complete.
-    pub async fn finish(self) -> Result<Extracted, ExtractFault> {
+    pub async fn finish(self) -> Result<Extracted, ExtractError> {
         self.parser.finish()?;
         self.writer.finish().await?;
         Ok(self.done)
     }
 
-    async fn take(&mut self, event: Event) -> Result<(), ExtractFault> {
+    async fn take(&mut self, event: Event) -> Result<(), ExtractError> {
         match event {
             Event::Header { server_version } => self.writer.prelude(&server_version).await?,
             Event::Entry(entry) => {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::archive::{CRC, EntryType, FORMAT, MAGIC, TERMINATOR};
-use super::{DumpFault, metadata::metadata};
+use super::{DumpError, metadata::metadata};
 use crate::accounts::is_given;
 use crate::naming::{Chosen, Item, Kind};
 use crate::reconcile::Written;
@@ -40,7 +40,7 @@ pub fn archive(
     chosen: Arc<Chosen>,
     server_version: &str,
     written: Arc<Mutex<Written>>,
-) -> impl Stream<Item = Result<Bytes, DumpFault>> + Send + 'static {
+) -> impl Stream<Item = Result<Bytes, DumpError>> + Send + 'static {
     let (mut chunks, received) = mpsc::channel(1);
     let server_version = server_version.to_owned();
     let work = async move {
@@ -53,15 +53,15 @@ pub fn archive(
     stream::select(received, work.into_stream().filter_map(|()| future::ready(None)))
 }
 
-type Chunks = mpsc::Sender<Result<Bytes, DumpFault>>;
+type Chunks = mpsc::Sender<Result<Bytes, DumpError>>;
 
 enum Ended {
-    Fault(DumpFault),
+    Fault(DumpError),
     ReaderGone,
 }
 
-impl From<DumpFault> for Ended {
-    fn from(fault: DumpFault) -> Self {
+impl From<DumpError> for Ended {
+    fn from(fault: DumpError) -> Self {
         Ended::Fault(fault)
     }
 }
@@ -145,7 +145,7 @@ struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    async fn open(source: &'a dyn Source, item: &'a Item) -> Result<Self, DumpFault> {
+    async fn open(source: &'a dyn Source, item: &'a Item) -> Result<Self, DumpError> {
         let rows = match item.uuid() {
             Some(uuid) => Some(source.rows(uuid, None).await?),
             None => None,
@@ -161,7 +161,7 @@ impl<'a> Part<'a> {
 }
 
 /// The next segment of a collection, followed by the end of the namespace after the last one.
-async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpFault> {
+async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError> {
     let mut chunk = BytesMut::with_capacity(SEGMENT_TARGET + SEGMENT_TARGET / 8);
     header(&mut chunk, &part.name, None)?;
     let start = chunk.len();
@@ -174,7 +174,7 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpFault
         for row in batch.iter().filter(|row| is_given(part.item, &row.doc)) {
             if row.doc.len() > limits::DOCUMENT_MAX_BYTES {
                 let namespace = part.item.from.clone();
-                return Err(DumpFault::DocumentTooLarge {
+                return Err(DumpError::DocumentTooLarge {
                     namespace,
                     bytes: row.doc.len(),
                 });
@@ -198,7 +198,7 @@ fn is_of_accounts(item: &Item) -> bool {
     item.is_account() || item.kind == Kind::AuthSchema
 }
 
-fn prelude(items: &[&Item], server_version: &str) -> Result<Bytes, DumpFault> {
+fn prelude(items: &[&Item], server_version: &str) -> Result<Bytes, DumpError> {
     let mut out = BytesMut::new();
     out.put_u32_le(MAGIC);
     let concurrent = items.len().clamp(1, CONCURRENT) as i32;
@@ -211,7 +211,7 @@ fn prelude(items: &[&Item], server_version: &str) -> Result<Bytes, DumpFault> {
         let text = metadata(item);
         if text.len() > limits::DOCUMENT_MAX_BYTES / 2 {
             let detail = format!("{} bytes of metadata are too much for an archive", text.len());
-            return Err(DumpFault::Metadata {
+            return Err(DumpError::Metadata {
                 namespace: item.from.clone(),
                 detail,
             });
@@ -227,7 +227,7 @@ fn prelude(items: &[&Item], server_version: &str) -> Result<Bytes, DumpFault> {
 }
 
 /// Writes the header that starts a segment or, with a checksum, ends a namespace.
-fn header(out: &mut BytesMut, name: &Namespace, end: Option<u64>) -> Result<(), DumpFault> {
+fn header(out: &mut BytesMut, name: &Namespace, end: Option<u64>) -> Result<(), DumpError> {
     let crc = end.unwrap_or_default() as i64;
     let header = doc! { "db": &name.db, "collection": &name.coll, "EOF": end.is_some(), "CRC": crc };
     append(out, &header, name)?;
@@ -237,8 +237,8 @@ fn header(out: &mut BytesMut, name: &Namespace, end: Option<u64>) -> Result<(), 
     Ok(())
 }
 
-fn append(out: &mut BytesMut, document: &Document, namespace: &Namespace) -> Result<(), DumpFault> {
-    let fault = |e: bson::error::Error| DumpFault::Metadata {
+fn append(out: &mut BytesMut, document: &Document, namespace: &Namespace) -> Result<(), DumpError> {
+    let fault = |e: bson::error::Error| DumpError::Metadata {
         namespace: namespace.clone(),
         detail: e.to_string(),
     };

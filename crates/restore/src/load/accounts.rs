@@ -12,9 +12,9 @@ use headwater_model::Namespace;
 
 use super::data_collection::DataCollection;
 use super::target::majority;
-use super::{Load, LoadFault, Stage, batch};
+use super::{Load, LoadError, Stage, batch};
 use crate::naming::{Item, Kind};
-use crate::source::SourceFault;
+use crate::source::SourceError;
 
 /// The database in which servers store users and roles.
 const DATABASE: &str = "admin";
@@ -47,7 +47,7 @@ fn way(kind: &Kind) -> Option<Way> {
 
 impl Load<'_> {
     /// Restores roles and users.
-    pub(super) async fn accounts(&self) -> Result<(), LoadFault> {
+    pub(super) async fn accounts(&self) -> Result<(), LoadError> {
         // Roles come first, because a user can only have roles that exist.
         let roles = self.items.iter().filter(|(item, _)| item.kind == Kind::Roles);
         let users = self.items.iter().filter(|(item, _)| item.kind == Kind::Users);
@@ -81,7 +81,7 @@ impl Load<'_> {
     }
 
     /// The accounts that exist at the target, by database and name.
-    async fn known(&self, way: &Way, accounts: &[Bytes]) -> Result<BTreeSet<(String, String)>, LoadFault> {
+    async fn known(&self, way: &Way, accounts: &[Bytes]) -> Result<BTreeSet<(String, String)>, LoadError> {
         let mut known = BTreeSet::new();
         for some in accounts.chunks(1000) {
             let wanted = some.iter().filter_map(|account| identity(way, account));
@@ -103,11 +103,11 @@ impl Load<'_> {
         Ok(known)
     }
 
-    async fn merge(&self, item: &Item, way: &Way, accounts: &[Bytes]) -> Result<(), LoadFault> {
+    async fn merge(&self, item: &Item, way: &Way, accounts: &[Bytes]) -> Result<(), LoadError> {
         self.forget(way).await?;
         let passed_in = DataCollection::ordinary(Namespace::new(DATABASE, way.passed_in));
         for some in accounts.chunks(1000) {
-            let command = batch::insert(&passed_in, some).map_err(|e| SourceFault::malformed(&item.to, e))?;
+            let command = batch::insert(&passed_in, some).map_err(|e| SourceError::malformed(&item.to, e))?;
             let sent = self.target.run_raw(DATABASE, &command).await;
             sent.map_err(|e| self.target.fault(&format!("documents of {}", passed_in.name), &e))?;
         }
@@ -130,7 +130,7 @@ impl Load<'_> {
     }
 
     /// Drops the temporary collection, also one that an earlier attempt left.
-    async fn forget(&self, way: &Way) -> Result<(), LoadFault> {
+    async fn forget(&self, way: &Way) -> Result<(), LoadError> {
         self.drop_collection(&Namespace::new(DATABASE, way.passed_in)).await
     }
 }

@@ -11,7 +11,7 @@ use headwater_model::Namespace;
 
 use super::create::{self, CreatePlan, without_collation_version};
 use super::target::{ExistingItem, code, error_code, majority};
-use super::{Load, LoadFault, Stage};
+use super::{Load, LoadError, Stage};
 use crate::naming::{Item, Kind};
 
 /// How many `create` commands of an earlier attempt may still arrive and take the name.
@@ -19,7 +19,7 @@ const LATE_CREATES: u32 = 3;
 
 impl Load<'_> {
     /// Creates an item's collection, unless an earlier attempt did.
-    pub(super) async fn begin(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn begin(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         let Some(data) = &item.data else { return Ok(()) };
         let made = match self.ledger.stage(&item.to) {
             Some(Stage::Counted { uuid, .. }) => Some(uuid),
@@ -37,8 +37,8 @@ impl Load<'_> {
             self.drop_existing(item, making).await?;
             match self.create_as(item, making).await {
                 // An earlier attempt that was killed may have left a command on its way.
-                Err(LoadFault::Taken { .. }) if late > 0 => late -= 1,
-                Err(LoadFault::Definition { detail, .. }) => return self.leave_out(item, detail).await,
+                Err(LoadError::Taken { .. }) if late > 0 => late -= 1,
+                Err(LoadError::Definition { detail, .. }) => return self.leave_out(item, detail).await,
                 created => break created?,
             }
         }
@@ -58,7 +58,7 @@ impl Load<'_> {
 
     /// Whether the collection that an earlier attempt created still exists. A resumed load must not write into another one that
     /// took the name.
-    async fn continues(&self, item: &Item, making: &CreatePlan, made: Option<String>) -> Result<bool, LoadFault> {
+    async fn continues(&self, item: &Item, making: &CreatePlan, made: Option<String>) -> Result<bool, LoadError> {
         let there = self.there(item, &making.name).await?;
         // The cursor has no UUID if an older version saved it, or if the server does not report UUIDs.
         if made.is_none() || there.iter().any(|there| there.uuid == made) {
@@ -75,14 +75,14 @@ impl Load<'_> {
     }
 
     /// What has this name at the target, or that of the buckets which the item would have under it.
-    pub(super) async fn there(&self, item: &Item, name: &Namespace) -> Result<Vec<ExistingItem>, LoadFault> {
+    pub(super) async fn there(&self, item: &Item, name: &Namespace) -> Result<Vec<ExistingItem>, LoadError> {
         self.target
             .there(&name.db, &[&name.coll, &item.data_of(name).coll])
             .await
     }
 
     /// Records a collection or view that the target refuses, so that the load reports it at the end and restores everything else.
-    pub(super) async fn leave_out(&self, item: &Item, why: String) -> Result<(), LoadFault> {
+    pub(super) async fn leave_out(&self, item: &Item, why: String) -> Result<(), LoadError> {
         self.ledger.leave_out(item.to.to_string(), why);
         self.ledger
             .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
@@ -91,7 +91,7 @@ impl Load<'_> {
 
     /// The UUID of a collection that was just created. A `create` also succeeds if a collection with the same options exists: if
     /// it has documents, it is not ours.
-    async fn made(&self, item: &Item, making: &CreatePlan) -> Result<Option<String>, LoadFault> {
+    async fn made(&self, item: &Item, making: &CreatePlan) -> Result<Option<String>, LoadError> {
         let (there, data) = (self.there(item, &making.name).await?, &making.data);
         if self.target.is_empty(data).await? {
             Ok(there.into_iter().find_map(|there| there.uuid))
@@ -102,7 +102,7 @@ impl Load<'_> {
 
     /// Drops what has the name of `making`, if that is allowed. In a first attempt `create` itself refuses a name that is taken. A
     /// `create` with a UUID would instead rename the other collection, so the name is checked here.
-    pub(super) async fn drop_existing(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn drop_existing(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         if self.settings.drop {
             // This process may have been paused while another one took over the restore and finished it. Check ownership before
             // dropping anything.
@@ -125,7 +125,7 @@ impl Load<'_> {
     }
 
     /// Whether an earlier attempt created this. In doubt, anything with documents is not ours.
-    async fn is_ours(&self, item: &Item, making: &CreatePlan, there: &ExistingItem) -> Result<bool, LoadFault> {
+    async fn is_ours(&self, item: &Item, making: &CreatePlan, there: &ExistingItem) -> Result<bool, LoadError> {
         if !self.resumed {
             return Ok(false);
         }
@@ -155,7 +155,7 @@ impl Load<'_> {
     }
 
     /// Drops what has a name, and the buckets that the item would have under it.
-    pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadFault> {
+    pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadError> {
         self.drop_collection(name).await?;
         if *name == item.to {
             self.outcomes.record_absence(name);
@@ -167,7 +167,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    pub(super) async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadFault> {
+    pub(super) async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadError> {
         let command = doc! { "drop": &name.coll, "writeConcern": majority() };
         match self.target.try_run(&name.db, &command).await {
             Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
@@ -178,7 +178,7 @@ impl Load<'_> {
     }
 
     /// Creates a collection, with its original UUID if the settings ask for that.
-    async fn create_as(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    async fn create_as(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         let with_uuid = create::with_uuid(item, making, self.features).filter(|_| self.settings.keep_uuids);
         if let Some(mut command) = with_uuid {
             command.insert("writeConcern", majority());
@@ -191,7 +191,7 @@ impl Load<'_> {
     }
 
     /// Runs the `create` command of a plan. `name` is that of its item, for messages.
-    pub(super) async fn create(&self, name: &Namespace, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn create(&self, name: &Namespace, making: &CreatePlan) -> Result<(), LoadError> {
         let Some(create) = &making.create else { return Ok(()) };
         let mut command = create.clone();
         command.insert("writeConcern", majority());
@@ -199,13 +199,13 @@ impl Load<'_> {
     }
 
     /// Creates a collection. If the target refuses options that the documents do not need, creates it without them.
-    async fn create_with_what_it_takes(&self, name: &Namespace, command: &Document) -> Result<(), LoadFault> {
+    async fn create_with_what_it_takes(&self, name: &Namespace, command: &Document) -> Result<(), LoadError> {
         let (what, detail) = match self.run_ignoring_collation(name, command, "create").await {
-            Err(LoadFault::Definition { what, detail }) => (what, detail),
+            Err(LoadError::Definition { what, detail }) => (what, detail),
             created => return created.map(drop),
         };
         let Some((bare, without)) = create::bare(command) else {
-            return Err(LoadFault::Definition { what, detail });
+            return Err(LoadError::Definition { what, detail });
         };
         self.run_ignoring_collation(name, &bare, "create").await?;
         self.ledger
@@ -219,8 +219,8 @@ impl Load<'_> {
         name: &Namespace,
         command: &Document,
         what: &str,
-    ) -> Result<Document, LoadFault> {
-        let fault = |e: &mongodb::error::Error| self.definition_fault(&format!("{what} of {name}"), e);
+    ) -> Result<Document, LoadError> {
+        let fault = |e: &mongodb::error::Error| self.definition_error(&format!("{what} of {name}"), e);
         match (
             self.target.try_run(&name.db, command).await,
             without_collation_version(command),
@@ -245,8 +245,8 @@ fn stores(item: &Item, there: &ExistingItem) -> bool {
     }
 }
 
-pub(super) fn already_exists(name: &Namespace) -> LoadFault {
-    LoadFault::Taken {
+pub(super) fn already_exists(name: &Namespace) -> LoadError {
+    LoadError::Taken {
         what: format!("create of {name}"),
     }
 }

@@ -12,12 +12,12 @@ use super::create::CreatePlan;
 use super::cursor::{Arrived, Watermark};
 use super::data_collection::DataCollection;
 use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
-use super::{Load, LoadFault, Stage, advice};
+use super::{Load, LoadError, Stage, advice};
 use crate::naming::{Item, Kind};
-use crate::source::{PointInTimeCollection, Row, Rows, SourceFault};
+use crate::source::{PointInTimeCollection, Row, Rows, SourceError};
 
 impl Load<'_> {
-    pub(super) async fn documents(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn documents(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         // All collections were created before, so one in any other stage is already counted.
         let (Some(data), Some(Stage::Documents { uuid, .. })) = (&item.data, self.ledger.stage(&item.to)) else {
             return Ok(());
@@ -33,7 +33,7 @@ impl Load<'_> {
         item: &Item,
         data: &PointInTimeCollection,
         making: &CreatePlan,
-    ) -> Result<(u64, u64), LoadFault> {
+    ) -> Result<(u64, u64), LoadError> {
         let Some(Stage::Documents {
             after,
             documents,
@@ -44,7 +44,7 @@ impl Load<'_> {
             return Ok((0, 0));
         };
         let after = after.map(hex::decode).transpose();
-        let after = after.map_err(|e| LoadFault::Keep(format!("the cursor is damaged: {e}")))?;
+        let after = after.map_err(|e| LoadError::Keep(format!("the cursor is damaged: {e}")))?;
         let after = after.map(Bytes::from);
         let mut watermark = Watermark::new(after.clone(), documents, bytes, uuid);
         let rows = self.source.rows(data.uuid, after).await?;
@@ -91,10 +91,10 @@ impl Load<'_> {
         making: &CreatePlan,
         is_capped: bool,
         batch: Batch,
-    ) -> Result<Arrived, LoadFault> {
+    ) -> Result<Arrived, LoadError> {
         let to = &making.data;
         let name = &to.name;
-        let unusable = |e: bson::error::Error| SourceFault::malformed(name, e);
+        let unusable = |e: bson::error::Error| SourceError::malformed(name, e);
         let command = batch::insert(to, &batch.documents).map_err(unusable)?;
         let ours = self.resumed && !is_capped;
         let (mut reply, mut repeated) = self.insert(to, &batch, &command, ours).await?;
@@ -112,7 +112,7 @@ impl Load<'_> {
                     .target
                     .interrupted(&format!("{name} is restored again from its beginning: {detail}"));
             }
-            LoadFault::Refused {
+            LoadError::Refused {
                 what: format!("documents of {name}"),
                 detail: match item.kind {
                     Kind::TimeSeries => with_bucket(detail, &reply, &batch.documents),
@@ -122,7 +122,7 @@ impl Load<'_> {
         })?;
         let inserted = reply.get("n").and_then(number).unwrap_or_default();
         if inserted + duplicates != batch.documents.len() as u64 {
-            return Err(LoadFault::Count {
+            return Err(LoadError::Count {
                 to: name.clone(),
                 expected: batch.documents.len() as u64,
                 found: inserted,
@@ -134,7 +134,7 @@ impl Load<'_> {
                 let run = self.target.run_raw(&name.db, &command).await;
                 let (reply, _) = run.map_err(|e| self.target.fault(&format!("update of {name}"), &e))?;
                 if let Some(detail) = first_write_error(&reply) {
-                    return Err(LoadFault::Refused {
+                    return Err(LoadError::Refused {
                         what: format!("update of {name}"),
                         detail,
                     });
@@ -157,7 +157,7 @@ impl Load<'_> {
         batch: &Batch,
         command: &RawDocumentBuf,
         ours: bool,
-    ) -> Result<(Document, bool), LoadFault> {
+    ) -> Result<(Document, bool), LoadError> {
         match self.target.run_raw(&to.name.db, command).await {
             // The driver cannot read a message with truncated text of the user's. For inserts, only the message about a
             // duplicate key contains such text.
@@ -170,7 +170,7 @@ impl Load<'_> {
 
     /// Marks a time series, so that the target takes buckets in which a field has values of several types. Servers
     /// before 5.2 wrote such buckets.
-    async fn allow_mixed_schema(&self, series: &Namespace) -> Result<(), LoadFault> {
+    async fn allow_mixed_schema(&self, series: &Namespace) -> Result<(), LoadError> {
         let command = doc! {
             "collMod": &series.coll, "timeseriesBucketsMayHaveMixedSchemaData": true, "writeConcern": majority(),
         };
@@ -178,8 +178,8 @@ impl Load<'_> {
     }
 
     /// Counts the documents of a batch that are at the target, and returns the answer of an insert that had written them.
-    async fn found(&self, to: &DataCollection, batch: &Batch) -> Result<Document, LoadFault> {
-        let command = batch::count_there(to, &batch.documents).map_err(|e| SourceFault::malformed(&to.name, e))?;
+    async fn found(&self, to: &DataCollection, batch: &Batch) -> Result<Document, LoadError> {
+        let command = batch::count_there(to, &batch.documents).map_err(|e| SourceError::malformed(&to.name, e))?;
         let counted = self.target.run_raw(&to.name.db, &command).await;
         let (reply, _) = counted.map_err(|e| self.target.fault(&format!("aggregate of {}", to.name), &e))?;
         let first = first_batch(&reply).next().and_then(|counted| counted.get("n")).cloned();
@@ -188,7 +188,7 @@ impl Load<'_> {
 
     /// Compares the number of documents with the collection's statistics. If these differ, as they can after a crash of the
     /// target, counts the documents themselves.
-    async fn count(&self, to: &DataCollection, expected: u64) -> Result<(), LoadFault> {
+    async fn count(&self, to: &DataCollection, expected: u64) -> Result<(), LoadError> {
         let Namespace { db, coll } = &to.name;
         let reply = self.target.run(db, &to.reading(doc! { "count": coll })).await?;
         if reply.get("n").and_then(number) == Some(expected) {
@@ -205,7 +205,7 @@ impl Load<'_> {
         if found == expected {
             Ok(())
         } else {
-            Err(LoadFault::Count {
+            Err(LoadError::Count {
                 to: to.name.clone(),
                 expected,
                 found,
@@ -215,7 +215,7 @@ impl Load<'_> {
 }
 
 /// Groups rows into batches.
-fn batches<'a>(rows: Box<dyn Rows + 'a>) -> impl stream::Stream<Item = Result<Batch, SourceFault>> + 'a {
+fn batches<'a>(rows: Box<dyn Rows + 'a>) -> impl stream::Stream<Item = Result<Batch, SourceError>> + 'a {
     let start = (rows, Vec::<Row>::new().into_iter().peekable(), Batcher::default());
     stream::try_unfold(start, |(mut rows, mut waiting, mut batcher)| async move {
         loop {

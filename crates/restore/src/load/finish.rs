@@ -7,25 +7,25 @@ use headwater_model::Namespace;
 use super::compare::{Differences, differences};
 use super::create::{CreatePlan, compatible, index_of, never_expiring};
 use super::target::{code, error_code, majority};
-use super::{Load, LoadFault};
+use super::{Load, LoadError};
 use crate::accounts::is_given;
 use crate::naming::{Item, Kind};
 use crate::source::all_documents;
 use crate::timeseries;
 
 /// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
-pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadFault>>>(
+pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
     of: &Namespace,
     indexes: Vec<Document>,
     create: impl Fn(Vec<Document>) -> F,
     mut reject: impl FnMut(String, String),
-) -> Result<(), LoadFault> {
+) -> Result<(), LoadError> {
     let mut waiting = vec![&indexes[..]];
     while let Some(some @ [first, others @ ..]) = waiting.pop() {
         match create(some.to_vec()).await {
-            Err(LoadFault::Definition { detail, .. }) if others.is_empty() => reject(index_of(first, of), detail),
+            Err(LoadError::Definition { detail, .. }) if others.is_empty() => reject(index_of(first, of), detail),
             // A search by halves needs few scans of the documents.
-            Err(LoadFault::Definition { .. }) => waiting.extend([&some[some.len() / 2..], &some[..some.len() / 2]]),
+            Err(LoadError::Definition { .. }) => waiting.extend([&some[some.len() / 2..], &some[..some.len() / 2]]),
             other => other?,
         }
     }
@@ -34,14 +34,14 @@ pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadFault>>>(
 
 impl Load<'_> {
     /// Builds all indexes of a collection in one scan of its documents, without those that the target refuses.
-    pub(super) async fn indexes(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn indexes(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         let is_wanted = |index: &&Document| !self.ledger.is_left_out(&index_of(index, &item.to));
         let indexes = making.indexes.iter().filter(is_wanted).cloned().collect();
         let create = |some| self.create_indexes(&item.to, &making.name.coll, some);
         all_but_rejected(&item.to, indexes, create, |what, why| self.ledger.leave_out(what, why)).await
     }
 
-    async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: Vec<Document>) -> Result<(), LoadFault> {
+    async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: Vec<Document>) -> Result<(), LoadError> {
         let mut command = doc! { "createIndexes": coll, "indexes": indexes, "writeConcern": majority() };
         if self.survey.about.in_a_set {
             // The default waits for every voting member with data, so one that is down would block the build.
@@ -54,7 +54,7 @@ impl Load<'_> {
             Err(e) if error_code(&e) == Some(code::INDEX_OPTION) => {
                 _ = command.insert("ignoreUnknownIndexOptions", true)
             }
-            Err(e) => return Err(self.definition_fault(&format!("createIndexes of {to}"), &e)),
+            Err(e) => return Err(self.definition_error(&format!("createIndexes of {to}"), &e)),
         }
         self.run_ignoring_collation(to, &command, "createIndexes")
             .await
@@ -62,7 +62,7 @@ impl Load<'_> {
     }
 
     /// Sets the bounds and the expiry of a collection, which must not apply while documents are written.
-    pub(super) async fn limits(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn limits(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         for command in making.bounds.iter().chain(&making.expire) {
             let names = command.keys().skip(1).cloned().collect::<Vec<_>>().join(", ");
             let mut command = command.clone();
@@ -70,8 +70,8 @@ impl Load<'_> {
             let Err(e) = self.target.try_run(&item.to.db, &command).await else {
                 continue;
             };
-            match self.definition_fault(&format!("collMod of {}", item.to), &e) {
-                LoadFault::Definition { detail, .. } => {
+            match self.definition_error(&format!("collMod of {}", item.to), &e) {
+                LoadError::Definition { detail, .. } => {
                     self.ledger.leave_out(format!("{names} of {}", item.to), detail)
                 }
                 other => return Err(other),
@@ -81,7 +81,7 @@ impl Load<'_> {
     }
 
     /// The accounts of an item that are restored.
-    pub(super) async fn given(&self, item: &Item) -> Result<Vec<Bytes>, LoadFault> {
+    pub(super) async fn given(&self, item: &Item) -> Result<Vec<Bytes>, LoadError> {
         let Some(uuid) = item.uuid() else { return Ok(Vec::new()) };
         let mut all = all_documents(self.source, uuid).await?;
         all.retain(|document| is_given(item, document));
@@ -89,7 +89,7 @@ impl Load<'_> {
     }
 
     /// Compares options and indexes at the target with the stored ones. The documents were counted before any could expire.
-    pub(super) async fn verify(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn verify(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         let (Some(data), to) = (&item.data, &item.to) else {
             return Ok(());
         };
@@ -112,7 +112,7 @@ impl Load<'_> {
         }
         if !missing.is_empty() {
             let (to, missing) = (to.clone(), missing.join(", "));
-            return Err(LoadFault::Indexes { to, missing });
+            return Err(LoadError::Indexes { to, missing });
         }
         let is_given_by_server = |index: &Document| {
             index.contains_key("clustered") || index.get_str("name").is_ok_and(|name| name == "_id_")
@@ -129,7 +129,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    async fn verify_options(&self, item: &Item, making: &CreatePlan, stored: &Document) -> Result<(), LoadFault> {
+    async fn verify_options(&self, item: &Item, making: &CreatePlan, stored: &Document) -> Result<(), LoadError> {
         let listed = self.target.there(&making.name.db, &[&making.name.coll]).await?.pop();
         let found = listed.and_then(|listed| listed.options).unwrap_or_default();
         let [wanted, found] = [self.features.options(stored, &item.to).0, found].map(|options| match item.kind {

@@ -28,7 +28,7 @@ mod create_items;
 mod cursor;
 pub mod data_collection;
 pub(crate) mod documents;
-mod fault;
+mod error;
 pub mod features;
 mod finish;
 mod outcomes;
@@ -60,9 +60,9 @@ use crate::source::Source;
 
 pub use address::stray_database;
 pub use cursor::{Cursor, Stage};
-pub use fault::LoadFault;
+pub use error::LoadError;
 pub use pending_indexes::build_indexes;
-pub use preflight::{PredictedFault, predict_faults};
+pub use preflight::{PredictedError, predict_errors};
 pub use prepare::source_fcv;
 pub use search_indexes::create_search_index;
 pub use server::Server;
@@ -194,7 +194,7 @@ pub async fn load(
     settings: &Settings,
     mut cursor: Cursor,
     observer: &dyn Observer,
-) -> Result<Loaded, LoadFault> {
+) -> Result<Loaded, LoadError> {
     let resumed = cursor != Cursor::default();
     let (documents, bytes) = cursor.amount();
     observer.progress(Step::Preparing, documents, bytes);
@@ -275,7 +275,7 @@ impl Load<'_> {
         rounds: &[Round],
         groups: &BTreeMap<Namespace, Namespace>,
         search: &mut SearchIndexes,
-    ) -> Result<(), LoadFault> {
+    ) -> Result<(), LoadError> {
         for (number, round) in rounds.iter().enumerate() {
             match round {
                 Round::Safe(round) => {
@@ -297,7 +297,7 @@ impl Load<'_> {
         Ok(())
     }
 
-    async fn round(&self, round: &[usize], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadFault> {
+    async fn round(&self, round: &[usize], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadError> {
         self.ledger.step(Step::Documents);
         self.each(round, Step::Documents, |item, making| self.begin(item, making))
             .await?;
@@ -340,7 +340,7 @@ impl Load<'_> {
     }
 
     /// Waits until the server has deleted the files of the collections that were replaced, if the next round needs that space.
-    async fn wait_for_space(&self, round: &[usize]) -> Result<(), LoadFault> {
+    async fn wait_for_space(&self, round: &[usize]) -> Result<(), LoadError> {
         let items = || round.iter().map(|at| self.items[*at].0);
         let bytes: u64 = items()
             .filter_map(|item| item.data.as_ref())
@@ -359,9 +359,9 @@ impl Load<'_> {
         some: &[usize],
         step: Step,
         act: impl Fn(&'s Item, &'s CreatePlan) -> F,
-    ) -> Result<(), LoadFault>
+    ) -> Result<(), LoadError>
     where
-        F: Future<Output = Result<(), LoadFault>>,
+        F: Future<Output = Result<(), LoadError>>,
     {
         let mut waiting = some.iter();
         let mut under_way = FuturesUnordered::new();
@@ -387,10 +387,10 @@ impl Load<'_> {
     }
 
     /// Records the fault of one part, so that the load goes on without it. Returns only a general one.
-    fn isolate(&self, name: Option<&Namespace>, step: Step, result: Result<(), LoadFault>) -> Result<(), LoadFault> {
+    fn isolate(&self, name: Option<&Namespace>, step: Step, result: Result<(), LoadError>) -> Result<(), LoadError> {
         match result {
             Err(fault) if !fault.is_general() => {
-                self.outcomes.record_fault(name, step, fault);
+                self.outcomes.record_error(name, step, fault);
                 Ok(())
             }
             other => other,
@@ -399,9 +399,9 @@ impl Load<'_> {
 
     /// The fault for a refused definition. It only counts as one that can be left out if this load can report omissions at the
     /// end.
-    fn definition_fault(&self, what: &str, error: &mongodb::error::Error) -> LoadFault {
+    fn definition_error(&self, what: &str, error: &mongodb::error::Error) -> LoadError {
         match self.settings.leaves_out {
-            true => self.target.definition_fault(what, error),
+            true => self.target.definition_error(what, error),
             false => self.target.fault(what, error),
         }
     }
@@ -411,7 +411,7 @@ impl Load<'_> {
         chosen: &Chosen,
         search: SearchIndexes,
         mut remarks: Vec<String>,
-    ) -> Result<Loaded, LoadFault> {
+    ) -> Result<Loaded, LoadError> {
         self.ledger.persist().await?;
         if let Some((step, first)) = self.outcomes.first() {
             self.ledger.step(step);
@@ -426,7 +426,7 @@ impl Load<'_> {
                     stage.filter(|_| !self.ledger.is_left_out(&item.to.to_string())),
                 )
             }));
-            return Err(LoadFault::Partial {
+            return Err(LoadError::Partial {
                 first: Box::new(first),
                 states,
             });

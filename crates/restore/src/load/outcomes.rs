@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::Namespace;
 use parking_lot::Mutex;
 
-use super::{LoadFault, Stage, Step};
+use super::{LoadError, Stage, Step};
 
 /// How many bytes of names a message lists for each state. The control state keeps 2 KiB of an error.
 const LISTED_BYTES: usize = 300;
@@ -36,13 +36,13 @@ pub(super) struct Outcomes(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
-    first: Option<(Step, LoadFault)>,
+    first: Option<(Step, LoadError)>,
     failed: BTreeSet<Namespace>,
     changed: BTreeMap<Namespace, State>,
 }
 
 impl Outcomes {
-    pub fn record_fault(&self, name: Option<&Namespace>, step: Step, fault: LoadFault) {
+    pub fn record_error(&self, name: Option<&Namespace>, step: Step, fault: LoadError) {
         tracing::warn!(
             collection = name.map(ToString::to_string),
             "a part of a restore failed: {fault}"
@@ -66,7 +66,7 @@ impl Outcomes {
     }
 
     /// The first fault, and the step at which it came.
-    pub fn first(&self) -> Option<(Step, LoadFault)> {
+    pub fn first(&self) -> Option<(Step, LoadError)> {
         self.0.lock().first.clone()
     }
 

@@ -6,7 +6,7 @@ use headwater_dbpath::Definition;
 use super::create::making;
 use super::features::Features;
 use super::target::majority;
-use super::{LoadFault, Target};
+use super::{LoadError, Target};
 use crate::naming::Chosen;
 use crate::routing::Shards;
 
@@ -18,7 +18,7 @@ pub async fn build_indexes(
     target: &Target,
     set: &str,
     begins: impl Fn(&str),
-) -> Result<Vec<String>, LoadFault> {
+) -> Result<Vec<String>, LoadError> {
     let about = target.about().await?;
     let features = Features::of(&about);
     // On the wrong server, `createIndexes` would create the collections.
@@ -52,7 +52,7 @@ pub async fn build_indexes(
             let reply = target.try_run(&to.db, &command).await;
             reply
                 .map(drop)
-                .map_err(|e| target.definition_fault(&format!("createIndexes of {to}"), &e))
+                .map_err(|e| target.definition_error(&format!("createIndexes of {to}"), &e))
         };
         let reject = |what, why| left_out.push(format!("{what}: {why}"));
         super::finish::all_but_rejected(to, plan.indexes, create, reject).await?;
@@ -61,7 +61,7 @@ pub async fn build_indexes(
 }
 
 /// The source has the same UUIDs, except for the collections that were made for the directory.
-async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &str) -> Result<bool, LoadFault> {
+async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &str) -> Result<bool, LoadError> {
     let set = if is_mongos {
         // A mongos shows the database `admin` of its config servers.
         let reply = target

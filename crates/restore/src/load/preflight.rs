@@ -8,14 +8,14 @@ use headwater_model::Namespace;
 use super::prepare::{Survey, databases, needs_a_name};
 use super::schedule::schedule;
 use super::search_indexes::{Endangered, wanted};
-use super::{Cursor, LoadFault, Settings, Target, rights, server_settings};
+use super::{Cursor, LoadError, Settings, Target, rights, server_settings};
 use crate::naming::{Chosen, Item};
 use crate::search::SearchIndex;
 use crate::source::Source;
 
 /// What a plan shows about the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PredictedFault {
+pub struct PredictedError {
     /// Collections that would be replaced at the target.
     pub dropped: Vec<Namespace>,
     /// What could not be checked, for people.
@@ -29,12 +29,12 @@ pub struct PredictedFault {
 }
 
 /// Checks the target as a load would. `Err` says why a load would fail.
-pub async fn predict_faults(
+pub async fn predict_errors(
     source: &dyn Source,
     chosen: &Chosen,
     target: &Target,
     settings: &Settings,
-) -> Result<PredictedFault, LoadFault> {
+) -> Result<PredictedError, LoadError> {
     let cursor = Cursor::default();
     let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
     let schedule = schedule(chosen, &survey, settings, &cursor);
@@ -51,12 +51,12 @@ pub async fn predict_faults(
 
     let own = Endangered::at(target, &survey, chosen, settings).await?;
     let (search_indexes, of_search) = wanted(&own.indexes, chosen);
-    let mut foreseen = PredictedFault {
+    let mut foreseen = PredictedError {
         dropped: survey.taken(chosen),
         remarks: [schedule.warnings, of_search].concat(),
         unchecked: Vec::from_iter(own.doubt()),
         search_indexes,
-        ..PredictedFault::default()
+        ..PredictedError::default()
     };
     foreseen
         .remarks
@@ -85,8 +85,8 @@ pub async fn predict_faults(
 async fn spelt_otherwise(
     target: &Target,
     wanted: &BTreeSet<&str>,
-    foreseen: &mut PredictedFault,
-) -> Result<(), LoadFault> {
+    foreseen: &mut PredictedError,
+) -> Result<(), LoadError> {
     let list = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
     let Some(reply) = target.ask("admin", &list).await? else {
         let remark =

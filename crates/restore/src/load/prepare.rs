@@ -6,13 +6,13 @@ use bson::{RawDocument, doc};
 use headwater_model::Namespace;
 
 use super::create::number;
-use super::fault::cite;
 use super::features::{Features, Release, release};
 use super::rights::Rights;
 use super::target::TargetInfo;
-use super::{Cursor, LoadFault, Settings, Target};
+use super::{Cursor, LoadError, Settings, Target};
+use crate::load::error::cite;
 use crate::naming::{ASIDE, Chosen, Item, Kind};
-use crate::source::{Source, SourceFault, rows_by_name};
+use crate::source::{Source, SourceError, rows_by_name};
 
 /// What a target has and allows.
 pub(super) struct Survey {
@@ -32,7 +32,7 @@ pub(super) fn databases(chosen: &Chosen) -> BTreeSet<&str> {
 }
 
 /// The collections and views that a target has in some databases.
-pub(super) async fn names_in(target: &Target, databases: &BTreeSet<&str>) -> Result<BTreeSet<Namespace>, LoadFault> {
+pub(super) async fn names_in(target: &Target, databases: &BTreeSet<&str>) -> Result<BTreeSet<Namespace>, LoadError> {
     let mut names = BTreeSet::new();
     for db in databases {
         let listed = target.names(db).await?;
@@ -49,7 +49,7 @@ impl Survey {
         target: &Target,
         settings: &Settings,
         cursor: &Cursor,
-    ) -> Result<Survey, LoadFault> {
+    ) -> Result<Survey, LoadError> {
         let about = target.about().await?;
         let fcv = source_fcv(source).await?;
         let needed = fcv.as_deref().unwrap_or(&settings.source_version);
@@ -72,7 +72,7 @@ impl Survey {
         names.retain(|name| cursor.stage(name).is_none());
         match names.is_empty() || settings.drop {
             true => Ok(survey),
-            false => Err(LoadFault::Exists { names }),
+            false => Err(LoadError::Exists { names }),
         }
     }
 
@@ -107,7 +107,7 @@ impl Survey {
 }
 
 /// A database that does not exist yet reports no disk, so `admin` is asked then.
-pub(super) async fn free_bytes(target: &Target, written: Option<&str>) -> Result<Option<u64>, LoadFault> {
+pub(super) async fn free_bytes(target: &Target, written: Option<&str>) -> Result<Option<u64>, LoadError> {
     for db in written.into_iter().chain(["admin"]) {
         let stats = target.ask(db, &doc! { "dbStats": 1 }).await?.unwrap_or_default();
         let [total, used] = ["fsTotalSize", "fsUsedSize"].map(|name| stats.get(name).and_then(number).unwrap_or(0));
@@ -210,7 +210,7 @@ fn cluster_member(about: &TargetInfo) -> Option<String> {
 }
 
 /// The feature compatibility version that the source had at the restored instant.
-pub async fn source_fcv(source: &dyn Source) -> Result<Option<String>, SourceFault> {
+pub async fn source_fcv(source: &dyn Source) -> Result<Option<String>, SourceError> {
     let name = Namespace::new("admin", "system.version");
     let Some(mut rows) = rows_by_name(source, &name).await? else {
         return Ok(None);

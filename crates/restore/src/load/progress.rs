@@ -6,7 +6,7 @@ use headwater_model::Namespace;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Cursor, LoadFault, Observer, Stage, Step};
+use super::{Cursor, LoadError, Observer, Stage, Step};
 
 /// The least time between two saves of the cursor within a step.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -86,23 +86,23 @@ impl<'a> ProgressStore<'a> {
     }
 
     /// Records a stage, and saves the cursor only if that is due. After an interruption some work is thus repeated.
-    pub async fn advance(&self, to: &Namespace, stage: Stage) -> Result<(), LoadFault> {
+    pub async fn advance(&self, to: &Namespace, stage: Stage) -> Result<(), LoadError> {
         self.state.lock().cursor.set(to, stage);
         self.report();
         let due = self.last_saved.try_lock().is_ok_and(|at| at.elapsed() >= INTERVAL);
         if due { self.persist().await } else { Ok(()) }
     }
 
-    pub async fn persist(&self) -> Result<(), LoadFault> {
+    pub async fn persist(&self) -> Result<(), LoadError> {
         let mut kept = self.last_saved.lock().await;
         let cursor = self.state.lock().cursor.clone();
-        self.observer.persist(&cursor).await.map_err(LoadFault::Keep)?;
+        self.observer.persist(&cursor).await.map_err(LoadError::Keep)?;
         *kept = Instant::now();
         Ok(())
     }
 
     /// Saves the cursor unless that was done just now. Fails if another process owns the restore by now.
-    pub async fn confirm_ownership(&self) -> Result<(), LoadFault> {
+    pub async fn confirm_ownership(&self) -> Result<(), LoadError> {
         if self.last_saved.lock().await.elapsed() < RECENT {
             return Ok(());
         }

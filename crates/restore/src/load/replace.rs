@@ -10,12 +10,12 @@ use super::create::{self, CreatePlan};
 use super::create_items::already_exists;
 use super::schedule::aside;
 use super::target::{ExistingItem, majority};
-use super::{Load, LoadFault, Stage, rights};
+use super::{Load, LoadError, Stage, rights};
 use crate::naming::{Item, Kind};
 
 impl Load<'_> {
     /// Gives a complete collection its own name, if it has a temporary one.
-    pub(super) async fn replace(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn replace(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         let Some(Stage::Counted { documents, bytes, uuid }) = self.ledger.stage(&item.to) else {
             return Ok(());
         };
@@ -44,7 +44,7 @@ impl Load<'_> {
     }
 
     /// A rename replaces only a collection, and the buckets of a series need a view that fits them.
-    async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadFault> {
+    async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadError> {
         let fits = match item.kind {
             Kind::TimeSeries => series_view(old).is_some_and(|view| Some(view) == series_view(new)),
             _ => old.iter().all(|there| there.kind == "collection"),
@@ -63,7 +63,7 @@ impl Load<'_> {
     }
 
     /// Renames the collection that holds the documents. A server may store a series under its own name, without a view.
-    async fn rename(&self, item: &Item, making: &CreatePlan, new: &[ExistingItem]) -> Result<(), LoadFault> {
+    async fn rename(&self, item: &Item, making: &CreatePlan, new: &[ExistingItem]) -> Result<(), LoadError> {
         let has_buckets = new.iter().any(|there| there.name != making.name.coll);
         let [from, to] = [&making.name, &item.to].map(|name| match has_buckets {
             true => item.data_of(name).to_string(),
@@ -82,7 +82,7 @@ impl Load<'_> {
         item: &Item,
         making: &CreatePlan,
         group: &[&Namespace],
-    ) -> Result<(), LoadFault> {
+    ) -> Result<(), LoadError> {
         if making.name != item.to {
             if group.iter().any(|other| self.outcomes.has_failed(other)) {
                 return Ok(());
@@ -97,7 +97,7 @@ impl Load<'_> {
 
     /// Checks that an item can be delivered, before the old one is dropped: the user has the rights, the backup has all its
     /// documents, and the target takes its definition.
-    pub(super) async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         self.survey.rights.require(rights::needed(item, making, true))?;
         if let Some(uuid) = item.uuid() {
             let mut rows = self.source.rows(uuid, None).await?;
@@ -105,16 +105,16 @@ impl Load<'_> {
         }
         let trial = create::making(item, &aside(&item.to), self.features);
         match self.create(&item.to, &trial).await {
-            Err(LoadFault::Definition { detail, .. }) => self.leave_out(item, detail).await,
+            Err(LoadError::Definition { detail, .. }) => self.leave_out(item, detail).await,
             // The user may have rights on the item's own name only.
-            Err(LoadFault::Unauthorized { .. }) => Ok(()),
-            Ok(()) | Err(LoadFault::Taken { .. }) => self.drop(item, &trial.name).await,
+            Err(LoadError::Unauthorized { .. }) => Ok(()),
+            Ok(()) | Err(LoadError::Taken { .. }) => self.drop(item, &trial.name).await,
             Err(other) => Err(other),
         }
     }
 
     /// Creates a view. The collections that it reads need not exist.
-    pub(super) async fn view(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadFault> {
+    pub(super) async fn view(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         let old = match self.settings.drop {
             true => self.there(item, &item.to).await?.pop(),
             false => None,
@@ -136,7 +136,7 @@ impl Load<'_> {
             }
             self.drop_existing(item, making).await?;
             match self.create(&item.to, making).await {
-                Err(LoadFault::Definition { detail, .. }) => return self.leave_out(item, detail).await,
+                Err(LoadError::Definition { detail, .. }) => return self.leave_out(item, detail).await,
                 created => created?,
             }
         }
@@ -146,7 +146,7 @@ impl Load<'_> {
     }
 
     /// Changes a view in place; `false` if `old` is none, has another collation, or the user may not.
-    async fn change_view(&self, item: &Item, old: &ExistingItem) -> Result<bool, LoadFault> {
+    async fn change_view(&self, item: &Item, old: &ExistingItem) -> Result<bool, LoadError> {
         let Kind::View(view) = &item.kind else { return Ok(false) };
         let collation = old
             .options
@@ -161,8 +161,8 @@ impl Load<'_> {
         };
         match self.target.try_run(&item.to.db, &command).await {
             Ok(_) => Ok(true),
-            Err(e) => match self.definition_fault(&format!("collMod of {}", item.to), &e) {
-                LoadFault::Unauthorized { .. } | LoadFault::Definition { .. } => Ok(false),
+            Err(e) => match self.definition_error(&format!("collMod of {}", item.to), &e) {
+                LoadError::Unauthorized { .. } | LoadError::Definition { .. } => Ok(false),
                 other => Err(other),
             },
         }

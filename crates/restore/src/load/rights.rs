@@ -6,7 +6,7 @@ use bson::{Bson, Document};
 use headwater_model::Namespace;
 
 use super::create::CreatePlan;
-use super::{LoadFault, advice};
+use super::{LoadError, advice};
 use crate::naming::{BUCKETS, Item, Kind};
 
 /// Actions that a load needs in each database to restore users and roles.
@@ -73,7 +73,7 @@ impl Rights {
     }
 
     /// Fails unless the user has all these rights.
-    pub fn require(&self, needed: impl IntoIterator<Item = (&'static str, Resource)>) -> Result<(), LoadFault> {
+    pub fn require(&self, needed: impl IntoIterator<Item = (&'static str, Resource)>) -> Result<(), LoadError> {
         let mut lacking: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
         for (action, on) in needed.into_iter().filter(|(action, on)| !self.allows(action, on)) {
             let place = match on {
@@ -92,7 +92,7 @@ impl Rights {
         let places = lacking
             .iter()
             .map(|((place, _), actions)| format!("{} in {place}", Vec::from_iter(actions.clone()).join(", ")));
-        Err(LoadFault::Unauthorized {
+        Err(LoadError::Unauthorized {
             what: places.collect::<Vec<_>>().join("; "),
             detail: "the user of the connection string lacks this permission".to_owned(),
             advice: advice.clone(),

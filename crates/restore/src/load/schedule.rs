@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::{Namespace, readable};
 
 use super::create::{CreatePlan, making};
-use super::fault::cite;
 use super::prepare::Survey;
 use super::{Cursor, Settings, Stage, is_own};
+use crate::load::error::cite;
 use crate::naming::{ASIDE, Chosen, Item, Kind, STATE_PREFIX, parts};
 
 /// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.

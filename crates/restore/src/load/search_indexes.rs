@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::{Document, doc};
 use headwater_model::Namespace;
 
-use super::fault::cite;
 use super::prepare::Survey;
 use super::target::{code, error_code};
-use super::{Load, LoadFault, Settings, Stage, Target};
+use super::{Load, LoadError, Settings, Stage, Target};
+use crate::load::error::cite;
 use crate::naming::Chosen;
 use crate::search::SearchIndex;
 
@@ -25,7 +25,7 @@ pub(super) struct Endangered {
 
 impl Endangered {
     /// Asks the target.
-    pub async fn at(target: &Target, survey: &Survey, chosen: &Chosen, settings: &Settings) -> Result<Self, LoadFault> {
+    pub async fn at(target: &Target, survey: &Survey, chosen: &Chosen, settings: &Settings) -> Result<Self, LoadError> {
         let (mut found, mut seen) = (Endangered::default(), BTreeSet::new());
         if !settings.drop || settings.keep_uuids {
             return Ok(found);
@@ -81,7 +81,7 @@ enum Listing {
     Rejected,
 }
 
-async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadFault> {
+async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadError> {
     let list =
         doc! { "aggregate": &name.coll, "pipeline": [{ "$listSearchIndexes": {} }], "cursor": {}, "maxTimeMS": 0 };
     let error = match target.listed(&name.db, &list).await {
@@ -94,7 +94,7 @@ async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadFault
             "its mongot does not answer, so replacing {name} would lose the search indexes there; start mongot, or drop \
              the collections first"
         ))),
-        (_, LoadFault::Refused { .. } | LoadFault::Unauthorized { .. }) => Ok(Listing::Rejected),
+        (_, LoadError::Refused { .. } | LoadError::Unauthorized { .. }) => Ok(Listing::Rejected),
         (_, fault) => Err(fault),
     }
 }
@@ -118,7 +118,7 @@ pub(super) fn wanted(own: &[SearchIndex], chosen: &Chosen) -> (Vec<SearchIndex>,
 }
 
 /// Creates an index, unless it exists. Returns why the target does not take it.
-pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadFault> {
+pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     let command = match index.command() {
         Ok(command) => command,
         Err(why) => return Ok(Some(why)),
@@ -129,8 +129,8 @@ pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result
     match (error_code(&error), target.fault("createSearchIndexes", &error)) {
         (Some(code::INDEX_EXISTS), _) => Ok(None),
         (Some(code), _) if code::NO_MONGOT.contains(&code) => Ok(Some("the target has no mongot".to_owned())),
-        (_, LoadFault::Refused { detail, .. }) => Ok(Some(detail)),
-        (_, LoadFault::Unauthorized { .. }) => Ok(Some("the user needs the action createSearchIndexes".to_owned())),
+        (_, LoadError::Refused { detail, .. }) => Ok(Some(detail)),
+        (_, LoadError::Unauthorized { .. }) => Ok(Some("the user needs the action createSearchIndexes".to_owned())),
         (_, fault) => Err(fault),
     }
 }
@@ -151,7 +151,7 @@ impl SearchIndexes {
 
 impl Load<'_> {
     /// Creates the search indexes of the collections that are in place. Those of other names wait for `is_last`.
-    pub(super) async fn search_indexes(&self, all: &mut SearchIndexes, is_last: bool) -> Result<(), LoadFault> {
+    pub(super) async fn search_indexes(&self, all: &mut SearchIndexes, is_last: bool) -> Result<(), LoadError> {
         let is_due =
             |index: &mut SearchIndex| is_last || matches!(self.ledger.stage(&index.on), Some(Stage::Done { .. }));
         for index in Vec::from_iter(all.waiting.extract_if(.., is_due)) {

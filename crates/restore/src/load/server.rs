@@ -8,7 +8,7 @@ use headwater_protocol::redact;
 use mongodb::options::{SelectionCriteria, ServerAddress};
 
 use super::target::first_batch;
-use super::{LoadFault, Target};
+use super::{LoadError, Target};
 
 /// The server that answers at a target.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ fn term(hello: &Document, entry: &str) -> Option<i64> {
 
 impl Target {
     /// Asks who answers.
-    pub async fn server(&self) -> Result<Server, LoadFault> {
+    pub async fn server(&self) -> Result<Server, LoadError> {
         let hello = self.run("admin", &doc! { "hello": 1 }).await?;
         let connection = self.connection.get().await;
         let pinned = connection.map_err(|error| self.fault("hello", &error))?.pinned.as_ref();
@@ -76,7 +76,7 @@ impl Target {
     }
 
     /// The id of the cluster behind a mongos, in hexadecimal; `None` if the user may not read it.
-    pub async fn cluster_id(&self) -> Result<Option<String>, LoadFault> {
+    pub async fn cluster_id(&self) -> Result<Option<String>, LoadError> {
         let reply = self.ask("config", &doc! { "find": "version" }).await?;
         let id = reply.and_then(|reply| first_batch(&reply).find_map(|row| row.get_object_id("clusterId").ok()));
         Ok(id.map(|id| id.to_hex()))

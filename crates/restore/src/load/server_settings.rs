@@ -9,10 +9,10 @@ use super::create::number;
 use super::documents::first_write_error;
 use super::rights::Resource;
 use super::target::majority;
-use super::{Load, LoadFault, Stage, Target};
+use super::{Load, LoadError, Stage, Target};
 use crate::definitions;
 use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
-use crate::source::{Source, SourceFault, all_documents};
+use crate::source::{Source, SourceError, all_documents};
 
 pub(crate) const PARAMETERS: &str = "clusterParameters";
 /// The name of the setting `ReadWriteConcernDefaults`, for people.
@@ -110,18 +110,18 @@ impl Acknowledgers {
 }
 
 /// The documents of a small collection; none if it does not exist.
-pub(crate) async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Document>, SourceFault> {
+pub(crate) async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Document>, SourceError> {
     let Some(found) = source.collections().into_iter().find(|one| one.namespace == *name) else {
         return Ok(Vec::new());
     };
-    let damaged = |detail: String| SourceFault::malformed(name, detail);
+    let damaged = |detail: String| SourceError::malformed(name, detail);
     let all = all_documents(source, found.uuid).await?;
     all.iter()
         .map(|row| definitions::decode(row).map_err(damaged))
         .collect()
 }
 
-async fn of_item(source: &dyn Source, item: &Item) -> Result<Vec<Setting>, SourceFault> {
+async fn of_item(source: &dyn Source, item: &Item) -> Result<Vec<Setting>, SourceError> {
     let queries = rows(source, &Namespace::new("config", QUERY_SHAPES)).await?;
     let rows = rows(source, &item.from).await?;
     Ok(rows
@@ -134,7 +134,7 @@ async fn of_item(source: &dyn Source, item: &Item) -> Result<Vec<Setting>, Sourc
 pub(super) async fn needed_rights(
     source: &dyn Source,
     chosen: &Chosen,
-) -> Result<Vec<(&'static str, Resource)>, SourceFault> {
+) -> Result<Vec<(&'static str, Resource)>, SourceError> {
     let mut needed = Vec::new();
     for item in chosen.items.iter().filter(|item| item.kind == Kind::Settings) {
         let actions = of_item(source, item)
@@ -147,24 +147,24 @@ pub(super) async fn needed_rights(
 }
 
 /// Sends a command. `Ok(Some)` is the reason why the target rejects it.
-async fn rejection(target: &Target, db: &str, command: &Document) -> Result<Option<String>, LoadFault> {
+async fn rejection(target: &Target, db: &str, command: &Document) -> Result<Option<String>, LoadError> {
     match target.run(db, command).await {
         Ok(reply) => Ok(first_write_error(&reply)),
-        Err(LoadFault::Refused { detail, .. }) => Ok(Some(detail)),
+        Err(LoadError::Refused { detail, .. }) => Ok(Some(detail)),
         Err(other) => Err(other),
     }
 }
 
 /// Gives the members of a new cluster the parameters of the old config servers, and returns those that were left out. Only a
 /// mongos takes the commands, and there is none yet, so the rows are written.
-pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Result<Vec<String>, LoadFault> {
+pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Result<Vec<String>, LoadError> {
     let mut left_out = Vec::new();
     for row in rows(old, &Namespace::new("config", PARAMETERS)).await? {
         let id = row.get_str("_id").unwrap_or_default().to_owned();
         let command = upsert(PARAMETERS, row);
         for member in members.iter().filter(|_| !INTERNAL.contains(&id.as_str())) {
             let why = match rejection(member, "config", &command).await {
-                Err(LoadFault::Unauthorized { .. }) => Some("the user lacks permission to write it".to_owned()),
+                Err(LoadError::Unauthorized { .. }) => Some("the user lacks permission to write it".to_owned()),
                 other => other?,
             };
             if let Some(why) = why {
@@ -178,7 +178,7 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
 
 impl Load<'_> {
     /// Applies the chosen settings, without those that the target rejects.
-    pub(super) async fn server_settings(&self) -> Result<(), LoadFault> {
+    pub(super) async fn server_settings(&self) -> Result<(), LoadError> {
         let set = Acknowledgers {
             members: self.survey.about.hosts.len(),
             modes: None,

@@ -7,17 +7,16 @@ use std::time::Duration;
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
 use headwater_model::DeploymentName;
-use headwater_mongo::message;
-use headwater_mongo::shard_identity;
+use headwater_mongo::{message, shard_identity};
 use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
 use mongodb::{Client, Cursor};
 
 use super::address::LazyConnection;
 use super::data_collection::DataCollection;
-use super::fault::LoadFault;
 use super::{address, advice};
 use crate::definitions;
+use crate::load::error::LoadError;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
 /// A list and not a `Backoff` of `host/`, because that one never ends.
@@ -144,17 +143,17 @@ pub(super) struct ExistingItem {
 
 impl Target {
     /// Reads the connection string; nothing is sent yet. `connections` is how many commands may run at once.
-    pub async fn new(uri: &str, connections: u32) -> Result<Target, LoadFault> {
+    pub async fn new(uri: &str, connections: u32) -> Result<Target, LoadError> {
         Target::reached_within("", uri, connections, SELECTION).await
     }
 
     /// The same in a daemon, where each deployment has a share of the threads that read certificate files.
-    pub async fn of(deployment: &DeploymentName, uri: &str, connections: u32) -> Result<Target, LoadFault> {
+    pub async fn of(deployment: &DeploymentName, uri: &str, connections: u32) -> Result<Target, LoadError> {
         Target::reached_within(deployment.as_str(), uri, connections, SELECTION).await
     }
 
     /// A target that is only read, for a plan: failures are reported soon, and nothing is retried.
-    pub async fn connect_to_inspect(deployment: &DeploymentName, uri: &str) -> Result<Target, LoadFault> {
+    pub async fn connect_to_inspect(deployment: &DeploymentName, uri: &str) -> Result<Target, LoadError> {
         let target = Target::reached_within(deployment.as_str(), uri, 1, SELECTION_TO_LOOK).await?;
         Ok(Target {
             is_waited_for: false,
@@ -167,16 +166,16 @@ impl Target {
         uri: &str,
         connections: u32,
         selection: Duration,
-    ) -> Result<Target, LoadFault> {
+    ) -> Result<Target, LoadError> {
         let shown = redact::uri(uri);
-        let mut options = address::read(uri).await.map_err(|detail| LoadFault::Uri { detail })?;
+        let mut options = address::read(uri).await.map_err(|detail| LoadError::Uri { detail })?;
         options.app_name.get_or_insert_with(|| "headwater restore".to_owned());
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
         let has_login = options.credential.is_some();
         let connection = LazyConnection::new(deployment, options)
             .await
-            .map_err(|detail| LoadFault::Uri { detail })?;
+            .map_err(|detail| LoadError::Uri { detail })?;
         let listener = Listener::default();
         Ok(Target {
             connection: Arc::new(connection),
@@ -199,7 +198,7 @@ impl Target {
     }
 
     /// Asks the target about itself.
-    pub async fn about(&self) -> Result<TargetInfo, LoadFault> {
+    pub async fn about(&self) -> Result<TargetInfo, LoadError> {
         let hello = self.run("admin", &doc! { "hello": 1 }).await?;
         let build = self.run("admin", &doc! { "buildInfo": 1 }).await?;
         let sharded = hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
@@ -235,7 +234,7 @@ impl Target {
     }
 
     /// Runs a command that is only a precaution; `None` if the server rejects it.
-    pub(crate) async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadFault> {
+    pub(crate) async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadError> {
         match self.try_run(db, command).await {
             Ok(reply) => Ok(Some(reply)),
             Err(e) if error_code(&e).is_some() && !is_passing(&e) => Ok(None),
@@ -243,7 +242,7 @@ impl Target {
         }
     }
 
-    async fn shard(&self, hello: &Document) -> Result<Option<String>, LoadFault> {
+    async fn shard(&self, hello: &Document) -> Result<Option<String>, LoadError> {
         Ok(match self.ask("admin", &shard_identity::command()).await? {
             Some(reply) => shard_identity::name(&reply),
             // Members of clusters have this field in every answer before 7.0.
@@ -251,23 +250,23 @@ impl Target {
         })
     }
 
-    pub(crate) fn unfit(&self, why: impl Into<String>) -> LoadFault {
-        LoadFault::Unfit {
+    pub(crate) fn unfit(&self, why: impl Into<String>) -> LoadError {
+        LoadError::Unfit {
             target: self.shown.clone(),
             why: why.into(),
         }
     }
 
     /// A fault that resuming the load can cure.
-    pub(super) fn interrupted(&self, detail: &str) -> LoadFault {
-        LoadFault::Unreachable {
+    pub(super) fn interrupted(&self, detail: &str) -> LoadError {
+        LoadError::Unreachable {
             target: self.shown.clone(),
             detail: detail.to_owned(),
         }
     }
 
     /// The collections and views with these names.
-    pub(super) async fn there(&self, db: &str, names: &[&str]) -> Result<Vec<ExistingItem>, LoadFault> {
+    pub(super) async fn there(&self, db: &str, names: &[&str]) -> Result<Vec<ExistingItem>, LoadError> {
         let names: Vec<_> = names.iter().copied().map(Bson::from).collect();
         let command = doc! { "listCollections": 1, "filter": { "name": { "$in": names } } };
         let listed = self
@@ -302,14 +301,14 @@ impl Target {
     }
 
     /// Whether a collection has no documents.
-    pub(super) async fn is_empty(&self, data: &DataCollection) -> Result<bool, LoadFault> {
+    pub(super) async fn is_empty(&self, data: &DataCollection) -> Result<bool, LoadError> {
         let find = doc! { "find": &data.name.coll, "limit": 1, "singleBatch": true, "projection": { "_id": 1 } };
         let reply = self.run(&data.name.db, &data.reading(find)).await?;
         Ok(first_batch(&reply).next().is_none())
     }
 
     /// The names of all collections and views in a database.
-    pub(super) async fn names(&self, db: &str) -> Result<BTreeSet<String>, LoadFault> {
+    pub(super) async fn names(&self, db: &str) -> Result<BTreeSet<String>, LoadError> {
         let listed = async { self.client().await?.database(db).list_collection_names().await }.await;
         listed
             .map(|names| names.into_iter().collect())
@@ -317,14 +316,14 @@ impl Target {
     }
 
     /// The indexes of a collection, as they are stored.
-    pub(super) async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadFault> {
+    pub(super) async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadError> {
         let command = data.reading(doc! { "listIndexes": &data.name.coll });
         let listed = self.listed(&data.name.db, &command).await;
         listed.map_err(|e| self.fault(&format!("listIndexes of {}", data.name), &e))
     }
 
     /// Runs a command, and retries it after temporary errors. Any other error of the server is a fault.
-    pub(crate) async fn run(&self, db: &str, command: &Document) -> Result<Document, LoadFault> {
+    pub(crate) async fn run(&self, db: &str, command: &Document) -> Result<Document, LoadError> {
         let what = command.keys().next().cloned().unwrap_or_default();
         self.try_run(db, command).await.map_err(|e| self.fault(&what, &e))
     }
@@ -371,44 +370,44 @@ impl Target {
     }
 
     /// As [`Target::fault`], for a command that defines something.
-    pub(super) fn definition_fault(&self, what: &str, error: &Error) -> LoadFault {
+    pub(super) fn definition_error(&self, what: &str, error: &Error) -> LoadError {
         let is_about_it = match error_code(error) {
             Some(code) if code >= code::ASSERTIONS_FROM => !code::OF_THE_PLACE.contains(&code),
             Some(code) => code::OF_DEFINITIONS.contains(&code),
             None => is_unreadable(error),
         };
         match self.fault(what, error) {
-            LoadFault::Refused { what, detail } if is_about_it => LoadFault::Definition { what, detail },
+            LoadError::Refused { what, detail } if is_about_it => LoadError::Definition { what, detail },
             other => other,
         }
     }
 
     /// The error of a request, for users.
-    pub fn fault(&self, what: &str, error: &Error) -> LoadFault {
+    pub fn fault(&self, what: &str, error: &Error) -> LoadError {
         let detail = error.get_custom::<String>().cloned();
         let detail = detail.unwrap_or_else(|| message::plain(&error.to_string()));
         match error_code(error) {
-            Some(code::UNAUTHORIZED) => LoadFault::Unauthorized {
+            Some(code::UNAUTHORIZED) => LoadError::Unauthorized {
                 what: what.to_owned(),
                 advice: advice::unauthorized(&detail, self.has_login),
                 detail,
             },
-            Some(code::NAMESPACE_EXISTS) => LoadFault::Taken { what: what.to_owned() },
-            Some(code) if !code::PASSING.contains(&code) => LoadFault::Refused {
+            Some(code::NAMESPACE_EXISTS) => LoadError::Taken { what: what.to_owned() },
+            Some(code) if !code::PASSING.contains(&code) => LoadError::Refused {
                 what: what.to_owned(),
                 detail: advice::refused(code, &detail),
             },
-            _ if is_authentication(error) => LoadFault::Unauthorized {
+            _ if is_authentication(error) => LoadError::Unauthorized {
                 what: "the login".to_owned(),
                 detail,
                 advice: advice::WRONG_LOGIN.to_owned(),
             },
             // The server did answer, although the driver cannot read it.
-            _ if is_unreadable(error) => LoadFault::Refused {
+            _ if is_unreadable(error) => LoadError::Refused {
                 what: what.to_owned(),
                 detail: "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
             },
-            _ => LoadFault::Unreachable {
+            _ => LoadError::Unreachable {
                 target: self.shown.clone(),
                 detail,
             },
@@ -578,7 +577,7 @@ mod tests {
     async fn a_majority_that_does_not_confirm_passes_like_a_target_that_is_away() {
         let target = Target::new("mongodb://ann:hidden@h1:1/", 1).await.unwrap();
         let fault = target.fault("documents of a.b", &Error::custom(no_majority("waiting")));
-        assert!(matches!(fault, LoadFault::Unreachable { .. }), "{fault}");
+        assert!(matches!(fault, LoadError::Unreachable { .. }), "{fault}");
         let message = fault.to_string();
         assert!(
             message.contains("no majority of its members confirmed a write within 60 seconds"),

@@ -8,23 +8,23 @@ use headwater_head::{Head, HeadError, Scan, Scanned};
 use headwater_model::{CollectionUuid, limits};
 use headwater_store::objects::StoreError;
 
-use crate::source::{Row, Rows, SourceFault};
+use crate::source::{Row, Rows, SourceError};
 
 /// How many bytes of a capped collection are sorted in memory at once.
 const CAPPED_BYTES: usize = 64 * limits::MIB;
 
-pub(super) fn backup(e: HeadError) -> SourceFault {
+pub(super) fn backup(e: HeadError) -> SourceError {
     match e {
         HeadError::Store(e @ (StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_))) => {
-            SourceFault::Away(e.to_string())
+            SourceError::Away(e.to_string())
         }
-        HeadError::Lost { range, cause } => SourceFault::Lost { range, cause },
-        other => SourceFault::Backup(other.to_string()),
+        HeadError::Lost { range, cause } => SourceError::Lost { range, cause },
+        other => SourceError::Backup(other.to_string()),
     }
 }
 
 /// The next documents of a scan. After a lost range, the next call goes on behind it.
-async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceFault> {
+async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
     let batch = scan.next_batch().await;
     if let Err(HeadError::Lost { range, .. }) = &batch {
         scan.skip(range);
@@ -47,7 +47,7 @@ impl KeyedRows {
 
 #[async_trait]
 impl Rows for KeyedRows {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             let batch = next_batch(&mut self.scan).await?;
             let ended = batch.is_empty();
@@ -74,7 +74,7 @@ pub(super) struct CappedRows<'a> {
     last: Option<InsertionKey>,
     waiting: BTreeMap<InsertionKey, Bytes>,
     /// The lost ranges that the last scan has met, and that were not reported yet.
-    lost: VecDeque<SourceFault>,
+    lost: VecDeque<SourceError>,
     ended: bool,
     budget: usize,
 }
@@ -99,13 +99,13 @@ impl<'a> CappedRows<'a> {
         CappedRows { budget, ..self }
     }
 
-    async fn scan_once(&mut self) -> Result<(), SourceFault> {
+    async fn scan_once(&mut self) -> Result<(), SourceError> {
         let mut scan = self.head.scan(self.uuid, None).map_err(backup)?;
         let mut bytes = 0;
         self.ended = true;
         loop {
             let batch = match next_batch(&mut scan).await {
-                Err(lost @ SourceFault::Lost { .. }) => {
+                Err(lost @ SourceError::Lost { .. }) => {
                     self.lost.push_back(lost);
                     continue;
                 }
@@ -134,7 +134,7 @@ impl<'a> CappedRows<'a> {
 
 #[async_trait]
 impl Rows for CappedRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         if self.waiting.is_empty() && !self.ended {
             self.scan_once().await?;
         }

@@ -89,15 +89,15 @@ async fn backup(options: Document) -> Backup {
 }
 
 impl Backup {
-    async fn at(&self, until: Ts) -> Result<PointInTimeData, MaterializeFault> {
+    async fn at(&self, until: Ts) -> Result<PointInTimeData, MaterializeError> {
         self.made(until, Prepared::AtEntry).await
     }
 
-    async fn made(&self, until: Ts, prepared: Prepared) -> Result<PointInTimeData, MaterializeFault> {
+    async fn made(&self, until: Ts, prepared: Prepared) -> Result<PointInTimeData, MaterializeError> {
         self.part(until, prepared, Extent::Everything).await
     }
 
-    async fn part(&self, until: Ts, prepared: Prepared, extent: Extent) -> Result<PointInTimeData, MaterializeFault> {
+    async fn part(&self, until: Ts, prepared: Prepared, extent: Extent) -> Result<PointInTimeData, MaterializeError> {
         let scratch: Arc<dyn Blocks> = Arc::new(MemoryBlocks::new());
         let instant = Instant {
             image: self.image.clone(),
@@ -166,7 +166,7 @@ async fn an_outline_has_names_and_counts_of_the_instant_and_no_documents() {
             Ok(mut rows) => rows.next_batch().await.err(),
             Err(fault) => Some(fault),
         };
-        assert!(matches!(refused, Some(SourceFault::Backup(_))), "{refused:?}");
+        assert!(matches!(refused, Some(SourceError::Backup(_))), "{refused:?}");
         let wanted = Extent::Only([UUID].into());
         let part = backup.part(Ts::new(until, 1), Prepared::AtEntry, wanted).await.unwrap();
         assert_eq!(numbers(&part, None).await, numbers(&whole, None).await, "{until}");
@@ -178,11 +178,11 @@ async fn what_the_stores_cannot_give_is_refused() {
     let backup = backup(doc! {}).await;
     assert!(matches!(
         backup.at(Ts::new(20, 2)).await,
-        Err(MaterializeFault::OplogEnds { .. })
+        Err(MaterializeError::OplogEnds { .. })
     ));
     assert!(matches!(
         backup.at(Ts::new(5, 0)).await,
-        Err(MaterializeFault::ImageTooNew { .. })
+        Err(MaterializeError::ImageTooNew { .. })
     ));
     let image = Image {
         consistent_from: Some(at(6)),
@@ -191,7 +191,7 @@ async fn what_the_stores_cannot_give_is_refused() {
     let torn = Backup { image, ..backup };
     assert!(matches!(
         torn.at(Ts::new(9, 1)).await,
-        Err(MaterializeFault::Inconsistent(_))
+        Err(MaterializeError::Inconsistent(_))
     ));
 }
 

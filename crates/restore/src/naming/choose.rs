@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::Bson;
 use headwater_model::{CollectionUuid, Namespace};
 
-use super::{ASIDE, Accounts, BUCKETS, NamingFault, Selection, needs, view};
+use super::{ASIDE, Accounts, BUCKETS, NamingError, Selection, needs, view};
 use crate::search::SearchIndex;
 use crate::source::{PointInTimeCollection, PointInTimeView};
 use crate::timeseries::is_time_series;
@@ -158,7 +158,7 @@ pub fn choose(
     collections: Vec<PointInTimeCollection>,
     views: Vec<PointInTimeView>,
     selection: &Selection,
-) -> Result<Chosen, NamingFault> {
+) -> Result<Chosen, NamingError> {
     let (mut offered, mut left_out) = offered(collections, views, selection);
     let is_of_accounts = |item: &Item| item.is_account() || item.kind == Kind::AuthSchema;
     let mut accounts: Vec<Item> = offered
@@ -299,7 +299,7 @@ fn seen_name(collection: &PointInTimeCollection) -> Namespace {
 }
 
 /// Refuses a pattern without a match. It is probably a typing error, and would silently restore too little or too much.
-fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingFault> {
+fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingError> {
     let fault = |pattern: &str| {
         let cited: Vec<_> = names.iter().take(CITED).map(|n| n.to_string()).collect();
         let known = if cited.is_empty() {
@@ -307,7 +307,7 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingF
         } else {
             cited.join(", ")
         };
-        NamingFault::NothingMatches {
+        NamingError::NothingMatches {
             pattern: pattern.to_owned(),
             known,
         }
@@ -322,7 +322,7 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingF
             .iter()
             .any(|name| pattern.matches(name) && selection.backed_up.includes(name))
         {
-            return Err(NamingFault::Filtered {
+            return Err(NamingError::Filtered {
                 pattern: pattern.text().to_owned(),
                 filter: selection.backed_up.clone(),
             });
@@ -339,9 +339,9 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingF
     Ok(())
 }
 
-fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingFault> {
+fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingError> {
     let refuse = |why| {
-        Err(NamingFault::Target {
+        Err(NamingError::Target {
             to: to.to_string(),
             why,
         })
@@ -370,13 +370,13 @@ fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingFault> {
     Ok(())
 }
 
-fn check_clashes(items: &[Item]) -> Result<(), NamingFault> {
+fn check_clashes(items: &[Item]) -> Result<(), NamingError> {
     let mut names: BTreeMap<&Namespace, &Namespace> = BTreeMap::new();
     let mut databases: BTreeMap<String, &str> = BTreeMap::new();
     for item in items {
         if let Some(first) = names.insert(&item.to, &item.from) {
             let (first, second) = (first.to_string(), item.from.to_string());
-            return Err(NamingFault::TwoToOne {
+            return Err(NamingError::TwoToOne {
                 first,
                 second,
                 to: item.to.to_string(),
@@ -384,7 +384,7 @@ fn check_clashes(items: &[Item]) -> Result<(), NamingFault> {
         }
         match databases.insert(item.to.db.to_lowercase(), &item.to.db) {
             Some(first) if first != item.to.db => {
-                return Err(NamingFault::CaseOnly {
+                return Err(NamingError::CaseOnly {
                     first: first.to_owned(),
                     second: item.to.db.clone(),
                 });

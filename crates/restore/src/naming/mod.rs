@@ -30,7 +30,7 @@ pub const ASIDE: &str = "headwater-restore.";
 
 /// Why the requested names cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NamingFault {
+pub enum NamingError {
     /// The text is not a pattern.
     #[error(transparent)]
     Malformed(#[from] InvalidPattern),
@@ -135,7 +135,7 @@ pub enum Accounts {
 impl Selection {
     /// Reads the patterns of a request. Without an include pattern everything is restored. If several renames match a name, the
     /// first one applies. Users and roles are restored only `with_users`: those of the restored databases.
-    pub fn new(include: &[String], renames: &[Rename], with_users: bool) -> Result<Self, NamingFault> {
+    pub fn new(include: &[String], renames: &[Rename], with_users: bool) -> Result<Self, NamingError> {
         Ok(Selection {
             include: patterns(include)?,
             exclude: Vec::new(),
@@ -170,7 +170,7 @@ impl Selection {
     }
 
     /// Excludes what these patterns match.
-    pub fn without(self, exclude: &[String]) -> Result<Self, NamingFault> {
+    pub fn without(self, exclude: &[String]) -> Result<Self, NamingError> {
         let exclude = patterns(exclude)?;
         Ok(Selection { exclude, ..self })
     }
@@ -209,7 +209,7 @@ impl Selection {
         (self.with_settings || self.include.iter().any(names_it)) && !self.excludes(namespace)
     }
 
-    fn renamed(&self, namespace: &Namespace) -> Result<Namespace, NamingFault> {
+    fn renamed(&self, namespace: &Namespace) -> Result<Namespace, NamingError> {
         self.renames
             .iter()
             .find_map(|r| r.apply(namespace))
@@ -217,6 +217,6 @@ impl Selection {
     }
 }
 
-fn patterns(texts: &[String]) -> Result<Vec<Pattern>, NamingFault> {
+fn patterns(texts: &[String]) -> Result<Vec<Pattern>, NamingError> {
     texts.iter().map(|text| Ok(Pattern::new(text)?)).collect()
 }

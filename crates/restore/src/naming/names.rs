@@ -3,7 +3,7 @@
 use headwater_head::live::is_users;
 use headwater_model::Namespace;
 
-use super::{NamingFault, Pattern};
+use super::{NamingError, Pattern};
 
 /// A choice of collections by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum Namespaces {
 
 impl Namespaces {
     /// Parses patterns; none stands for the collections of users.
-    pub fn parse(patterns: &[String]) -> Result<Namespaces, NamingFault> {
+    pub fn parse(patterns: &[String]) -> Result<Namespaces, NamingError> {
         if patterns.is_empty() {
             return Ok(Namespaces::OfUsers);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::Bson;
 use headwater_model::Namespace;
 
-use super::{Item, Kind, NamingFault, Selection, view};
+use super::{Item, Kind, NamingError, Selection, view};
 
 pub(super) const ENCRYPTED: &str = "encryptedFields";
 /// Prefix of the state collections of an encrypted collection.
@@ -67,7 +67,7 @@ pub(super) fn bring_along(
     chosen: &mut BTreeMap<Namespace, Item>,
     offered: &BTreeMap<Namespace, Item>,
     selection: &Selection,
-) -> Result<(), NamingFault> {
+) -> Result<(), NamingError> {
     let mut along = Vec::new();
     for item in chosen.values_mut() {
         for (kind, stored) in states(item) {
@@ -82,7 +82,7 @@ pub(super) fn bring_along(
             let Some(state) = offered.get(&from) else { continue };
             if selection.excludes(&from) {
                 let (collection, state) = (item.from.to_string(), from.to_string());
-                return Err(NamingFault::StateExcluded { collection, state });
+                return Err(NamingError::StateExcluded { collection, state });
             }
             let to = Namespace::new(&item.to.db, coll);
             along.push((from, Item { to, ..state.clone() }));

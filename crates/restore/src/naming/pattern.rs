@@ -4,7 +4,7 @@ use headwater_model::Namespace;
 use headwater_model::pattern::{Glob, Pattern};
 use headwater_protocol::admin::Rename;
 
-use super::NamingFault;
+use super::NamingError;
 
 /// One rename; a star stands for the same text on both sides.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,14 +15,14 @@ pub struct Renaming {
 
 impl Renaming {
     /// Reads a pair of patterns.
-    pub fn new(rename: &Rename) -> Result<Self, NamingFault> {
+    pub fn new(rename: &Rename) -> Result<Self, NamingError> {
         let from = Pattern::new(&rename.from)?;
         Pattern::new(&rename.to)?;
         let to = Glob::new(&rename.to);
         if from.stars() == to.stars() {
             Ok(Renaming { from, to })
         } else {
-            Err(NamingFault::StarsDiffer {
+            Err(NamingError::StarsDiffer {
                 from: rename.from.clone(),
                 to: rename.to.clone(),
             })
@@ -35,9 +35,9 @@ impl Renaming {
     }
 
     /// The new name; `None` if this rename does not match `namespace`.
-    pub fn apply(&self, namespace: &Namespace) -> Option<Result<Namespace, NamingFault>> {
+    pub fn apply(&self, namespace: &Namespace) -> Option<Result<Namespace, NamingError>> {
         let to = self.from.with_captures(namespace, |captures| self.to.fill(captures))?;
-        let fault = || NamingFault::Target {
+        let fault = || NamingError::Target {
             to: to.clone(),
             why: "it is not of the form database.collection",
         };
@@ -119,6 +119,6 @@ mod tests {
             from: "shop.*".into(),
             to: "shop2.orders".into(),
         };
-        assert!(matches!(Renaming::new(&rename), Err(NamingFault::StarsDiffer { .. })));
+        assert!(matches!(Renaming::new(&rename), Err(NamingError::StarsDiffer { .. })));
     }
 }

@@ -3,7 +3,7 @@
 use bson::{Bson, Document};
 use headwater_model::Namespace;
 
-use super::{BUCKETS, NamingFault, Selection};
+use super::{BUCKETS, NamingError, Selection};
 use crate::source::PointInTimeView;
 
 /// The definition of the view under its new name `to`.
@@ -11,7 +11,7 @@ pub(super) fn renamed(
     view: &PointInTimeView,
     to: &Namespace,
     selection: &Selection,
-) -> Result<PointInTimeView, NamingFault> {
+) -> Result<PointInTimeView, NamingError> {
     let mut changed = PointInTimeView {
         namespace: to.clone(),
         ..view.clone()
@@ -20,7 +20,7 @@ pub(super) fn renamed(
         let reads = Namespace::new(&view.namespace.db, take_seen(name));
         let renamed = selection.renamed(&reads)?;
         if renamed.db != to.db {
-            return Err(NamingFault::ViewTorn {
+            return Err(NamingError::ViewTorn {
                 view: view.namespace.to_string(),
                 reads: reads.to_string(),
                 db: renamed.db,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
-use crate::load::{Cursor, LoadFault, Observer, Step};
+use crate::load::{Cursor, LoadError, Observer, Step};
 
 /// The state of the restore of a whole cluster.
 pub(super) struct ClusterLoad<'a> {
@@ -52,8 +52,8 @@ impl<'a> ClusterLoad<'a> {
         self.observer.progress(step, documents, bytes);
     }
 
-    pub async fn persist(&self) -> Result<(), LoadFault> {
-        self.report().await.map_err(LoadFault::Keep)
+    pub async fn persist(&self) -> Result<(), LoadError> {
+        self.report().await.map_err(LoadError::Keep)
     }
 
     async fn report(&self) -> Result<(), String> {

@@ -9,7 +9,7 @@ use crate::load::features::{Release, release};
 use crate::load::prepare::THROUGH_A_MONGOS;
 use crate::load::server_settings::Acknowledgers;
 use crate::load::target::first_batch;
-use crate::load::{LoadFault, Target};
+use crate::load::{LoadError, Target};
 
 /// What a target reports about itself.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -64,7 +64,7 @@ fn has_authoritative_shards(parameters: &Document) -> bool {
 
 impl Member {
     /// Queries the target.
-    pub async fn of(target: &Target) -> Result<Member, LoadFault> {
+    pub async fn of(target: &Target) -> Result<Member, LoadError> {
         let hello = target.run("admin", &doc! { "hello": 1 }).await?;
         let about = target.about().await?;
         if about.sharded {
@@ -204,7 +204,7 @@ pub(super) fn too_new(member: &Member, (major, minor): Release) -> Option<String
 }
 
 /// Gives a target the feature compatibility version of the source.
-pub(super) async fn set_compatibility(target: &Target, member: &Member, fcv: Option<Release>) -> Result<(), LoadFault> {
+pub(super) async fn set_compatibility(target: &Target, member: &Member, fcv: Option<Release>) -> Result<(), LoadError> {
     let Some((major, minor)) = fcv.filter(|_| release(&member.fcv) != fcv || member.is_changing_fcv) else {
         return Ok(());
     };

@@ -35,7 +35,7 @@ use crate::load::features::{Release, release};
 use crate::load::prepare::too_old;
 use crate::load::server_settings::{PARAMETERS, copy_parameters};
 use crate::load::target::{first_batch, majority};
-use crate::load::{Cursor, LoadFault, Loaded, Observer, Settings, Step, Target, load};
+use crate::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, load};
 use crate::reconcile::reconcile;
 
 use cluster::ClusterLoad;
@@ -62,7 +62,7 @@ pub async fn rebuild(
     settings: &Settings,
     cursor: Cursor,
     observer: &dyn Observer,
-) -> Result<Loaded, LoadFault> {
+) -> Result<Loaded, LoadError> {
     let settings = Settings {
         keep_uuids: true,
         ..settings.clone()
@@ -141,11 +141,11 @@ fn joined(mut all: Loaded, one: Loaded) -> Loaded {
     all
 }
 
-fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadFault> {
+fn target_of<'a>(new: &'a NewCluster, shard: &str) -> Result<&'a Target, LoadError> {
     if shard == CONFIG_SHARD {
         return Ok(&new.config);
     }
-    new.shards.get(shard).ok_or_else(|| LoadFault::Refused {
+    new.shards.get(shard).ok_or_else(|| LoadError::Refused {
         what: format!("shard {shard}"),
         detail: "no target is specified for it".to_owned(),
     })
@@ -161,7 +161,7 @@ struct Members {
     shards: BTreeMap<String, Member>,
 }
 
-async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed: bool) -> Result<Members, LoadFault> {
+async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed: bool) -> Result<Members, LoadError> {
     let fcv = crate::load::prepare::source_fcv(&*old.catalog.config).await?;
     let needed = fcv.as_deref().unwrap_or(&settings.source_version);
     let config = Member::of(&new.config).await?;
@@ -222,12 +222,12 @@ fn pairs<'a>(
         .filter_map(|(name, target)| Some((target, shards.get(name)?)))
 }
 
-fn refuse(target: &Target, why: Option<String>) -> Result<(), LoadFault> {
+fn refuse(target: &Target, why: Option<String>) -> Result<(), LoadError> {
     why.map_or(Ok(()), |why| Err(target.unfit(why)))
 }
 
 /// Writes the identity of each shard, which makes it join the cluster.
-async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
+async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
     for (name, target) in &new.shards {
         let identity = identity(name, &members.cluster_id, &members.config.connection_string());
         // The role `restore` may insert here, but not update. An identity that exists is that of an earlier attempt.
@@ -235,7 +235,7 @@ async fn join(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
         let reply = target.run("admin", &command).await?;
         if let Err(detail) = crate::load::documents::duplicates(&reply, true) {
             let what = format!("the identity of shard {name}");
-            return Err(LoadFault::Refused { what, detail });
+            return Err(LoadError::Refused { what, detail });
         }
     }
     Ok(())
@@ -248,8 +248,8 @@ pub(crate) fn identity(shard: &str, cluster_id: &bson::Bson, config: &str) -> Do
 
 /// Checks that all members have one feature compatibility version, that every shard has its identity, and that the config
 /// servers know all shards. The UUIDs of the rows and of the shards' collections come from one catalog.
-async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadFault> {
-    let refused = |what: String, found: &Document| LoadFault::Refused {
+async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
+    let refused = |what: String, found: &Document| LoadError::Refused {
         what,
         detail: format!("it says {found}"),
     };

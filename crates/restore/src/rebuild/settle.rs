@@ -8,7 +8,7 @@ use headwater_model::Namespace;
 use super::NewCluster;
 use crate::load::documents::duplicates;
 use crate::load::target::{code, error_code, majority};
-use crate::load::{LoadFault, Target};
+use crate::load::{LoadError, Target};
 
 /// The cluster parameter that `addShard` sets with the second shard.
 pub(crate) const CARDINALITY: &str = "shardedClusterCardinalityForDirectConns";
@@ -19,7 +19,7 @@ pub(crate) const NO_PLACEMENT_HISTORY: &str = "change streams of the new cluster
 
 /// Records on every member that the cluster has several shards. Without that, shards from 8.0 on move no chunks. No
 /// command lets a user set this parameter, so its row is written.
-pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadFault> {
+pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadError> {
     let ask = doc! { "getClusterParameter": CARDINALITY };
     let now = match new.config.try_run("admin", &ask).await {
         Ok(reply) => reply.get("operationTime").cloned(),
@@ -32,7 +32,7 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadFa
     let command = doc! { "update": "clusterParameters", "updates": [update], "writeConcern": majority() };
     for target in new.shards.values().chain([&new.config]) {
         let reply = target.run("config", &command).await?;
-        duplicates(&reply, false).map_err(|detail| LoadFault::Refused {
+        duplicates(&reply, false).map_err(|detail| LoadError::Refused {
             what: format!("the cluster parameter {CARDINALITY}"),
             detail,
         })?;
@@ -43,7 +43,7 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadFa
 /// Makes the shards read the routing tables. A primary caches that a collection is unsharded when it creates it, and no
 /// mongos corrects a shard that has no chunk of it. The command that flushes this cache needs a right of the servers
 /// themselves, but a read with a newer shard version has the same effect.
-pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Result<(), LoadFault> {
+pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Result<(), LoadError> {
     let find = doc! { "find": "collections", "projection": { "lastmodEpoch": 1, "timestamp": 1 }, "maxTimeMS": 0 };
     let rows = config.listed("config", &find).await;
     for row in rows.map_err(|e| config.fault("find in config.collections", &e))? {

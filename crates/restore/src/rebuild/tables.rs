@@ -13,10 +13,10 @@ use crate::definitions;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::{Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN};
-use crate::load::{LoadFault, Loaded, Target, batch, documents::duplicates};
+use crate::load::{LoadError, Loaded, Target, batch, documents::duplicates};
 use crate::routing::catalog::Catalog;
 use crate::routing::{is_copy_of_resharding, uuid_in};
-use crate::source::{Row, Rows, Source, SourceFault, rows_by_name};
+use crate::source::{Row, Rows, Source, SourceError, rows_by_name};
 
 /// The tables in the order of writing. Shards come last, because only then the tables are complete. Servers create everything
 /// else in `config` themselves.
@@ -31,7 +31,7 @@ pub(super) async fn write(
     to: &Target,
     members: &Members,
     loaded: &mut Loaded,
-) -> Result<(), LoadFault> {
+) -> Result<(), LoadError> {
     let hosts = members
         .shards
         .iter()
@@ -70,7 +70,7 @@ pub(crate) struct TableRows<'a> {
 
 #[async_trait]
 impl Rows for TableRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let mut changed = Vec::new();
         while let (true, Some((held, rows))) = (changed.is_empty(), self.parts.last_mut()) {
             let (held, batch) = (*held, rows.next_batch().await?);
@@ -78,7 +78,7 @@ impl Rows for TableRows<'_> {
                 self.parts.pop();
             }
             let takes = |name: &Namespace| held.map_or(!self.catalog.held.contains_key(name), |held| name == held);
-            let damaged = |detail: String| SourceFault::malformed(&self.namespace, detail);
+            let damaged = |detail: String| SourceError::malformed(&self.namespace, detail);
             for row in batch {
                 let document = definitions::decode(&row.doc).map_err(damaged)?;
                 if let Some(document) = self.change.changed(&self.namespace.coll, document, &takes) {
@@ -91,8 +91,8 @@ impl Rows for TableRows<'_> {
     }
 }
 
-async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Result<(), LoadFault> {
-    let refused = |detail| LoadFault::Refused {
+async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Result<(), LoadError> {
+    let refused = |detail| LoadError::Refused {
         what: format!("documents of {namespace}"),
         detail,
     };
@@ -146,7 +146,7 @@ impl Change {
         &'a self,
         catalog: &'a Catalog<dyn Source>,
         table: &str,
-    ) -> Result<TableRows<'a>, SourceFault> {
+    ) -> Result<TableRows<'a>, SourceError> {
         let (namespace, mut parts) = (Namespace::new("config", table), Vec::new());
         if OF_COLLECTIONS.contains(&table) {
             for (held, earlier) in &catalog.held {

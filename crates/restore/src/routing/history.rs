@@ -8,7 +8,7 @@ use headwater_oplog::collection::SeriesForm;
 use headwater_oplog::effect::Effect;
 use headwater_oplog::entry;
 use headwater_oplog::key::DocumentKey;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_store::oplog_store::OplogReader;
 
 use crate::materialize::PointInTimeData;
@@ -101,7 +101,7 @@ impl Step {
 }
 
 /// The steps after `start`, up to `until` or the end of the oplog. `reader` begins at `start`.
-pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Result<Vec<Step>, Refusal> {
+pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Result<Vec<Step>, RequestError> {
     let head = start.into_head();
     let mut names: BTreeMap<_, _> = head
         .collections()
@@ -111,14 +111,16 @@ pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Res
     let mut entries = reader.entries(head.applied().ts, until);
     while let Some(slice) = entries.next().await? {
         for raw in slice {
-            let at = entry::position(&raw).map_err(Refusal::internal)?.ts;
-            interpreter.interpret(&raw, &mut effects).map_err(Refusal::internal)?;
+            let at = entry::position(&raw).map_err(RequestError::internal)?.ts;
+            interpreter
+                .interpret(&raw, &mut effects)
+                .map_err(RequestError::internal)?;
             let changes = effects.drain(..).filter_map(|effect| change(effect, &mut names));
             steps.extend(changes.map(|change| Step { at, change }));
         }
         if steps.len() > limits::CATALOG_STEPS_MAX {
             let most = limits::CATALOG_STEPS_MAX;
-            return Err(Refusal::invalid(format!(
+            return Err(RequestError::invalid(format!(
                 "the catalog changed more than {most} times between a snapshot and {until}; choose a snapshot"
             )));
         }

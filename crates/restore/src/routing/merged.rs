@@ -16,7 +16,7 @@ use super::catalog::{Catalog, Part, Resolved};
 use super::owned::owned_rows;
 use crate::naming::is_setting;
 use crate::skipping::Skipped;
-use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
+use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// What becomes of documents on several shards that have the same `_id`. MongoDB keeps it unique only within a shard.
 #[derive(Clone, Debug)]
@@ -101,11 +101,11 @@ impl Source for Merged {
         self.collections.values().map(|one| one.definition.clone()).collect()
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
-        let resolved = self.collections.get(&uuid).ok_or(SourceFault::Unknown(uuid))?;
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        let resolved = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
         let (name, table) = (&resolved.definition.namespace, resolved.table.as_deref());
         if let Some(why) = &resolved.incomplete {
-            return Err(SourceFault::Backup(format!("{name} is incomplete: {why}")));
+            return Err(SourceError::Backup(format!("{name} is incomplete: {why}")));
         }
         let (first, after) = match after.as_ref().and_then(|key| Some((key.first_chunk::<NUMBER>()?, key))) {
             Some((number, key)) => (u16::from_be_bytes(*number), Some(key.slice(NUMBER..))),
@@ -150,7 +150,7 @@ struct ByShard<'a> {
 
 #[async_trait]
 impl Rows for ByShard<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             if let Some((number, rows)) = &mut self.now {
                 let batch = rows.next_batch().await?;
@@ -223,7 +223,7 @@ impl ByKey<'_> {
 
 #[async_trait]
 impl Rows for ByKey<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let mut batch = Vec::new();
         // The batch ends where a reader must wait, so that an error loses none of its rows.
         while batch.is_empty() || self.behind.is_empty() {

@@ -27,11 +27,11 @@ use std::sync::Arc;
 
 use bson::{Bson, Document};
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
-use headwater_oplog::raw::BsonFault;
-use headwater_protocol::agent::Refusal;
+use headwater_oplog::raw::BsonError;
+use headwater_protocol::error::RequestError;
 
 use crate::definitions;
-use crate::source::{Source, SourceFault, rows_by_name};
+use crate::source::{Source, SourceError, rows_by_name};
 
 pub use merged::{Merged, Repeats};
 pub use owned::Owned;
@@ -39,10 +39,10 @@ pub use shard_key::ShardKey;
 
 /// Why the routing tables cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum RoutingFault {
+pub enum RoutingError {
     /// They cannot be read.
     #[error(transparent)]
-    Source(#[from] SourceFault),
+    Source(#[from] SourceError),
     /// A document of the tables is malformed.
     #[error("{collection} contains a document that cannot be parsed: {document}")]
     Document {
@@ -59,11 +59,11 @@ pub enum RoutingFault {
     TooMany,
 }
 
-impl From<RoutingFault> for Refusal {
-    fn from(fault: RoutingFault) -> Refusal {
+impl From<RoutingError> for RequestError {
+    fn from(fault: RoutingError) -> RequestError {
         match fault {
-            RoutingFault::Source(fault) => fault.into(),
-            other => Refusal::internal(other),
+            RoutingError::Source(fault) => fault.into(),
+            other => RequestError::internal(other),
         }
     }
 }
@@ -84,7 +84,7 @@ impl Shards {
     }
 
     /// Reads them from the config servers.
-    pub async fn read(config: &(impl Source + ?Sized)) -> Result<Shards, RoutingFault> {
+    pub async fn read(config: &(impl Source + ?Sized)) -> Result<Shards, RoutingError> {
         let mut shards = Shards::default();
         for shard in documents(config, "shards").await? {
             let host = text(&shard, "host", "config.shards")?;
@@ -123,7 +123,7 @@ impl Table {
     }
 
     /// The shard that owns a document.
-    pub fn owner(&self, document: &[u8]) -> Result<Option<&str>, BsonFault> {
+    pub fn owner(&self, document: &[u8]) -> Result<Option<&str>, BsonError> {
         let key = self.key.of_document(document)?;
         Ok(self.chunks.range(..=key).next_back().map(|(_, shard)| &**shard))
     }
@@ -156,7 +156,7 @@ fn is_of_each_member(db: &str) -> bool {
 
 impl Routing {
     /// Reads the routing tables of the config servers, without the rows of sessions and of the copies of reshardings.
-    pub async fn read(config: &(impl Source + ?Sized)) -> Result<Routing, RoutingFault> {
+    pub async fn read(config: &(impl Source + ?Sized)) -> Result<Routing, RoutingError> {
         let mut routing = Routing {
             shards: Shards::read(config).await?,
             ..Routing::default()
@@ -237,14 +237,14 @@ pub(crate) fn uuid_in(document: &Document) -> Option<CollectionUuid> {
     bytes.try_into().ok().map(CollectionUuid)
 }
 
-fn misunderstood(collection: &'static str, document: &Document) -> RoutingFault {
-    RoutingFault::Document {
+fn misunderstood(collection: &'static str, document: &Document) -> RoutingError {
+    RoutingError::Document {
         collection,
         document: document.to_string(),
     }
 }
 
-fn text(document: &Document, field: &str, collection: &'static str) -> Result<String, RoutingFault> {
+fn text(document: &Document, field: &str, collection: &'static str) -> Result<String, RoutingError> {
     let text = document.get_str(field).map(str::to_owned);
     text.map_err(|_| misunderstood(collection, document))
 }
@@ -260,13 +260,13 @@ fn identity(value: &Bson) -> String {
 type Chunks = BTreeMap<String, Vec<(Vec<u8>, Arc<str>)>>;
 
 /// The lower bounds and owners of all chunks, by collection.
-async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingFault> {
+async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingError> {
     let (mut chunks, mut shards) = (Chunks::new(), BTreeSet::<Arc<str>>::new());
     let mut count = 0;
     each(config, "chunks", |chunk| {
         count += 1;
         if count > limits::CHUNKS_MAX {
-            return Err(RoutingFault::TooMany);
+            return Err(RoutingError::TooMany);
         }
         let of = chunk.get("uuid").or_else(|| chunk.get("ns")).map(identity);
         let min = chunk.get_document("min").ok();
@@ -292,7 +292,7 @@ async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingFault>
 }
 
 /// All documents of a collection in `config`; none if it does not exist.
-async fn documents(config: &(impl Source + ?Sized), collection: &'static str) -> Result<Vec<Document>, RoutingFault> {
+async fn documents(config: &(impl Source + ?Sized), collection: &'static str) -> Result<Vec<Document>, RoutingError> {
     let mut documents = Vec::new();
     each(config, collection, |document| {
         documents.push(document);
@@ -306,15 +306,15 @@ async fn documents(config: &(impl Source + ?Sized), collection: &'static str) ->
 async fn each(
     config: &(impl Source + ?Sized),
     collection: &'static str,
-    mut take: impl FnMut(Document) -> Result<(), RoutingFault> + Send,
-) -> Result<(), RoutingFault> {
+    mut take: impl FnMut(Document) -> Result<(), RoutingError> + Send,
+) -> Result<(), RoutingError> {
     let namespace = Namespace::new("config", collection);
     let Some(mut rows) = rows_by_name(config, &namespace).await? else {
         return Ok(());
     };
     while let batch @ [_, ..] = &rows.next_batch().await?[..] {
         for row in batch {
-            take(definitions::decode(&row.doc).map_err(|e| SourceFault::malformed(&namespace, e))?)?;
+            take(definitions::decode(&row.doc).map_err(|e| SourceError::malformed(&namespace, e))?)?;
         }
     }
     Ok(())

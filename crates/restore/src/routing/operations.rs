@@ -7,7 +7,7 @@ use bson::Document;
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 
-use super::{RoutingFault, documents, misunderstood};
+use super::{RoutingError, documents, misunderstood};
 use crate::definitions;
 use crate::source::Source;
 
@@ -59,7 +59,7 @@ impl Operation {
     }
 
     /// The operations of a shard that need a history. Types that are unknown are among them.
-    pub async fn needing_history(shard: &(impl Source + ?Sized)) -> Result<Vec<Operation>, RoutingFault> {
+    pub async fn needing_history(shard: &(impl Source + ?Sized)) -> Result<Vec<Operation>, RoutingError> {
         let mut operations = Vec::new();
         for document in documents(shard, COORDINATORS).await? {
             let operation = Operation::of(&document);

@@ -9,7 +9,7 @@ use headwater_model::CollectionUuid;
 
 use super::Table;
 use super::catalog::{Catalog, Part};
-use crate::source::{InMemoryCollections, PointInTimeCollection, Row, Rows, Source, SourceFault};
+use crate::source::{InMemoryCollections, PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// One shard of a new cluster: its parts under the names that the cluster gave them, and its own `admin` database. A new shard
 /// starts without the rest, which is bookkeeping.
@@ -74,8 +74,8 @@ impl Source for Owned {
         parts.map(|(part, _)| part.collection.clone()).collect()
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
-        let (part, table) = self.collections.get(&uuid).ok_or(SourceFault::Unknown(uuid))?;
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
+        let (part, table) = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
         owned_rows(part, table.as_deref(), after).await
     }
 }
@@ -85,7 +85,7 @@ pub(super) async fn owned_rows<'a>(
     part: &'a Part<dyn Source>,
     table: Option<&'a Table>,
     after: Option<Bytes>,
-) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+) -> Result<Box<dyn Rows + 'a>, SourceError> {
     let rows = part.data.rows(part.collection.uuid, after).await?;
     Ok(match table {
         Some(table) => Box::new(OwnedRows { rows, table, part }),
@@ -101,13 +101,13 @@ struct OwnedRows<'a> {
 
 #[async_trait]
 impl Rows for OwnedRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             let batch = self.rows.next_batch().await?;
             if batch.is_empty() {
                 return Ok(batch);
             }
-            let malformed = |e| SourceFault::malformed(&self.part.collection.namespace, e);
+            let malformed = |e| SourceError::malformed(&self.part.collection.namespace, e);
             let mut own = Vec::with_capacity(batch.len());
             for row in batch {
                 let owner = self.table.owner(&row.doc).map_err(malformed)?;

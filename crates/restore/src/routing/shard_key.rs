@@ -5,7 +5,7 @@
 
 use bson::{Bson, Document, doc};
 use headwater_oplog::key::{DocumentKey, hash};
-use headwater_oplog::raw::{self, BsonFault, Element, kind};
+use headwater_oplog::raw::{self, BsonError, Element, kind};
 
 use crate::definitions;
 
@@ -46,7 +46,7 @@ impl ShardKey {
     }
 
     /// The key of a document.
-    pub fn of_document(&self, document: &[u8]) -> Result<Vec<u8>, BsonFault> {
+    pub fn of_document(&self, document: &[u8]) -> Result<Vec<u8>, BsonError> {
         let mut key = Vec::new();
         for field in &self.fields {
             let (kind, value) = at(document, &field.path)?;
@@ -61,7 +61,7 @@ impl ShardKey {
     }
 
     /// The conditions by which a router finds the shard of a document, beside one on its `_id`.
-    pub fn conditions(&self, document: &[u8]) -> Result<Document, BsonFault> {
+    pub fn conditions(&self, document: &[u8]) -> Result<Document, BsonError> {
         let mut conditions = Document::new();
         for field in self.fields.iter().filter(|field| field.path[0] != "_id") {
             let (kind, value) = at(document, &field.path)?;
@@ -72,7 +72,7 @@ impl ShardKey {
     }
 
     /// The encoded key of a chunk's bound. It has a value for each field in order; hashed fields are given by their hashes.
-    pub fn of_bound(&self, bound: &[u8]) -> Result<Vec<u8>, BsonFault> {
+    pub fn of_bound(&self, bound: &[u8]) -> Result<Vec<u8>, BsonError> {
         let mut key = Vec::new();
         for element in raw::elements(bound) {
             let element = element?;
@@ -98,13 +98,13 @@ impl std::fmt::Display for ShardKey {
     }
 }
 
-fn push(key: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonFault> {
+fn push(key: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonError> {
     key.extend_from_slice(DocumentKey::of_id(kind, value)?.as_bytes());
     Ok(())
 }
 
 /// The value at a path; null if there is none.
-fn at<'a>(document: &'a [u8], path: &[String]) -> Result<(u8, &'a [u8]), BsonFault> {
+fn at<'a>(document: &'a [u8], path: &[String]) -> Result<(u8, &'a [u8]), BsonError> {
     let mut here = document;
     let mut names = path.iter().peekable();
     while let Some(name) = names.next() {

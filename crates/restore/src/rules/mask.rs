@@ -2,7 +2,7 @@
 
 use bson::{Bson, RawDocument, rawdoc};
 use headwater_model::limits;
-use headwater_oplog::raw::{self, BsonFault, Element, Writer, kind};
+use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 use headwater_protocol::admin::{Mask, MaskKind};
 
 use super::pseudonym::Key;
@@ -54,8 +54,8 @@ pub(super) enum MaskError {
     Malformed,
 }
 
-impl From<BsonFault> for MaskError {
-    fn from(_: BsonFault) -> MaskError {
+impl From<BsonError> for MaskError {
+    fn from(_: BsonError) -> MaskError {
         MaskError::Malformed
     }
 }

@@ -13,7 +13,7 @@ mod source;
 
 use headwater_model::{DeploymentName, limits};
 use headwater_protocol::admin::{Mask, MaskKind, RestorePlanView, RestoreRequest, RestoreRules};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 pub use set::RuleSet;
 pub use source::Ruled;
@@ -93,7 +93,7 @@ pub fn protect_source(
     request: &RestoreRequest,
     plan: &RestorePlanView,
     doubt: Option<&DeploymentName>,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let known = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
     let replaces = may_harm_source(request) && (plan.unreachable.is_some() || !plan.dropped.is_empty());
     let Some(name) = known.or(doubt).filter(|_| replaces) else {
@@ -104,7 +104,7 @@ pub fn protect_source(
         "the target {is} the source of {name}, and --drop would replace whole collections there with what the filter or the rules \
          keep. `headwater undo {name} --filter` rolls some documents back and spares the others; --replace-in-source replaces anyway"
     );
-    Err(Refusal::new(RefusalKind::Conflict, message))
+    Err(RequestError::new(RequestErrorKind::Conflict, message))
 }
 
 #[cfg(test)]

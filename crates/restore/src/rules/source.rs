@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::mask::Matches;
 use super::set::{Action, Applied, Rewrite, RuleSet};
-use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceFault};
+use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// The result counts so many collections one by one. The control state keeps 16 remarks of a restore.
 const COLLECTIONS_COUNTED: usize = 6;
@@ -41,7 +41,7 @@ pub struct Ruled {
 
 impl Ruled {
     /// Reads the capped collections with masks once: their pseudonyms may be longer than the values, and a target must make room.
-    pub async fn new(source: Arc<dyn Source>, rules: RuleSet) -> Result<Ruled, SourceFault> {
+    pub async fn new(source: Arc<dyn Source>, rules: RuleSet) -> Result<Ruled, SourceError> {
         let (masked, tallies) = (rules.masked(), Mutex::default());
         let ruled = Ruled { source, rules, tallies };
         for one in ruled.source.collections() {
@@ -52,7 +52,7 @@ impl Ruled {
         Ok(ruled)
     }
 
-    async fn open(&self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Option<RuledRows<'_>>, SourceFault> {
+    async fn open(&self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Option<RuledRows<'_>>, SourceError> {
         let Some(Applied {
             name,
             action: Action::Rewrite(rule),
@@ -74,7 +74,7 @@ impl Ruled {
     }
 
     /// Reads a collection again unless it was read whole, as it was not by a restore that resumed.
-    async fn tally(&self, uuid: CollectionUuid) -> Result<Option<Tally>, SourceFault> {
+    async fn tally(&self, uuid: CollectionUuid) -> Result<Option<Tally>, SourceError> {
         let known = self.tallies.lock().get(&uuid).cloned();
         if known.is_some() {
             return Ok(known);
@@ -88,7 +88,7 @@ impl Ruled {
 
     /// Reads each masked collection until every mask has met its path, and adds the examples to a plan. Fails if a mask meets none,
     /// unless it is optional or no document is kept.
-    pub async fn try_masks(&self, view: &mut RulesView) -> Result<(), SourceFault> {
+    pub async fn try_masks(&self, view: &mut RulesView) -> Result<(), SourceError> {
         let mut examples = BTreeMap::new();
         for uuid in self.rules.masked() {
             let Some(mut rows) = self.open(uuid, None).await? else {
@@ -103,7 +103,7 @@ impl Ruled {
             };
             while !rows.next_batch().await?.is_empty() && missing(&rows.tally).is_some() {}
             if let Some(number) = missing(&rows.tally).filter(|_| rows.tally.kept > 0) {
-                return Err(SourceFault::Rule(format!(
+                return Err(SourceError::Rule(format!(
                     "{name}: the mask of {} matches nothing in the {} documents that are kept; fix the path, or mark the mask as \
                      optional",
                     masks[number].path, rows.tally.kept
@@ -120,7 +120,7 @@ impl Ruled {
     }
 
     /// What was kept and changed, for people. The documents of a time series are its buckets.
-    pub async fn counts(&self) -> Result<Vec<String>, SourceFault> {
+    pub async fn counts(&self) -> Result<Vec<String>, SourceError> {
         let (mut all, mut empty) = (BTreeMap::new(), Vec::new());
         for (uuid, one) in &self.rules.0 {
             let tally = self.tally(*uuid).await?;
@@ -173,7 +173,7 @@ impl Source for Ruled {
         all
     }
 
-    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceFault> {
+    async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         if self
             .rules
             .0
@@ -193,7 +193,7 @@ struct NoRows;
 
 #[async_trait]
 impl Rows for NoRows {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         Ok(Vec::new())
     }
 }
@@ -208,21 +208,21 @@ struct RuledRows<'a> {
 }
 
 impl RuledRows<'_> {
-    fn error(&self, why: &str) -> SourceFault {
-        SourceFault::Rule(format!("{}: {why}", self.name))
+    fn error(&self, why: &str) -> SourceError {
+        SourceError::Rule(format!("{}: {why}", self.name))
     }
 
     /// The errors of the backup name documents by their `_id`.
-    fn without_ids(&self, fault: SourceFault) -> SourceFault {
+    fn without_ids(&self, fault: SourceError) -> SourceError {
         match fault {
-            SourceFault::Away(_) => fault,
+            SourceError::Away(_) => fault,
             _ if !self.rule.masks.all.iter().any(super::is_of_id) => fault,
-            SourceFault::Lost { .. } => self.error("some documents are lost; --skip-damaged restores the rest"),
+            SourceError::Lost { .. } => self.error("some documents are lost; --skip-damaged restores the rest"),
             _ => self.error("a document cannot be read; run `headwater verify data`"),
         }
     }
 
-    fn rewrite(&mut self, batch: Vec<Row>) -> Result<Vec<Row>, SourceFault> {
+    fn rewrite(&mut self, batch: Vec<Row>) -> Result<Vec<Row>, SourceError> {
         let (rule, mut kept) = (self.rule, Vec::with_capacity(batch.len()));
         self.tally.read += batch.len() as u64;
         // The errors of the query language quote values.
@@ -262,7 +262,7 @@ impl RuledRows<'_> {
 
 #[async_trait]
 impl Rows for RuledRows<'_> {
-    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceFault> {
+    async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             let batch = self.rows.next_batch().await.map_err(|fault| self.without_ids(fault))?;
             if batch.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bson::{Document, doc};
 use headwater_model::Namespace;
-use headwater_restore::load::{Cursor, LoadFault, Observer, Step, Target, load};
+use headwater_restore::load::{Cursor, LoadError, Observer, Step, Target, load};
 use headwater_restore::source::InMemoryCollections;
 
 use crate::mongod::{Mongod, held};
@@ -60,7 +60,7 @@ async fn what_appears_at_the_target_after_the_claim_is_refused_and_stays() {
         let fault = load(&source, &chosen, &target, &settings(), Cursor::default(), &meddler).await;
         let fault = fault.unwrap_err();
         assert!(
-            matches!(fault.cause(), LoadFault::Taken { what } if what == "create of shop.sessions"),
+            matches!(fault.cause(), LoadError::Taken { what } if what == "create of shop.sessions"),
             "{does:?}: {fault}"
         );
         let theirs = mongod.documents(&sessions, false).await.len();
@@ -96,7 +96,7 @@ async fn a_view_that_appears_at_the_target_meanwhile_stays_too() {
             .await
             .unwrap_err();
         assert!(
-            matches!(fault.cause(), LoadFault::Taken { what } if what.ends_with("shop.view")),
+            matches!(fault.cause(), LoadError::Taken { what } if what.ends_with("shop.view")),
             "{fault}"
         );
         let cursor = meddler.kept.cursors.into_inner().unwrap().pop().unwrap();
@@ -104,7 +104,7 @@ async fn a_view_that_appears_at_the_target_meanwhile_stays_too() {
             .await
             .unwrap_err();
         assert!(
-            matches!(again.cause(), LoadFault::Taken { .. }),
+            matches!(again.cause(), LoadError::Taken { .. }),
             "after an interruption: {again}"
         );
         let listed = mongod
@@ -142,7 +142,7 @@ async fn a_resume_throws_away_only_what_the_load_made_itself() {
         let fault = load(&source, &chosen, &target, &settings(), cursor, &Kept::default()).await;
         let fault = fault.unwrap_err();
         assert!(
-            matches!(fault.cause(), LoadFault::Taken { .. }),
+            matches!(fault.cause(), LoadError::Taken { .. }),
             "{stop_after} {name}: {fault}"
         );
         let theirs = mongod.documents(&Namespace::new("shop", name), false).await;
@@ -215,7 +215,7 @@ async fn a_load_that_lacked_a_majority_ends_and_goes_on_at_its_cursor() {
             .await
             .unwrap_err();
         assert!(
-            matches!(&fault, LoadFault::Unreachable { detail, .. } if detail.contains("no majority of its members")),
+            matches!(&fault, LoadError::Unreachable { detail, .. } if detail.contains("no majority of its members")),
             "{command}: {fault}"
         );
         let cursor = kept.cursors.into_inner().unwrap().pop().unwrap();

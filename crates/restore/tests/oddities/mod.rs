@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
-use headwater_restore::load::{Cursor, LoadFault, Target, load, predict_faults};
+use headwater_restore::load::{Cursor, LoadError, Target, load, predict_errors};
 use headwater_restore::source::InMemoryCollections;
 use mongodb::Client;
 
@@ -214,11 +214,11 @@ async fn what_would_stop_a_load_is_known_before_it_writes() {
     let chosen = chosen(&source, &[], false).await;
     let inspect = async |uri: &str, settings| {
         let target = Target::connect_to_inspect(&"shop".parse().unwrap(), uri).await.unwrap();
-        predict_faults(&source, &chosen, &target, &settings).await
+        predict_errors(&source, &chosen, &target, &settings).await
     };
     let unreachable = inspect("mongodb://127.0.0.1:1/?serverSelectionTimeoutMS=300", settings()).await;
     assert!(
-        matches!(unreachable, Err(LoadFault::Unreachable { .. })),
+        matches!(unreachable, Err(LoadError::Unreachable { .. })),
         "{unreachable:?}"
     );
     let (mongod, _folder) = guarded().await;
@@ -234,7 +234,7 @@ async fn what_would_stop_a_load_is_known_before_it_writes() {
         (login(&mongod, "writer").replace(":x@", ":wrong@"), "does not allow"),
     ] {
         let fault = inspect(&uri, settings()).await.unwrap_err();
-        assert!(matches!(fault, LoadFault::Unauthorized { .. }), "{uri}: {fault}");
+        assert!(matches!(fault, LoadError::Unauthorized { .. }), "{uri}: {fault}");
         assert!(fault.to_string().contains(expected), "{uri}: {fault}");
     }
     let admin = Client::with_uri_str(login(&mongod, "root")).await.unwrap();
@@ -244,7 +244,7 @@ async fn what_would_stop_a_load_is_known_before_it_writes() {
         .await
         .unwrap();
     let taken = inspect(&login(&mongod, "restorer"), settings()).await;
-    assert!(matches!(taken, Err(LoadFault::Exists { .. })), "{taken:?}");
+    assert!(matches!(taken, Err(LoadError::Exists { .. })), "{taken:?}");
     let dropping = headwater_restore::load::Settings {
         drop: true,
         ..settings()
@@ -279,7 +279,7 @@ async fn the_plan_says_when_the_disk_cannot_hold_a_collection_twice() {
     };
     for (bytes, warnings) in [(1000, 0), (1 << 60, 1)] {
         chosen.items[0].data.as_mut().unwrap().bytes = bytes;
-        let remarks = predict_faults(&source, &chosen, &target, &dropping)
+        let remarks = predict_errors(&source, &chosen, &target, &dropping)
             .await
             .unwrap()
             .remarks;
@@ -367,7 +367,7 @@ async fn nothing_is_dropped_for_a_user_who_may_not_insert() {
     let fault = headwater_restore::load::load(&source, &chosen, &target, &dropping, Default::default(), &kept)
         .await
         .unwrap_err();
-    assert!(matches!(fault.cause(), LoadFault::Unauthorized { .. }), "{fault}");
+    assert!(matches!(fault.cause(), LoadError::Unauthorized { .. }), "{fault}");
     assert_eq!(orders.count_documents(doc! {}).await.unwrap(), 1);
 }
 

@@ -5,7 +5,7 @@ use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
-use headwater_restore::load::{LoadFault, Settings, Target, predict_faults};
+use headwater_restore::load::{LoadError, Settings, Target, predict_errors};
 use headwater_restore::source::InMemoryCollections;
 
 use crate::mongod::Mongod;
@@ -64,7 +64,7 @@ async fn a_refused_bucket_is_named() {
     let chosen = chosen(&source, &[], false).await;
     let fault = loaded(&mongod, &source, &chosen, &settings()).await.unwrap_err();
     assert!(
-        matches!(fault.cause(), LoadFault::Refused { detail, .. } if detail.contains(&id.to_hex())),
+        matches!(fault.cause(), LoadError::Refused { detail, .. } if detail.contains(&id.to_hex())),
         "{fault}"
     );
 }
@@ -86,7 +86,7 @@ async fn an_older_target_takes_on_request_what_it_can_store() {
 
     let fault = loaded(&mongod, &source, &all, &newer).await.unwrap_err();
     assert!(
-        matches!(&fault, LoadFault::Unfit { why, .. } if why.contains("--allow-older-target")),
+        matches!(&fault, LoadError::Unfit { why, .. } if why.contains("--allow-older-target")),
         "{fault}"
     );
     let allowed = Settings {
@@ -102,7 +102,7 @@ async fn an_older_target_takes_on_request_what_it_can_store() {
     let target = Target::connect_to_inspect(&"shop".parse().unwrap(), &mongod.uri)
         .await
         .unwrap();
-    let planned = predict_faults(&source, &all, &target, &allowed).await.unwrap();
+    let planned = predict_errors(&source, &all, &target, &allowed).await.unwrap();
     let done = loaded(&mongod, &source, &all, &allowed).await.unwrap();
     assert_eq!(done.left_out, Vec::<String>::new());
     assert_eq!((done.remarks.len(), &done.remarks), (1, &planned.remarks));

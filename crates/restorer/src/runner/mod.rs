@@ -16,13 +16,13 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{Command, Restore, RestoreState, State};
 use headwater_host::Backoff;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_protocol::admin::Destination;
-use headwater_protocol::agent::{Refusal, RefusalKind};
-use headwater_restore::load::{LoadFault, Loaded, Target, load};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restore::load::{LoadError, Loaded, Target, load};
 use headwater_restore::rebuild::{NewCluster, rebuild};
 use headwater_restore::routing::Routing;
-use headwater_restore::source::SourceFault;
+use headwater_restore::source::SourceError;
 use headwater_store::objects::tidied;
 use tokio::time::Instant;
 
@@ -153,7 +153,7 @@ fn is_running(state: &State, id: u64) -> bool {
 }
 
 impl Work for RestoreActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let (state, record) = self.set.record()?;
         self.tidy(&state).await;
         let Some((id, restore)) = self.next(&state) else {
@@ -248,10 +248,10 @@ enum RestoreError {
     Final(String),
 }
 
-impl From<Refusal> for RestoreError {
-    fn from(refusal: Refusal) -> Self {
+impl From<RequestError> for RestoreError {
+    fn from(refusal: RequestError) -> Self {
         match refusal.kind {
-            RefusalKind::Unavailable | RefusalKind::StoreFull => RestoreError::Passing(refusal.message),
+            RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => RestoreError::Passing(refusal.message),
             _ => RestoreError::Final(refusal.message),
         }
     }
@@ -290,8 +290,8 @@ async fn carry_out(
         }
     };
     ended.map_err(|e| match e {
-        LoadFault::Unreachable { .. } if begun || reporter.has_saved_cursor() => RestoreError::Passing(e.to_string()),
-        LoadFault::Keep(_) | LoadFault::Source(SourceFault::Away(_)) => RestoreError::Passing(e.to_string()),
+        LoadError::Unreachable { .. } if begun || reporter.has_saved_cursor() => RestoreError::Passing(e.to_string()),
+        LoadError::Keep(_) | LoadError::Source(SourceError::Away(_)) => RestoreError::Passing(e.to_string()),
         other => RestoreError::Final(other.to_string()),
     })
 }

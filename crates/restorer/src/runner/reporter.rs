@@ -9,7 +9,7 @@ use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::{end_time, kept_remarks};
 use headwater_cluster::{Command, Restore, RestoreState};
 use headwater_node::submit::submit;
-use headwater_protocol::agent::Refusal;
+use headwater_protocol::error::RequestError;
 use headwater_restore::load::{Cursor, Loaded, Observer, Step};
 use headwater_restore::skipping::Skipped;
 use parking_lot::{Mutex, MutexGuard};
@@ -92,7 +92,7 @@ impl ProgressReporter {
     }
 
     /// Reports why the restore is suspended.
-    pub(super) async fn held_up(&self, why: &str) -> Result<(), Refusal> {
+    pub(super) async fn held_up(&self, why: &str) -> Result<(), RequestError> {
         self.lock().progress.error = Some(why.to_owned());
         self.submit().await
     }
@@ -136,7 +136,7 @@ impl ProgressReporter {
         }
     }
 
-    async fn submit(&self) -> Result<(), Refusal> {
+    async fn submit(&self) -> Result<(), RequestError> {
         let _in_order = self.in_order.lock().await;
         let (_, record) = self.set.record()?;
         let command = Command::UpdateRestore {

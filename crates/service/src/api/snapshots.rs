@@ -2,7 +2,8 @@
 
 use headwater_model::SnapshotId;
 use headwater_protocol::admin::{DeleteSnapshotQuery, SnapshotView, TakeSnapshotQuery};
-use headwater_protocol::agent::{Accepted, Refusal};
+use headwater_protocol::agent::Accepted;
+use headwater_protocol::error::RequestError;
 use headwater_protocol::retention::{ScheduleChange, ScheduleQuery, ScheduleView, SnapshotChange};
 
 use crate::access::Authorized;
@@ -68,7 +69,7 @@ async fn schedule(request: Authorized, query: Query<ScheduleQuery>) -> Answer<Sc
     let Some(change) = query.0.change else {
         return Ok(request.api.schedules.schedule(&deployment).await?);
     };
-    let change = serde_json::from_str(&change).map_err(Refusal::invalid)?;
+    let change = serde_json::from_str(&change).map_err(RequestError::invalid)?;
     Ok(request.api.schedules.try_schedule(&deployment, change).await?)
 }
 

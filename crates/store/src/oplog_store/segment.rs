@@ -27,7 +27,7 @@ const TAIL: usize = 16 + 4 + CLOSING.len() + 32;
 /// A segment whose index cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an intact segment: {0}")]
-pub struct SegmentFault(&'static str);
+pub struct SegmentError(&'static str);
 
 /// One frame in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,15 +91,15 @@ fn position(bytes: &[u8]) -> Option<Optime> {
 }
 
 /// Reads the index from the end of a segment of `size` bytes; `end` has exactly [`end_len`] bytes.
-pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentFault> {
-    let tail = end.len().checked_sub(TAIL).ok_or(SegmentFault("too short"))?;
+pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentError> {
+    let tail = end.len().checked_sub(TAIL).ok_or(SegmentError("too short"))?;
     let sealed = end.len() - 32;
     let has_keys = end[..sealed].ends_with(&CLOSING_WITH_KEYS);
     if !has_keys && !end[..sealed].ends_with(&CLOSING) {
-        return Err(SegmentFault("it is incomplete, or written by a newer version"));
+        return Err(SegmentError("it is incomplete, or written by a newer version"));
     }
     if blake3::hash(&end[..sealed]).as_bytes() != &end[sealed..] {
-        return Err(SegmentFault("the checksum of its index does not match"));
+        return Err(SegmentError("the checksum of its index does not match"));
     }
     let mut parts: Vec<Part> = Vec::new();
     let mut offset = 0;
@@ -107,7 +107,7 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentFault> {
         let len = entry.first_chunk::<4>().map(|b| u32::from_le_bytes(*b));
         let previous = entry.get(4..).and_then(position);
         let (Some(len), Some(previous)) = (len, previous) else {
-            return Err(SegmentFault("its index is truncated"));
+            return Err(SegmentError("its index is truncated"));
         };
         if let Some(before) = parts.last_mut() {
             before.last = previous;
@@ -125,7 +125,7 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentFault> {
         .map_or(0, |b| u32::from_le_bytes(*b));
     let key_bytes = size.checked_sub(offset + end.len() as u64);
     if key_bytes.map(|bytes| bytes > 0) != Some(has_keys) || count as usize != parts.len() {
-        return Err(SegmentFault("its length does not match its index"));
+        return Err(SegmentError("its length does not match its index"));
     }
     if let (Some(part), Some(last)) = (parts.last_mut(), position(&end[tail..])) {
         part.last = last;

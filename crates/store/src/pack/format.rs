@@ -32,7 +32,7 @@ const TAIL: usize = 4 + CLOSING.len() + CHECKSUM;
 
 /// A damaged pack or block.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PackFault {
+pub enum PackError {
     /// Truncated, or not a pack.
     #[error("not a complete pack: {0}")]
     NotAPack(&'static str),
@@ -68,10 +68,10 @@ impl Entry {
 }
 
 /// Decompresses one block and verifies it against its id.
-pub fn unpack_block(naming: &BlockNaming, id: BlockId, stored: &Bytes) -> Result<Bytes, PackFault> {
+pub fn unpack_block(naming: &BlockNaming, id: BlockId, stored: &Bytes) -> Result<Bytes, PackError> {
     stored::unpack(stored)
         .filter(|raw| naming.fits(&id, raw))
-        .ok_or(PackFault::Block(id))
+        .ok_or(PackError::Block(id))
 }
 
 /// Joins packed blocks into a pack, and returns where each one is. The caller keeps packs below 4 GiB, because offsets
@@ -127,15 +127,15 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
 }
 
 /// Reads the index out of the last bytes of a pack of `size` bytes.
-pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackFault> {
-    let short = PackFault::NotAPack("too short");
+pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackError> {
+    let short = PackError::NotAPack("too short");
     let tail = end.len().checked_sub(TAIL).ok_or(short.clone())?;
     let closing = &end[tail + 4..tail + 4 + CLOSING.len()];
     if closing[..6] != CLOSING[..6] {
-        return Err(PackFault::NotAPack("it has no end mark"));
+        return Err(PackError::NotAPack("it has no end mark"));
     }
     if closing != CLOSING {
-        return Err(PackFault::Version(u16::from_le_bytes([closing[6], closing[7]])));
+        return Err(PackError::Version(u16::from_le_bytes([closing[6], closing[7]])));
     }
     let count = u32_at(end, tail).ok_or(short.clone())? as usize;
     let needs = (count * ENTRY + TAIL) as u64;
@@ -148,22 +148,22 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackFault> {
     let index = end.len() - needs as usize;
     let sealed = end.len() - CHECKSUM;
     if checksum(&end[index..sealed]) != end[sealed..] {
-        return Err(PackFault::Checksum);
+        return Err(PackError::Checksum);
     }
     let entries = end[index..tail]
         .chunks_exact(ENTRY)
         .map(read_entry)
         .collect::<Option<Vec<_>>>();
-    let entries = entries.ok_or(PackFault::NotAPack("its index cannot be read"))?;
+    let entries = entries.ok_or(PackError::NotAPack("its index cannot be read"))?;
     let mut at = OPENING.len() as u64;
     for entry in &entries {
         if entry.range().start != at {
-            return Err(PackFault::NotAPack("its index does not match its blocks"));
+            return Err(PackError::NotAPack("its index does not match its blocks"));
         }
         at = entry.range().end;
     }
     if at + needs != size {
-        return Err(PackFault::NotAPack("its length does not match its index"));
+        return Err(PackError::NotAPack("its length does not match its index"));
     }
     Ok(PackIndex::Index(entries))
 }
@@ -178,21 +178,21 @@ fn read_entry(bytes: &[u8]) -> Option<Entry> {
 }
 
 /// Verifies every byte of a whole pack.
-pub fn verify(naming: &BlockNaming, pack: &Bytes) -> Result<Vec<Entry>, PackFault> {
+pub fn verify(naming: &BlockNaming, pack: &Bytes) -> Result<Vec<Entry>, PackError> {
     let (entries, bad) = verify_each(naming, pack)?;
     match bad.first() {
-        Some(id) => Err(PackFault::Block(*id)),
+        Some(id) => Err(PackError::Block(*id)),
         None => Ok(entries),
     }
 }
 
 /// Like [`verify`], but returns all blocks that do not match their ids instead of the first as an error.
-pub fn verify_each(naming: &BlockNaming, pack: &Bytes) -> Result<(Vec<Entry>, Vec<BlockId>), PackFault> {
+pub fn verify_each(naming: &BlockNaming, pack: &Bytes) -> Result<(Vec<Entry>, Vec<BlockId>), PackError> {
     if !pack.starts_with(&OPENING) {
-        return Err(PackFault::NotAPack("it does not begin with HWPACK"));
+        return Err(PackError::NotAPack("it does not begin with HWPACK"));
     }
     let PackIndex::Index(entries) = read_end(pack.len() as u64, pack)? else {
-        return Err(PackFault::NotAPack("too short"));
+        return Err(PackError::NotAPack("too short"));
     };
     let is_bad = |entry: &&Entry| {
         let range = entry.range();
@@ -243,7 +243,7 @@ mod tests {
         let twin = hex::decode(include_str!("fixture/two_blocks_damaged.pack.hex").trim()).unwrap();
         assert_eq!(
             verify(&BlockNaming::default(), &twin.into()),
-            Err(PackFault::Block(id(b"block one")))
+            Err(PackError::Block(id(b"block one")))
         );
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use headwater_model::BlockId;
 
-use super::format::{self, PackFault};
+use super::format::{self, PackError};
 use super::{Inner, PackStore, state};
 use crate::block_id::BlockNaming;
 use crate::blocks::Blocks;
@@ -186,7 +186,7 @@ pub(super) async fn read(inner: &Inner, id: BlockId) -> Result<Bytes, StoreError
             },
         };
         let raw = format::unpack_block(&inner.naming, id, &stored);
-        return raw.map_err(|fault: PackFault| {
+        return raw.map_err(|fault: PackError| {
             inner.state().meet(id, key.clone());
             StoreError::damaged(&key, fault)
         });

@@ -41,7 +41,7 @@ const SEALED_CHUNK: u64 = (CHUNK + AROUND) as u64;
 
 /// A sealed object that cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SealFault {
+pub enum SealError {
     /// Another kind of object.
     #[error("it is not an encrypted object")]
     NotSealed,
@@ -77,7 +77,7 @@ fn chunks(plain: u64) -> u64 {
 }
 
 /// Seals an object. The salt must be random and new.
-pub fn seal(key: &DataKey, name: &str, salt: &[u8; SALT], plain: &[u8]) -> Result<Bytes, SealFault> {
+pub fn seal(key: &DataKey, name: &str, salt: &[u8; SALT], plain: &[u8]) -> Result<Bytes, SealError> {
     let cipher = cipher(key, name, salt)?;
     let last = chunks(plain.len() as u64) - 1;
     let mut out = BytesMut::with_capacity(sealed_len(plain.len() as u64) as usize);
@@ -89,21 +89,21 @@ pub fn seal(key: &DataKey, name: &str, salt: &[u8; SALT], plain: &[u8]) -> Resul
         let at = out.len();
         out.extend_from_slice(&plain[from..plain.len().min(from + CHUNK)]);
         let tag = cipher.seal_in_place_separate_tag(nonce(number, number == last), Aad::empty(), &mut out[at..]);
-        out.extend_from_slice(tag.map_err(|_| SealFault::Broken)?.as_ref());
+        out.extend_from_slice(tag.map_err(|_| SealError::Broken)?.as_ref());
     }
     Ok(out.freeze())
 }
 
 /// Opens a whole object.
-pub fn open(key: &DataKey, name: &str, sealed: &[u8]) -> Result<Bytes, SealFault> {
-    let opening = sealed.get(..OPENING.len()).ok_or(SealFault::NotSealed)?;
+pub fn open(key: &DataKey, name: &str, sealed: &[u8]) -> Result<Bytes, SealError> {
+    let opening = sealed.get(..OPENING.len()).ok_or(SealError::NotSealed)?;
     if opening[..6] != OPENING[..6] {
-        return Err(SealFault::NotSealed);
+        return Err(SealError::NotSealed);
     }
     if opening != OPENING {
-        return Err(SealFault::Version(u16::from_le_bytes([opening[6], opening[7]])));
+        return Err(SealError::Version(u16::from_le_bytes([opening[6], opening[7]])));
     }
-    let plain = plain_len(sealed.len() as u64).ok_or(SealFault::Broken)?;
+    let plain = plain_len(sealed.len() as u64).ok_or(SealError::Broken)?;
     let span = Span::of(0..plain, plain);
     span.open(key, name, &sealed[OPENING.len()..])
 }
@@ -137,41 +137,41 @@ impl Span {
     }
 
     /// Opens the chunks; `sealed` is the content of [`Span::at`].
-    pub fn open(&self, key: &DataKey, name: &str, sealed: &[u8]) -> Result<Bytes, SealFault> {
+    pub fn open(&self, key: &DataKey, name: &str, sealed: &[u8]) -> Result<Bytes, SealError> {
         let salt: &[u8; SALT] = sealed
             .get(KEY_ID..)
             .and_then(|rest| rest.first_chunk())
-            .ok_or(SealFault::Broken)?;
-        let found = DataKeyId::from_slice(&sealed[..KEY_ID]).ok_or(SealFault::Broken)?;
+            .ok_or(SealError::Broken)?;
+        let found = DataKeyId::from_slice(&sealed[..KEY_ID]).ok_or(SealError::Broken)?;
         if found != key.id() {
-            return Err(SealFault::OtherKey(found));
+            return Err(SealError::OtherKey(found));
         }
         let cipher = cipher(key, name, salt)?;
         let head = &sealed[..KEY_ID + SALT];
         let mut out = BytesMut::with_capacity(sealed.len());
         for (number, chunk) in (self.first..).zip(sealed.chunks(SEALED_CHUNK as usize)) {
             if chunk.len() < AROUND || !chunk.starts_with(head) {
-                return Err(SealFault::Broken);
+                return Err(SealError::Broken);
             }
             let at = out.len();
             out.extend_from_slice(&chunk[KEY_ID + SALT..]);
             let nonce = nonce(number, number == self.last);
             let opened = cipher.open_in_place(nonce, Aad::empty(), &mut out[at..]);
-            let len = opened.map_err(|_| SealFault::Broken)?.len();
+            let len = opened.map_err(|_| SealError::Broken)?.len();
             out.truncate(at + len);
         }
         if self.part.end > out.len() || self.part.start > self.part.end {
-            return Err(SealFault::Broken);
+            return Err(SealError::Broken);
         }
         Ok(out.freeze().slice(self.part.clone()))
     }
 }
 
-fn cipher(key: &DataKey, name: &str, salt: &[u8; SALT]) -> Result<LessSafeKey, SealFault> {
+fn cipher(key: &DataKey, name: &str, salt: &[u8; SALT]) -> Result<LessSafeKey, SealError> {
     let mut hasher = blake3::Hasher::new_keyed(key.objects().bytes());
     hasher.update(&OPENING).update(&key.id().0).update(salt);
     let own = Secret::new(*hasher.update(name.as_bytes()).finalize().as_bytes());
-    let key = UnboundKey::new(&AES_256_GCM, own.bytes()).map_err(|_| SealFault::Broken)?;
+    let key = UnboundKey::new(&AES_256_GCM, own.bytes()).map_err(|_| SealError::Broken)?;
     Ok(LessSafeKey::new(key))
 }
 
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn the_damaged_twin_of_the_fixture_is_refused() {
         let twin = hex::decode(include_str!("fixture/object_damaged.sealed.hex").trim()).unwrap();
-        assert_eq!(open(&key(1), NAME, &twin), Err(SealFault::Broken));
+        assert_eq!(open(&key(1), NAME, &twin), Err(SealError::Broken));
     }
 
     #[test]
@@ -272,16 +272,16 @@ mod tests {
             joined(&chunk(&sealed, 0), &chunk(&sealed, 0)),
             joined(&chunk(&sealed, 0), &chunk(&again, 1)),
         ] {
-            assert_eq!(open(&key(1), NAME, &mixed), Err(SealFault::Broken));
+            assert_eq!(open(&key(1), NAME, &mixed), Err(SealError::Broken));
         }
         assert_eq!(
             open(&key(1), "rs/shop/rs0/oplog/0000000000000002/a", &sealed),
-            Err(SealFault::Broken)
+            Err(SealError::Broken)
         );
-        assert_eq!(open(&key(2), NAME, &sealed), Err(SealFault::OtherKey(key(1).id())));
-        assert_eq!(open(&key(1), NAME, b"headwater-note 1"), Err(SealFault::NotSealed));
+        assert_eq!(open(&key(2), NAME, &sealed), Err(SealError::OtherKey(key(1).id())));
+        assert_eq!(open(&key(1), NAME, b"headwater-note 1"), Err(SealError::NotSealed));
         let mut newer = sealed.to_vec();
         newer[6] = 2;
-        assert_eq!(open(&key(1), NAME, &newer), Err(SealFault::Version(2)));
+        assert_eq!(open(&key(1), NAME, &newer), Err(SealError::Version(2)));
     }
 }

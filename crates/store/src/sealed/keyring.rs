@@ -18,15 +18,15 @@ use crate::objects::StoreError;
 /// Why a master key is not available, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct KeyFault(pub String);
+pub struct KeyError(pub String);
 
 /// The source of master keys. It is asked each time, so that keys can be added and changed while a daemon runs.
 #[async_trait]
 pub trait MasterKeys: Send + Sync + 'static {
     /// The name of the master key that wraps new data keys.
-    async fn current(&self) -> Result<MasterKeyId, KeyFault>;
+    async fn current(&self) -> Result<MasterKeyId, KeyError>;
     /// The master key of this name.
-    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault>;
+    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError>;
 }
 
 /// Master keys that are held in memory, the current one first: for tests, and for a daemon that has none.
@@ -35,14 +35,14 @@ pub struct KnownKeys(pub Vec<(MasterKeyId, [u8; 32])>);
 
 #[async_trait]
 impl MasterKeys for KnownKeys {
-    async fn current(&self) -> Result<MasterKeyId, KeyFault> {
-        let none = || KeyFault("this daemon has no master key: pass a file with --master-key-file".to_owned());
+    async fn current(&self) -> Result<MasterKeyId, KeyError> {
+        let none = || KeyError("this daemon has no master key: pass a file with --master-key-file".to_owned());
         self.0.first().map(|(id, _)| id.clone()).ok_or_else(none)
     }
 
-    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyFault> {
+    async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError> {
         let found = self.0.iter().find(|(known, _)| known == id);
-        let none = || KeyFault("this daemon has no such master key: pass a file with --master-key-file".to_owned());
+        let none = || KeyError("this daemon has no such master key: pass a file with --master-key-file".to_owned());
         let (id, bytes) = found.ok_or_else(none)?;
         Ok(MasterKey::new(id.clone(), Secret::new(*bytes)))
     }

@@ -18,6 +18,6 @@ pub mod record;
 mod secret;
 pub mod wrapping;
 
-pub use keyring::{KeyFault, Keyring, KnownKeys, MasterKeys};
+pub use keyring::{KeyError, Keyring, KnownKeys, MasterKeys};
 pub use objects::SealedObjects;
 pub use secret::{DataKey, MasterKey, Secret};

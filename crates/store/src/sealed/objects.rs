@@ -13,7 +13,7 @@ use bytes::Bytes;
 use headwater_host::Entropy;
 use parking_lot::Mutex;
 
-use super::format::{self, CHUNK, SALT, SealFault, Span};
+use super::format::{self, CHUNK, SALT, SealError, Span};
 use super::secret::DataKey;
 use crate::block_id::BlockNaming;
 use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key};
@@ -82,7 +82,7 @@ impl SealedObjects {
     }
 
     async fn part(&self, name: &str, range: Range<u64>, sealed: u64) -> Result<Bytes, StoreError> {
-        let plain = format::plain_len(sealed).ok_or_else(|| StoreError::damaged(name, SealFault::Broken))?;
+        let plain = format::plain_len(sealed).ok_or_else(|| StoreError::damaged(name, SealError::Broken))?;
         if range.start > range.end || range.end > plain {
             let detail = format!(
                 "bytes {} to {} were requested, but it has {plain}",

@@ -5,12 +5,12 @@
 use headwater_host::Entropy;
 use headwater_model::{DeploymentName, WrappedKey};
 
-use super::format::{self, SALT, SealFault};
+use super::format::{self, SALT, SealError};
 use super::secret::{DataKey, MasterKey, Secret};
 
 /// Why a data key could not be unwrapped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WrapFault {
+pub enum WrapError {
     /// The master key of that name has other bytes than the one that wrapped it.
     #[error("master key {0} differs from the key of the same name that wrapped the data key")]
     OtherMaster(String),
@@ -30,7 +30,7 @@ pub fn wrap(
     key: &DataKey,
     revision: u64,
     entropy: &dyn Entropy,
-) -> Result<WrappedKey, SealFault> {
+) -> Result<WrappedKey, SealError> {
     let mut salt = [0; SALT];
     entropy.fill(&mut salt);
     wrap_with(master, deployment, key, revision, &salt)
@@ -42,7 +42,7 @@ fn wrap_with(
     key: &DataKey,
     revision: u64,
     salt: &[u8; SALT],
-) -> Result<WrappedKey, SealFault> {
+) -> Result<WrappedKey, SealError> {
     let sealed = format::seal(&master.wrapping(), &name(deployment), salt, key.root().bytes())?;
     Ok(WrappedKey {
         revision,
@@ -53,17 +53,17 @@ fn wrap_with(
 }
 
 /// Unwraps a data key.
-pub fn unwrap(master: &MasterKey, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<DataKey, WrapFault> {
-    let sealed = hex::decode(&wrapped.sealed).map_err(|_| WrapFault::Damaged)?;
+pub fn unwrap(master: &MasterKey, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<DataKey, WrapError> {
+    let sealed = hex::decode(&wrapped.sealed).map_err(|_| WrapError::Damaged)?;
     let root = format::open(&master.wrapping(), &name(deployment), &sealed).map_err(|fault| match fault {
-        SealFault::OtherKey(_) => WrapFault::OtherMaster(master.id.to_string()),
-        _ => WrapFault::Damaged,
+        SealError::OtherKey(_) => WrapError::OtherMaster(master.id.to_string()),
+        _ => WrapError::Damaged,
     })?;
-    let root = <[u8; 32]>::try_from(&root[..]).map_err(|_| WrapFault::Damaged)?;
+    let root = <[u8; 32]>::try_from(&root[..]).map_err(|_| WrapError::Damaged)?;
     let key = DataKey::new(Secret::new(root));
     match key.id() == wrapped.key {
         true => Ok(key),
-        false => Err(WrapFault::Damaged),
+        false => Err(WrapError::Damaged),
     }
 }
 
@@ -96,9 +96,9 @@ mod tests {
     #[test]
     fn only_the_master_key_opens_it_and_only_for_its_deployment() {
         let other = unwrap(&master("k1", 3), &shop(), &wrapped()).unwrap_err();
-        assert_eq!(other, WrapFault::OtherMaster("k1".to_owned()));
+        assert_eq!(other, WrapError::OtherMaster("k1".to_owned()));
         let elsewhere = unwrap(&master("k1", 2), &DeploymentName::new("bank").unwrap(), &wrapped());
-        assert_eq!(elsewhere.unwrap_err(), WrapFault::Damaged);
+        assert_eq!(elsewhere.unwrap_err(), WrapError::Damaged);
         for digit in 0..wrapped().sealed.len() {
             let mut damaged = wrapped();
             let new = if damaged.sealed.as_bytes()[digit] == b'0' {
@@ -115,7 +115,7 @@ mod tests {
         };
         assert_eq!(
             unwrap(&master("k1", 2), &shop(), &swapped).unwrap_err(),
-            WrapFault::Damaged
+            WrapError::Damaged
         );
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 
 use headwater_host::Host;
 use headwater_model::StoreUri;
-use headwater_protocol::agent::RefusalKind;
+use headwater_protocol::error::RequestErrorKind;
 
 use super::{MoveError, Outcome, conflict, with_progress};
 use crate::backend::open::{Access, StoreUris, open};
@@ -32,13 +32,17 @@ impl PastCopy {
     pub async fn inspect(host: &Host, places: &StoreUris, target: &StoreUri) -> Outcome<PastCopy> {
         let Some(at) = places.blocks.as_of() else {
             let message = format!("the URI of {} has no time: add asOf=TIME to it", places.blocks);
-            return Err(MoveError::Rejected(RefusalKind::Invalid, message, Some(FIND_TIME)));
+            return Err(MoveError::Rejected(RequestErrorKind::Invalid, message, Some(FIND_TIME)));
         };
         let from = open(places, Access::Read, host).await?;
         from.require_in_use(places).await?;
         let Some(claim) = ownership::owner(from.objects.as_ref()).await? else {
             let message = format!("no cluster kept its backups in {} at {at}", places.blocks);
-            return Err(MoveError::Rejected(RefusalKind::NotFound, message, Some(FIND_TIME)));
+            return Err(MoveError::Rejected(
+                RequestErrorKind::NotFound,
+                message,
+                Some(FIND_TIME),
+            ));
         };
         let begun = format!("{} (being copied here as of {at})", ownership::cluster_of(&claim));
         let to = open(&StoreUris::one(target.clone()), Access::Write, host)

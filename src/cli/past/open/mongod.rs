@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
-use headwater_client::failure::{Failure, Outcome, file_fault};
+use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{Options, Subdirectories, servers_for};
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, RestoreView, Topology};
 use headwater_restore::dbpath::{Spool, create_reader, queries};
@@ -44,7 +44,7 @@ impl Open {
         let outcome = tokio::select! {
             biased;
             outcome = self.serve(&mut mongod, password, client, format) => outcome,
-            () = stop_or_hangup() => Err(Failure::new(Exit::Interrupted, "interrupted before the server was open")),
+            () = stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "interrupted before the server was open")),
         };
         mongod.kill().await;
         outcome
@@ -152,7 +152,7 @@ async fn written(
 /// Starts the server empty, and inserts the data.
 async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> Outcome<Filled> {
     let temporary = std::env::temp_dir();
-    let file = tempfile::tempfile().map_err(|e| file_fault("create a file in", &temporary, &e))?;
+    let file = tempfile::tempfile().map_err(|e| file_error("create a file in", &temporary, &e))?;
     mongod.empty()?;
     let (done, spool) = consume(client, started, &temporary, |pieces, watch| {
         Spool::fill(file, pieces, watch)

@@ -151,7 +151,7 @@ async fn leaves_are_taken_once_every_daemon_can_read_them_and_stored_once() {
     set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
     let (slice, packs) = (leaves(header(&set)), || set.repository.blocks().stats().packs);
     let refusal = set.sync_slice(slice.clone()).await.unwrap_err();
-    assert_eq!((refusal.kind, packs()), (RefusalKind::Conflict, 0));
+    assert_eq!((refusal.kind, packs()), (RequestErrorKind::Conflict, 0));
     raise_level(&set, Level::SECOND).await;
     for _ in 0..2 {
         set.sync_slice(slice.clone()).await.unwrap();
@@ -209,7 +209,7 @@ async fn only_the_streaming_agent_can_end_an_incarnation() {
     let set = registered().await;
     let begun = opened(&set).await.incarnation;
     let report = |agent: &str| PollRequest {
-        fault: Some(StreamFault::OplogLost {
+        fault: Some(StreamProblem::OplogLost {
             detail: "it is not there".to_owned(),
         }),
         ..serde_json::from_value(serde_json::json!({ "agent": agent, "incarnation": begun })).unwrap()

@@ -15,7 +15,7 @@ use headwater_cluster::history::{DisagreementKind, StoreName};
 use headwater_cluster::{ReplicaSet, State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId};
 use headwater_node::history;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::objects::{StoreError, unless_immutable};
 
 use super::report_removed;
@@ -51,7 +51,7 @@ pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
 
 /// The stored images that this owner may remove. Images with a later epoch belong to a successor, even if this process
 /// has not heard of it yet.
-pub async fn listed(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, Fault> {
+pub async fn listed(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, WorkError> {
     let (state, record) = set.record()?;
     let mut listed = BTreeSet::new();
     for incarnation in (1..=record.incarnation.0).map(Incarnation) {
@@ -78,7 +78,7 @@ fn is_of_own_history(state: &State, name: &str) -> bool {
 }
 
 /// Removes unreferenced images and slices. `emptied` lists the ended incarnations whose sync slices are known to be gone.
-pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarnation>) -> Result<(), Fault> {
+pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarnation>) -> Result<(), WorkError> {
     {
         // No image is between its writing and its publishing while this lock is held, so an image is either known by
         // now or not needed.
@@ -87,7 +87,7 @@ pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarna
         // would look unreferenced.
         let listed = listed(set).await?;
         let on_their_way = set.recent_images();
-        let left_over = || -> Result<Vec<ImageName>, Fault> {
+        let left_over = || -> Result<Vec<ImageName>, WorkError> {
             let state = set.state()?;
             Ok(plan(&listed, &known(&state, &set.id), &on_their_way))
         };
@@ -128,7 +128,7 @@ fn is_removed(outcome: Result<(), StoreError>) -> Result<bool, StoreError> {
 
 /// Commits an empty command. A command that publishes an image may wait in a log for as long as there is no majority,
 /// and be committed at last. Once a later command is committed, the earlier one is applied here, too, or never will be.
-async fn wait_for_raft_commit(set: &ReplicaSetContext) -> Result<(), Fault> {
+async fn wait_for_raft_commit(set: &ReplicaSetContext) -> Result<(), WorkError> {
     let (_, record) = set.record()?;
     report_removed(set, &record, &[]).await
 }

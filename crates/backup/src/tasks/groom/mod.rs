@@ -17,7 +17,7 @@ use headwater_cluster::{Command, GroomReport, ReplicaSet, State};
 use headwater_model::{Incarnation, Phase, limits};
 use headwater_node::history;
 use headwater_node::submit::submit;
-use headwater_node::work::{Fault, Gauge, NextStep, Progress, Work};
+use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_store::pack::groom::Thresholds;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl GroomActor {
     }
 
     /// Deletes condemned packs that are still there: a former owner, or this child before it was interrupted, did not get to it.
-    async fn remove_condemned(&mut self, state: &State, record: &ReplicaSet) -> Result<(), Fault> {
+    async fn remove_condemned(&mut self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let is_due = |grooming: &&Grooming| grooming.asked.is_some() || self.next_removal <= Instant::now();
         let Some(grooming) = state.grooms.get(&self.set.id).filter(is_due) else {
             return Ok(());
@@ -65,7 +65,7 @@ impl GroomActor {
         Ok(())
     }
 
-    async fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Result<Decision, Fault> {
+    async fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Result<Decision, WorkError> {
         if record.phase != Phase::Complete {
             let why = format!(
                 "packs are groomed once the initial sync is complete; it is {}",
@@ -89,7 +89,7 @@ impl GroomActor {
         ))
     }
 
-    async fn run(&self, why: String, asked: Option<Asked>, record: &ReplicaSet) -> Result<(), Fault> {
+    async fn run(&self, why: String, asked: Option<Asked>, record: &ReplicaSet) -> Result<(), WorkError> {
         tracing::info!(why, "groom begins");
         let mut report = GroomReport {
             asked_ms: asked.map(|asked| asked.at_ms),
@@ -106,8 +106,8 @@ impl GroomActor {
         report.ended_ms = self.set.ctx.now_ms();
         report.error = match ended {
             Ok(()) => None,
-            Err(Fault::Fenced(message)) => return Err(Fault::Fenced(message)),
-            Err(Fault::Retry(message) | Fault::Blocked(message)) => Some(message),
+            Err(WorkError::Fenced(message)) => return Err(WorkError::Fenced(message)),
+            Err(WorkError::Retry(message) | WorkError::Blocked(message)) => Some(message),
         };
         tracing::info!(
             packs = report.packs_removed,
@@ -129,7 +129,7 @@ impl GroomActor {
 }
 
 /// Deletes packs that the control state lists as condemned, then reports that they are gone.
-pub async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
+pub async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), WorkError> {
     if !history::agrees(&set.ctx, history::RECENT).await? {
         // They stay condemned, so a later round deletes them.
         return Ok(());
@@ -138,7 +138,7 @@ pub async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &
     report_removed(set, record, &gone).await
 }
 
-async fn report_removed(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), Fault> {
+async fn report_removed(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), WorkError> {
     let removal = Command::PacksRemoved {
         set: set.id.clone(),
         epoch: record.epoch,
@@ -149,7 +149,7 @@ async fn report_removed(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[S
 }
 
 impl Work for GroomActor {
-    async fn step(&mut self) -> Result<NextStep, Fault> {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
         let (state, record) = self.set.record()?;
         let asked = state.grooms.get(&self.set.id).and_then(|grooming| grooming.asked);
         let now = Instant::now();

@@ -25,7 +25,7 @@ use headwater_head::live_blocks::visit;
 use headwater_model::{Phase, Ts, limits};
 use headwater_node::history::require_agreement;
 use headwater_node::submit::submit;
-use headwater_node::work::Fault;
+use headwater_node::work::WorkError;
 use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
@@ -48,15 +48,15 @@ pub async fn groom(
     record: &ReplicaSet,
     thresholds: Thresholds,
     report: &mut GroomReport,
-) -> Result<(), Fault> {
+) -> Result<(), WorkError> {
     require_agreement(&set.ctx).await?;
     let store = set.repository.blocks();
     let live_bytes = store.begin_live_scan();
     let mut live_bytes =
-        live_bytes.ok_or_else(|| Fault::Retry("another count of live blocks is running".to_owned()))?;
+        live_bytes.ok_or_else(|| WorkError::Retry("another count of live blocks is running".to_owned()))?;
     // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
     if set.record()?.1.phase != Phase::Complete {
-        return Err(Fault::Retry("a new initial sync has begun".to_owned()));
+        return Err(WorkError::Retry("a new initial sync has begun".to_owned()));
     }
     // The image is protected until its manifest is marked, so that it is not removed as unreferenced.
     let head = image_of_head(set, head).await?;
@@ -106,7 +106,7 @@ pub async fn groom(
     }
     (_, report.bytes_after) = store.stored_size().await?;
     match set.ctx.store_health.rejection().filter(|_| undeleted > 0) {
-        Some(why) => Err(Fault::Retry(format!("{undeleted} packs stay in the store: {why}"))),
+        Some(why) => Err(WorkError::Retry(format!("{undeleted} packs stay in the store: {why}"))),
         None => Ok(()),
     }
 }
@@ -121,14 +121,16 @@ enum HeadSeen {
     Failed(OwnedMutexGuard<()>),
 }
 
-async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadSeen, Fault> {
+async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadSeen, WorkError> {
     let state = set.state()?;
     let deployment = state.deployments.get(set.id.deployment());
     if !deployment.is_some_and(|deployment| deployment.active) {
         // The task that had the head may not have noticed yet that the deployment was stopped.
         let none = set.head.clone().try_lock_owned();
         return none.map(HeadSeen::None).map_err(|_| {
-            Fault::Retry("the deployment was stopped, and its head is still being closed; groom again later".to_owned())
+            WorkError::Retry(
+                "the deployment was stopped, and its head is still being closed; groom again later".to_owned(),
+            )
         });
     }
     let has_failed = AtomicBool::new(false);
@@ -162,7 +164,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
             return Ok(seen);
         }
         if written_bytes() == before || has_failed.swap(false, Ordering::Relaxed) {
-            return Err(Fault::Retry(
+            return Err(WorkError::Retry(
                 "the head did not report its live blocks; groom again later".to_owned(),
             ));
         }
@@ -170,7 +172,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
 }
 
 /// Marks every block that images refer to as live.
-async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &mut LiveBlockScan) -> Result<(), Fault> {
+async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &mut LiveBlockScan) -> Result<(), WorkError> {
     // List the store first, then read the control state. An image that is published in between is then in one of the
     // two, or younger than the count.
     let mut images: BTreeSet<_> = listed(set).await?;

@@ -159,14 +159,14 @@ async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_s
     let (set, former) = (work.set.clone(), work.head.incarnation);
     let unknown = rawdoc! { "op": "c", "ns": "shop.$cmd", "o": { "ofTheFuture": "c" } };
     store_entry(&work, unknown).await;
-    assert!(matches!(work.step().await, Err(Fault::Blocked(_))));
+    assert!(matches!(work.step().await, Err(WorkError::Blocked(_))));
     assert!(set.record().unwrap().1.head_stop().is_some());
     drop(work);
 
     // The head is built again, and meets that entry just after the user has ordered a resync.
     let mut work = OplogApplyActor::open(set.clone(), true).await.unwrap();
     set.start_incarnation(former).await.unwrap();
-    assert!(matches!(work.step().await, Err(Fault::Blocked(_))));
+    assert!(matches!(work.step().await, Err(WorkError::Blocked(_))));
     let (_, record) = set.record().unwrap();
     assert_eq!(record.head_stop(), None);
     assert_eq!(set.live_status.applied(former), Some(at(5)));

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::compact::MissingDocument;
-use crate::error::{HeadError, HeadFault};
+use crate::error::{ApplyError, HeadError};
 use crate::head::{Begin, Head};
 use crate::image::Image;
 use crate::test_support::{at, block_on, bson_uuid, entry, image_of, key_of, raw, uuid};
@@ -251,7 +251,7 @@ fn a_stream_may_begin_early_but_not_in_another_incarnation() {
     assert_eq!(fixture.get(1), Some(raw(&doc! { "_id": 1, "v": "a" })), "it is ignored");
     let other = entry(fixture.clock, "i", Some(uuid(1)), doc! { "_id": 2 }, doc! { "t": 2i64 });
     let fault = fixture.head.apply(other).unwrap_err();
-    assert!(matches!(fault, HeadFault::OtherIncarnation { found, .. } if found == Optime::new(Ts(fixture.clock), 2)));
+    assert!(matches!(fault, ApplyError::OtherIncarnation { found, .. } if found == Optime::new(Ts(fixture.clock), 2)));
 }
 
 #[test]
@@ -260,10 +260,10 @@ fn an_entry_that_cannot_be_followed_leaves_the_head_as_it_was() {
     fixture.insert(1, "a");
     let before = fixture.head.applied();
     let unknown = entry(fixture.clock + 1, "c", None, doc! { "inventedCommand": 1 }, doc! {});
-    assert!(matches!(fixture.head.apply(unknown), Err(HeadFault::Entry(_))));
+    assert!(matches!(fixture.head.apply(unknown), Err(ApplyError::Entry(_))));
     assert!(matches!(
         fixture.head.apply(Bytes::from_static(b"junk")),
-        Err(HeadFault::Unreadable(_))
+        Err(ApplyError::Unreadable(_))
     ));
     assert_eq!(fixture.head.applied(), before);
     fixture.update(1, "v", "b");

@@ -2,8 +2,8 @@
 
 use headwater_model::limits;
 
-use super::{DiffFault, Sub, deeper};
-use crate::raw::{self, BsonFault, Element, Writer, kind};
+use super::{DiffError, Sub, deeper};
+use crate::raw::{self, BsonError, Element, Writer, kind};
 
 /// The change of one element.
 pub enum ArrayEdit<'a> {
@@ -21,18 +21,18 @@ pub struct ArrayEdits<'a> {
 
 impl<'a> ArrayEdits<'a> {
     /// Reads the beginning of an array diff.
-    pub fn read(diff: &'a [u8]) -> Result<Self, DiffFault> {
+    pub fn read(diff: &'a [u8]) -> Result<Self, DiffError> {
         let mut rest = raw::elements(diff);
         let head = rest.next().transpose()?;
         if head.and_then(|head| head.bool()) != Some(true) {
-            return Err(DiffFault::Grammar("an array diff must begin with a: true"));
+            return Err(DiffError::Grammar("an array diff must begin with a: true"));
         }
         let mut peeked = rest.next().transpose()?;
         let mut length = None;
         if let Some(Element { name: b"l", kind, .. }) = peeked {
             let given = peeked.filter(|_| kind == kind::INT32).and_then(|l| l.number());
             let given = given.and_then(|l| usize::try_from(l).ok());
-            length = Some(given.ok_or(DiffFault::Grammar("the length of an array must be a natural int32"))?);
+            length = Some(given.ok_or(DiffError::Grammar("the length of an array must be a natural int32"))?);
             peeked = rest.next().transpose()?;
         }
         Ok(ArrayEdits {
@@ -44,7 +44,7 @@ impl<'a> ArrayEdits<'a> {
     }
 
     /// The next change and its index.
-    pub fn next(&mut self) -> Result<Option<(usize, ArrayEdit<'a>)>, DiffFault> {
+    pub fn next(&mut self) -> Result<Option<(usize, ArrayEdit<'a>)>, DiffError> {
         let Some(element) = self.peeked.take() else {
             return Ok(None);
         };
@@ -52,16 +52,16 @@ impl<'a> ArrayEdits<'a> {
         let (&letter, digits) = element
             .name
             .split_first()
-            .ok_or(DiffFault::Grammar("an array edit without a name"))?;
+            .ok_or(DiffError::Grammar("an array edit without a name"))?;
         let edit = match letter {
             b'u' => ArrayEdit::Value(element),
             b's' => ArrayEdit::Sub(Sub::read(&element)?),
-            _ => return Err(DiffFault::Grammar("an unknown array edit")),
+            _ => return Err(DiffError::Grammar("an unknown array edit")),
         };
         let index = decimal(digits);
-        let index = index.ok_or(DiffFault::Grammar("an invalid array index"))?;
+        let index = index.ok_or(DiffError::Grammar("an invalid array index"))?;
         if index < self.least || self.length.is_some_and(|length| index >= length) {
-            return Err(DiffFault::Grammar("array indexes out of order or beyond the length"));
+            return Err(DiffError::Grammar("array indexes out of order or beyond the length"));
         }
         self.least = index + 1;
         Ok(Some((index, edit)))
@@ -75,7 +75,7 @@ fn decimal(digits: &[u8]) -> Option<usize> {
 }
 
 /// Writes the changed array.
-pub fn apply(out: &mut Vec<u8>, array: &[u8], diff: &[u8], depth: usize) -> Result<(), DiffFault> {
+pub fn apply(out: &mut Vec<u8>, array: &[u8], diff: &[u8], depth: usize) -> Result<(), DiffError> {
     let inner = deeper(depth)?;
     let mut edits = ArrayEdits::read(diff)?;
     let length = edits.length;
@@ -89,7 +89,7 @@ pub fn apply(out: &mut Vec<u8>, array: &[u8], diff: &[u8], depth: usize) -> Resu
             break;
         }
         if out.len() > limits::BSON_MAX_BYTES {
-            return Err(BsonFault::TooLarge(out.len()).into());
+            return Err(BsonError::TooLarge(out.len()).into());
         }
         let value = match &edit {
             Some((index, ArrayEdit::Value(value))) if *index == at => Some(*value),

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::{DiffFault, Sub, deeper};
+use super::{DiffError, Sub, deeper};
 use crate::key::DocumentKey;
 use crate::raw::{self, Element, Writer, kind};
 
@@ -36,7 +36,7 @@ const FEW: usize = 12;
 
 impl<'a> Edits<'a> {
     /// Reads one level. Of sub-diffs, only the kind is determined.
-    pub fn read(diff: &'a [u8]) -> Result<Self, DiffFault> {
+    pub fn read(diff: &'a [u8]) -> Result<Self, DiffError> {
         let mut edits = Edits {
             all: Vec::new(),
             by_name: Vec::new(),
@@ -50,10 +50,10 @@ impl<'a> Edits<'a> {
                 b"i" => 2,
                 b"b" => 3,
                 [b's', ..] => 4,
-                _ => return Err(DiffFault::Grammar("an unknown section")),
+                _ => return Err(DiffError::Grammar("an unknown section")),
             };
             if rank < next_rank {
-                return Err(DiffFault::Grammar("sections out of order"));
+                return Err(DiffError::Grammar("sections out of order"));
             }
             if rank == 4 {
                 next_rank = 4;
@@ -64,7 +64,7 @@ impl<'a> Edits<'a> {
             for field in raw::elements(
                 section
                     .document()
-                    .ok_or(DiffFault::Grammar("a section is not an object"))?,
+                    .ok_or(DiffError::Grammar("a section is not an object"))?,
             ) {
                 let field = field?;
                 let action = match rank {
@@ -77,7 +77,7 @@ impl<'a> Edits<'a> {
             }
         }
         if next_rank == 0 {
-            return Err(DiffFault::Grammar("no section"));
+            return Err(DiffError::Grammar("no section"));
         }
         edits.indexed()
     }
@@ -90,7 +90,7 @@ impl<'a> Edits<'a> {
         });
     }
 
-    fn indexed(mut self) -> Result<Self, DiffFault> {
+    fn indexed(mut self) -> Result<Self, DiffError> {
         let twice = if self.all.len() <= FEW {
             let names = |(at, edit): (usize, &Edit<'_>)| self.all[..at].iter().any(|other| other.name == edit.name);
             self.all.iter().enumerate().any(names)
@@ -102,7 +102,7 @@ impl<'a> Edits<'a> {
                 .any(|pair| self.all[pair[0] as usize].name == self.all[pair[1] as usize].name)
         };
         if twice {
-            Err(DiffFault::Grammar("a name occurs twice"))
+            Err(DiffError::Grammar("a name occurs twice"))
         } else {
             Ok(self)
         }
@@ -120,7 +120,7 @@ impl<'a> Edits<'a> {
     }
 
     /// Writes the changed document.
-    pub fn apply(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffFault> {
+    pub fn apply(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffError> {
         let inner = deeper(depth)?;
         let writer = Writer::begin(out);
         for field in raw::elements(document) {
@@ -142,7 +142,7 @@ impl<'a> Edits<'a> {
 }
 
 impl Edit<'_> {
-    fn apply(&self, out: &mut Vec<u8>, old: Element<'_>, depth: usize) -> Result<(), DiffFault> {
+    fn apply(&self, out: &mut Vec<u8>, old: Element<'_>, depth: usize) -> Result<(), DiffError> {
         // The server restores a deleted `_id` and refuses a changed one. Depth 1 is the document itself.
         let is_id = depth == 1 && old.name == b"_id";
         match self.action {
@@ -150,7 +150,7 @@ impl Edit<'_> {
             Action::Delete | Action::Insert(_) => {}
             Action::Update(field) => {
                 if is_id && DocumentKey::of_id(field.kind, field.value)? != DocumentKey::of_id(old.kind, old.value)? {
-                    return Err(DiffFault::Id);
+                    return Err(DiffError::Id);
                 }
                 raw::element(out, field);
                 self.found.set(true);
@@ -170,8 +170,8 @@ pub struct Binary<'a> {
 }
 
 impl<'a> Binary<'a> {
-    fn read(field: Element<'a>) -> Result<Self, DiffFault> {
-        const SHAPE: DiffFault = DiffFault::Grammar("a binary diff without offset or data");
+    fn read(field: Element<'a>) -> Result<Self, DiffError> {
+        const SHAPE: DiffError = DiffError::Grammar("a binary diff without offset or data");
         let diff = field.document().ok_or(SHAPE)?;
         let offset = raw::find(diff, "o")?.and_then(|offset| offset.number());
         let offset = offset.and_then(|offset| usize::try_from(offset).ok()).ok_or(SHAPE)?;

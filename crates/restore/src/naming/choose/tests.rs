@@ -63,7 +63,7 @@ fn backup() -> (Vec<PointInTimeCollection>, Vec<PointInTimeView>) {
     (collections, views)
 }
 
-fn chosen(include: &[&str], renames: &[(&str, &str)], with_users: bool) -> Result<Chosen, NamingFault> {
+fn chosen(include: &[&str], renames: &[(&str, &str)], with_users: bool) -> Result<Chosen, NamingError> {
     let include: Vec<_> = include.iter().map(|s| s.to_string()).collect();
     let renames: Vec<_> = renames
         .iter()
@@ -207,21 +207,21 @@ fn what_is_left_out_is_left_out_though_it_is_chosen() {
         .into_iter()
         .filter(|name| name != "shop.orders" && !name.starts_with("crm."));
     assert_eq!(some, wanted.collect::<Vec<_>>());
-    assert!(matches!(left(&["shop.order"]), Err(NamingFault::NothingMatches { .. })));
+    assert!(matches!(left(&["shop.order"]), Err(NamingError::NothingMatches { .. })));
 }
 
 #[test]
 fn a_view_torn_from_what_it_reads_is_refused() {
     let fault = chosen(&[], &[("shop.orders", "old.orders")], false).unwrap_err();
-    assert!(matches!(fault, NamingFault::ViewTorn { .. }), "{fault}");
+    assert!(matches!(fault, NamingError::ViewTorn { .. }), "{fault}");
 }
 
 #[test]
 fn two_collections_under_one_name_are_refused() {
     let fault = chosen(&["shop.people", "crm.*"], &[("shop.people", "crm.people")], false).unwrap_err();
-    assert!(matches!(fault, NamingFault::TwoToOne { .. }), "{fault}");
+    assert!(matches!(fault, NamingError::TwoToOne { .. }), "{fault}");
     let fault = chosen(&["shop.orders", "crm.*"], &[("shop.*", "CRM.*")], false).unwrap_err();
-    assert!(matches!(fault, NamingFault::CaseOnly { .. }), "{fault}");
+    assert!(matches!(fault, NamingError::CaseOnly { .. }), "{fault}");
 }
 
 #[test]
@@ -249,6 +249,6 @@ fn names_no_server_takes_are_refused() {
         &format!("{}.x", "d".repeat(64)),
     ] {
         let fault = chosen(&["crm.people"], &[("crm.people", to)], false).unwrap_err();
-        assert!(matches!(fault, NamingFault::Target { .. }), "{to}: {fault}");
+        assert!(matches!(fault, NamingError::Target { .. }), "{to}: {fault}");
     }
 }

@@ -8,7 +8,7 @@ use super::viewless::{BUCKETS, Viewless};
 use super::{name_of, results, text};
 
 /// The code and the message of an error.
-pub type Refusal = (i32, &'static str);
+pub type RequestError = (i32, &'static str);
 
 pub struct Dialect {
     pub release: Option<&'static str>,
@@ -30,7 +30,7 @@ impl Dialect {
     }
 
     /// The command for the real server.
-    pub fn request(&mut self, asked: &Document) -> Result<Document, Refusal> {
+    pub fn request(&mut self, asked: &Document) -> Result<Document, RequestError> {
         let (db, name, mut command) = (text(asked, "$db"), name_of(asked), asked.clone());
         let namespace = format!("{db}.{}", text(asked, name));
         // The proxy cannot read compressed messages.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bson::{Bson, Document, doc};
 
-use super::dialect::Refusal;
+use super::dialect::RequestError;
 use super::{batch, name_of, results, text};
 
 pub const BUCKETS: &str = "system.buckets.";
@@ -21,7 +21,7 @@ struct Series {
 }
 
 impl Viewless {
-    pub fn request(&mut self, command: &mut Document) -> Result<(), Refusal> {
+    pub fn request(&mut self, command: &mut Document) -> Result<(), RequestError> {
         let name = name_of(command).to_owned();
         let collection = text(command, &name).to_owned();
         // Cursors keep the name that the real server gave them.

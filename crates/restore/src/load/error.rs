@@ -2,11 +2,11 @@
 
 use headwater_model::Namespace;
 
-use crate::source::SourceFault;
+use crate::source::SourceError;
 
 /// Why a load ended. With its cursor it can be resumed.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum LoadFault {
+pub enum LoadError {
     /// The connection string is invalid.
     #[error("the target's connection string cannot be used: {detail}")]
     Uri {
@@ -95,7 +95,7 @@ pub enum LoadFault {
     },
     /// The backup cannot be read.
     #[error(transparent)]
-    Source(#[from] SourceFault),
+    Source(#[from] SourceError),
     /// The cursor could not be saved.
     #[error("progress of the restore could not be saved: {0}")]
     Keep(String),
@@ -103,7 +103,7 @@ pub enum LoadFault {
     #[error("{:.CAUSE_CHARACTERS$}. {states}", .first.to_string())]
     Partial {
         /// The first fault.
-        first: Box<LoadFault>,
+        first: Box<LoadError>,
         /// The state of each collection at the target, for people.
         states: String,
     },
@@ -112,11 +112,11 @@ pub enum LoadFault {
 /// So much of the first fault is shown. The control state keeps 2 KiB of an error, and the states need more than half of that.
 const CAUSE_CHARACTERS: usize = 700;
 
-impl LoadFault {
+impl LoadError {
     /// The fault itself, or the first one of several.
-    pub fn cause(&self) -> &LoadFault {
+    pub fn cause(&self) -> &LoadError {
         match self {
-            LoadFault::Partial { first, .. } => first,
+            LoadError::Partial { first, .. } => first,
             other => other,
         }
     }
@@ -125,7 +125,7 @@ impl LoadFault {
     pub(super) fn is_general(&self) -> bool {
         matches!(
             self,
-            LoadFault::Unreachable { .. } | LoadFault::Keep(_) | LoadFault::Source(SourceFault::Away(_))
+            LoadError::Unreachable { .. } | LoadError::Keep(_) | LoadError::Source(SourceError::Away(_))
         )
     }
 }

@@ -5,7 +5,7 @@ use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, State, sharding};
 use headwater_model::{Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::admin::{At, UNDECIDED};
-use headwater_protocol::agent::{Refusal, RefusalKind};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::materialize::Undecided;
 use headwater_restore::plan::{Base, ContiguousRange, NotRestorable, Plan, Reason, Wanted};
 
@@ -16,7 +16,7 @@ pub(super) fn refuse_damaged(
     set: &ReplicaSetContext,
     at: &At,
     found: &(Vec<Base>, Vec<ContiguousRange>, Incarnation),
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     let At::Snapshot(id) = at else { return Ok(()) };
     let state = set.state()?;
     let is_usable = found.0.iter().any(|base| base.snapshot.as_ref() == Some(id));
@@ -33,7 +33,7 @@ pub(super) fn refuse_damaged(
         Err(refused) => nearest(refused.before, refused.after),
     };
     let message = format!("snapshot {id} is damaged ({object}: {}); {instead}", damage.detail);
-    Err(Refusal::new(RefusalKind::NotRestorable, message))
+    Err(RequestError::new(RequestErrorKind::NotRestorable, message))
 }
 
 /// The refusal for an instant at which some transactions are not decided, with the nearest earlier instant.
@@ -41,13 +41,13 @@ pub(super) async fn refuse_undecided(
     set: &ReplicaSetContext,
     plan: &Plan,
     undecided: Undecided,
-) -> Result<Refusal, Refusal> {
+) -> Result<RequestError, RequestError> {
     let (state, record) = set.record()?;
     let (bases, ranges, current) = inventory(set).await?;
     let before = last_decided(&bases, &ranges, current, undecided);
     let goes_on = is_still_growing(&state, &set.id, &record, plan.incarnation());
     let message = describe_undecided(undecided.count, plan.until, before, goes_on);
-    Ok(Refusal::new(RefusalKind::NotRestorable, message))
+    Ok(RequestError::new(RequestErrorKind::NotRestorable, message))
 }
 
 /// The last restorable instant before the first undecided transaction was prepared.
@@ -83,7 +83,7 @@ fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool
 }
 
 /// Mentions known damage and an entry that stops the head, which may be why an instant cannot be restored.
-pub(super) fn mention_damage(set: &ReplicaSetContext, mut refusal: Refusal) -> Refusal {
+pub(super) fn mention_damage(set: &ReplicaSetContext, mut refusal: RequestError) -> RequestError {
     let Ok((state, record)) = set.record() else {
         return refusal;
     };
@@ -99,8 +99,8 @@ pub(super) fn mention_damage(set: &ReplicaSetContext, mut refusal: Refusal) -> R
     refusal
 }
 
-pub(super) fn not_restorable(e: NotRestorable) -> Refusal {
-    Refusal::new(RefusalKind::NotRestorable, describe(&e))
+pub(super) fn not_restorable(e: NotRestorable) -> RequestError {
+    RequestError::new(RequestErrorKind::NotRestorable, describe(&e))
 }
 
 /// Why an instant cannot be restored, and which ones near it can, with times in a form for users.
