@@ -40,7 +40,7 @@ pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
         return then;
     }
     // A time of day is tried before an oplog position, which may have a colon as well: no entry was written in 1970.
-    if let Some(then) = zone::instant(text, now) {
+    if let Some(then) = zone::point_in_time(text, now) {
         return then.map(|then| At::WallClock(then.as_millisecond()));
     }
     if let (4, true) = (text.len(), text.bytes().all(|b| b.is_ascii_digit())) {

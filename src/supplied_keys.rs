@@ -10,7 +10,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::Settings;
 use headwater_host::Host;
 use headwater_model::KeyRole;
-use headwater_protocol::access::is_whole_key;
+use headwater_protocol::access::is_complete_key;
 use headwater_protocol::internal::ClusterKey;
 
 use crate::keys;
@@ -79,7 +79,7 @@ impl SuppliedKeys {
             return Ok(());
         }
         match purpose {
-            Purpose::Api(_) if !is_whole_key(&key) => {
+            Purpose::Api(_) if !is_complete_key(&key) => {
                 let message = "it contains no API key; `headwater key new --kind api` creates one";
                 return Err(CommandError::new(Exit::Auth, message));
             }

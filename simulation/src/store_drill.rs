@@ -240,7 +240,7 @@ async fn lose_a_block(world: &World, id: &ReplicaSetId, rng: &mut StdRng) -> Res
     let mut blocks: Vec<BlockId> = Vec::new();
     for layer in head
         .collections()
-        .filter(|one| one.namespace().is_kept())
+        .filter(|one| one.namespace().is_backed_up())
         .flat_map(|one| one.layers())
     {
         let mut cursor = Cursor::new(head.blocks(), Some(&layer.root), None);

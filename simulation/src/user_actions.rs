@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use crate::mongo::{Shared, set};
 use crate::names::deployment;
 use crate::network::{Answer, NoReply, Request};
-use crate::oracle::restored::{self, Instant, Restored};
+use crate::oracle::restored::{self, PointInTime, Restored};
 use crate::oracle::window::BrokenOffer;
 use crate::oracle::{Violation, consistency};
 use crate::user::UserRequest;
@@ -249,19 +249,19 @@ pub fn choose(world: &World, timeline: &Timeline, rng: &mut StdRng) -> Option<(R
 }
 
 /// The kind of an instant of a replica set; `None` if it is no longer offered.
-pub async fn instant(world: &World, at: usize, wanted: &At) -> Option<Instant> {
+pub async fn instant(world: &World, at: usize, wanted: &At) -> Option<PointInTime> {
     let is_cluster = world.cluster.is_some();
     match wanted {
-        At::Position(position) if is_cluster => Some(Instant::Cluster(Ts::from(*position))),
-        At::Position(position) => Some(Instant::Entry(Ts::from(*position))),
+        At::Position(position) if is_cluster => Some(PointInTime::Cluster(Ts::from(*position))),
+        At::Position(position) => Some(PointInTime::Entry(Ts::from(*position))),
         At::Snapshot(id) => {
             let timeline = timeline(world, at).await?;
             let found = timeline.snapshots.into_iter().find(|s| s.id == *id)?;
             let time = Ts::from(found.at?);
             Some(match is_cluster {
-                false => Instant::Entry(time),
-                true if found.members.is_empty() => Instant::Member(time),
-                true => Instant::Cluster(time),
+                false => PointInTime::Entry(time),
+                true if found.members.is_empty() => PointInTime::Member(time),
+                true => PointInTime::Cluster(time),
             })
         }
         _ => None,
@@ -276,7 +276,7 @@ pub async fn restore(
     set: &ReplicaSetId,
     wanted: At,
     must: bool,
-) -> Option<(Instant, Restored)> {
+) -> Option<(PointInTime, Restored)> {
     let instant = instant(world, at, &wanted).await?;
     let may_be_undecided = world.rotten.get() || world.parts.oracle.had_new_initial_sync(set);
     let request = UserRequest::Restore(deployment()?, world.parts.named(set), wanted);
@@ -348,14 +348,14 @@ async fn is_offered_still(world: &World, at: usize, request: &UserRequest) -> bo
 }
 
 /// Compares what was restored of one replica set with the source.
-fn judge(archive: &Bytes, instant: Instant, source: &Shared) -> Result<Restored, Violation> {
+fn judge(archive: &Bytes, instant: PointInTime, source: &Shared) -> Result<Restored, Violation> {
     Ok(match instant {
-        Instant::Entry(_) => restored::check(archive, instant, source)?,
-        Instant::Cluster(at) => {
+        PointInTime::Entry(_) => restored::check(archive, instant, source)?,
+        PointInTime::Cluster(at) => {
             consistency::decided(&set::lock(source), at)?;
             restored::check(archive, instant, source)?
         }
-        Instant::Member(at) => restored::check(archive, Instant::Cluster(at), source)
-            .or_else(|_| restored::check(archive, Instant::Entry(at), source))?,
+        PointInTime::Member(at) => restored::check(archive, PointInTime::Cluster(at), source)
+            .or_else(|_| restored::check(archive, PointInTime::Entry(at), source))?,
     })
 }

@@ -90,7 +90,7 @@ pub fn deployments_or_snapshots() -> ArgValueCompleter {
 }
 
 /// Completes points in time for a restore.
-pub fn instants() -> ArgValueCompleter {
+pub fn points_in_time() -> ArgValueCompleter {
     completer(|client, typed| async move {
         let mut found = vec![("latest".to_owned(), "the newest point in time".to_owned())];
         found.extend(snapshots_of(&client, &typed).await?);

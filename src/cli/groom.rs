@@ -80,7 +80,7 @@ async fn ended(client: &Client, name: &DeploymentName, place: &str, asked: Vec<G
         if asked.iter().all(is_done) {
             return Ok(now);
         }
-        waiting.poll(waiting::trouble(client, name)).await;
+        waiting.poll(waiting::problem(client, name)).await;
         waiting.pause().await;
     }
 }

@@ -9,7 +9,7 @@ use headwater_protocol::admin::{At, DeploymentView};
 use headwater_protocol::retention::{ExpectedPurges, HoldRequest, HoldView, HoldsView};
 
 use crate::cli::complete;
-use crate::cli::restore::instant;
+use crate::cli::restore::point_in_time;
 use crate::confirm;
 use crate::output::{Format, counted, table, warning};
 use crate::restore_point;
@@ -34,7 +34,7 @@ pub enum Hold {
         #[arg(add = complete::deployments())]
         name: DeploymentName,
         /// The last point in time to keep: latest, -15m, 15:20, '2026-12-18 15:20', a snapshot, or an oplog position
-        #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+        #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
         at: At,
         /// Reason, shown to other users
         #[arg(long, value_name = "TEXT")]

@@ -63,7 +63,7 @@ pub struct Restore {
     source: Option<Named>,
     /// Point in time: latest, 15:25, 'yesterday 15:00', '2026-11-22 10:33' (local time, or with a zone), -15m, a
     /// snapshot id or its suffix, or an oplog position T,I
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = typed_at, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = typed_at, add = complete::points_in_time())]
     at: TypedAt,
     /// Restore to the MongoDB deployment at this URI. Other local users can see a password here; omit it to be
     /// prompted, or use --to-uri-file
@@ -160,7 +160,7 @@ pub(crate) fn prefer_typed_destination(command: clap::Command, arguments: &[OsSt
     })
 }
 
-pub(crate) fn instant(text: &str) -> Result<At, String> {
+pub(crate) fn point_in_time(text: &str) -> Result<At, String> {
     at::parse(text, &restore_point::now())
 }
 
@@ -248,7 +248,7 @@ impl Restore {
             return Err(failure.help("write `headwater restore NAME … --drop`"));
         }
         let source = Named::or_only(client, self.source.take()).await?;
-        self.at.at = snapshot_id::of_instant(client, &source.deployment, self.at.at).await?;
+        self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;
         let request = self.request(source.member.clone(), rules);
         headwater_restore::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
         let plan = plan(client, &source, &request).await?;

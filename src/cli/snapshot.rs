@@ -186,7 +186,7 @@ async fn completed(client: &Client, name: &DeploymentName, mut view: SnapshotVie
         let reason = async {
             match view.waits_for.clone() {
                 Some(what) => Some(what),
-                None => waiting::trouble(client, name).await,
+                None => waiting::problem(client, name).await,
             }
         };
         waiting.poll(reason).await;
@@ -196,7 +196,7 @@ async fn completed(client: &Client, name: &DeploymentName, mut view: SnapshotVie
     Ok(view)
 }
 
-fn instant(view: &SnapshotView) -> String {
+fn point_in_time(view: &SnapshotView) -> String {
     view.at
         .map_or_else(|| "not yet known".to_owned(), restore_point::position)
 }
@@ -222,7 +222,7 @@ fn show_text(view: &SnapshotView) -> String {
         ("snapshot", view.id.to_string()),
         ("of", of(view)),
         ("state", state(view)),
-        ("point in time", instant(view)),
+        ("point in time", point_in_time(view)),
         ("created", format!("{} ({})", view.created, view.reason)),
         (
             "holds",

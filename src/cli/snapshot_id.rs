@@ -16,7 +16,7 @@ pub async fn full_id(client: &Client, name: &DeploymentName, wanted: SnapshotId)
 }
 
 /// Like [`full_id`], for the point in time of a restore, which accepts any end of an id. Other points in time stay as they are.
-pub async fn of_instant(client: &Client, name: &DeploymentName, at: At) -> Outcome<At> {
+pub async fn of_point_in_time(client: &Client, name: &DeploymentName, at: At) -> Outcome<At> {
     let At::Snapshot(wanted) = at else { return Ok(at) };
     let snapshots: Vec<SnapshotView> = client.get(&format!("/api/v1/deployments/{name}/snapshots")).await?;
     restorable(&snapshots, wanted).map(At::Snapshot)

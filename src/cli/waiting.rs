@@ -85,7 +85,7 @@ fn interval(is_terminal: bool) -> Duration {
 }
 
 /// The worst problem of a deployment, such as a full store or a silent agent. `None` if the service reports none.
-pub async fn trouble(client: &Client, name: &DeploymentName) -> Option<String> {
+pub async fn problem(client: &Client, name: &DeploymentName) -> Option<String> {
     let view: DeploymentView = client.get(&format!("/api/v1/deployments/{name}")).await.ok()?;
     Some(view.backup?.troubles.into_iter().next()?.reason)
 }

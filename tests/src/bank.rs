@@ -45,7 +45,7 @@ pub struct Plan {
     /// Time between checkpoints.
     pub every: Duration,
     /// Number of other cluster times that are restored.
-    pub instants: u32,
+    pub points_in_time: u32,
     /// Seed for all random choices.
     pub seed: u64,
 }
@@ -104,12 +104,13 @@ pub async fn run(plan: Plan) -> Result<Report> {
             false => Ok(Kills::new()),
         }
     };
-    let instants = observe::choose_instants(&business, &cluster, plan.lasts / plan.instants.max(1), plan.seed);
+    let points_in_time =
+        observe::choose_instants(&business, &cluster, plan.lasts / plan.points_in_time.max(1), plan.seed);
     let clients = (0..CLIENTS).map(|client| business.transfer(&cluster, bank, plan.seed + client));
     let work = futures::future::try_join5(
         observe,
         kills,
-        instants,
+        points_in_time,
         diary.write(&business, &cluster, plan.seed),
         futures::future::try_join3(
             try_join_all(clients),
@@ -118,9 +119,9 @@ pub async fn run(plan: Plan) -> Result<Report> {
         ),
     );
     let worked = work.await;
-    let (mut seen, kills, instants, (), _) = worked.with_context(|| trio.logs())?;
+    let (mut seen, kills, points_in_time, (), _) = worked.with_context(|| trio.logs())?;
     eprintln!("{:.0?} are over; now everything is restored", began.elapsed());
-    seen.instants = instants;
+    seen.points_in_time = points_in_time;
 
     trio.until_whole().await?;
     let stored = observe::until_stored(&commands, observe::level(&cluster).await?).await;
@@ -159,7 +160,7 @@ impl Report {
             .sealed
             .iter()
             .map(|(id, truth)| (format!("snapshot:{id}"), truth));
-        let chosen = self.seen.instants.iter().map(|truth| (instant(truth.at), truth));
+        let chosen = self.seen.points_in_time.iter().map(|truth| (instant(truth.at), truth));
         for (at, truth) in sealed.chain(chosen) {
             let folder = env.new_folder("restored")?;
             let restored = Restored::of(headwater, &shards, &at, &folder).await?;
@@ -187,7 +188,7 @@ impl Report {
             self.transfers,
             self.moves,
             self.changes,
-            self.seen.sealed.len() + self.seen.instants.len(),
+            self.seen.sealed.len() + self.seen.points_in_time.len(),
             self.compared,
             self.unmodelled,
         );

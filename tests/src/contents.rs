@@ -29,7 +29,7 @@ impl Scope {
     fn holds(self, namespace: &Namespace) -> bool {
         let inside = self == Scope::Everything || !matches!(namespace.db.as_str(), "admin" | "config");
         inside
-            && namespace.is_kept()
+            && namespace.is_backed_up()
             && !namespace.is_internal()
             && namespace.coll != "system.views"
             && !is_set_aside(namespace)

@@ -129,8 +129,8 @@ pub async fn instants_come_back(
     random: &mut StdRng,
     count: usize,
 ) -> Result<()> {
-    let instants = instants(headwater, source, random, count, 200).await?;
-    all_come_back(env, headwater, source, &instants).await
+    let points_in_time = points_in_time(headwater, source, random, count, 200).await?;
+    all_come_back(env, headwater, source, &points_in_time).await
 }
 
 /// Restores these instants, each into a new server, and compares each with a model that a real mongod replayed from the same
@@ -139,9 +139,9 @@ pub async fn all_come_back(
     env: &TestEnvironment,
     headwater: &Headwater,
     source: &ReplicaSet,
-    instants: &[Ts],
+    points_in_time: &[Ts],
 ) -> Result<()> {
-    for instant in instants {
+    for instant in points_in_time {
         let target = restored_on(env, headwater, source.release(), &instant.to_string()).await?;
         equals_past(env, source, *instant, target.client()).await?;
     }
@@ -159,7 +159,7 @@ pub async fn equals_past(env: &TestEnvironment, source: &ReplicaSet, instant: Ts
 }
 
 /// Random entries of the source's oplog that can be restored. Fails if there are not more than so many to choose from.
-pub async fn instants(
+pub async fn points_in_time(
     headwater: &Headwater,
     source: &ReplicaSet,
     random: &mut StdRng,

@@ -202,7 +202,7 @@ enum Chore {
         every: u64,
         /// Number of other cluster times that are restored, roughly.
         #[arg(long, default_value_t = 50)]
-        instants: u32,
+        points_in_time: u32,
         /// Seed for all random choices.
         #[arg(long, default_value_t = 7)]
         seed: u64,
@@ -313,13 +313,13 @@ fn main() -> Result<()> {
             shards,
             kills,
             every,
-            instants,
+            points_in_time,
             seed,
         } => {
-            let numbers = [every, u64::from(instants), seed].map(|number| number.to_string());
-            let [every, instants, seed] = &numbers;
+            let numbers = [every, u64::from(points_in_time), seed].map(|number| number.to_string());
+            let [every, points_in_time, seed] = &numbers;
             let (minutes, shards, kills) = (minutes.to_string(), shards.to_string(), kills.to_string());
-            chores::harness("dev", "bank", &[&minutes, &shards, every, instants, seed, &kills])?.run()
+            chores::harness("dev", "bank", &[&minutes, &shards, every, points_in_time, seed, &kills])?.run()
         }
         Chore::Stall { rounds, shards, dev } => measured_for("stall", rounds, &shards, dev),
         Chore::Compare {

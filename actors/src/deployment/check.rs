@@ -12,7 +12,7 @@ use headwater_protocol::comparison::CompareReport;
 use tokio::sync::oneshot;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{Place, Role, Runner, Supervised, Wake};
+use crate::tree::{ActorSlot, Role, Runner, Supervised, Wake};
 
 /// The agent reports on the order of a comparison. It repeats that while the order is open.
 #[derive(Message)]
@@ -27,11 +27,11 @@ pub(crate) struct SourceDocuments(pub FetchedDocuments, pub oneshot::Sender<bool
 impl Supervised for CheckActor {
     const NAME: &'static str = "check";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<Owned>;
+    type Args = Arc<Owned>;
     /// The running step waits there for the agent.
     type Shared = Option<Arc<SourceReads>>;
 
-    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(owned: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let source = Arc::new(SourceReads::new(owned.set.live_status.compare_order.clone()));
         let head = owned.head();
         Ok(CheckActor::new(owned.set.clone(), Reach { head, source }))

@@ -9,7 +9,7 @@ use headwater_backup::tasks::oplog_apply::OplogApplyActor;
 use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{Link, Place, Role, Runner, Supervised};
+use crate::tree::{ActorRef, ActorSlot, Role, Runner, Supervised};
 
 /// Requests an image.
 #[derive(Message)]
@@ -29,11 +29,11 @@ pub(crate) struct ApplyRepair(RepairRequest);
 impl Supervised for OplogApplyActor {
     const NAME: &'static str = "oplog apply";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<Owned>;
+    type Args = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
-        OplogApplyActor::open(owned.set.clone(), place.has_trouble()).await
+    async fn build(owned: Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+        OplogApplyActor::open(owned.set.clone(), slot.is_failing()).await
     }
 }
 
@@ -62,7 +62,7 @@ impl Handler<ApplyRepair> for Runner<OplogApplyActor> {
 }
 
 #[async_trait]
-impl HeadOwner for Link<OplogApplyActor> {
+impl HeadOwner for ActorRef<OplogApplyActor> {
     async fn write_image(&self, request: ImageRequest) {
         self.deliver(WriteImage(request)).await;
     }

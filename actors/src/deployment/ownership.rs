@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use crate::deployment::check::{SourceDocuments, SourceReport};
 use crate::deployment::sync::DocumentsFetched;
 use crate::node::membership::Member;
-use crate::tree::{Link, Place, Wake};
+use crate::tree::{ActorRef, ActorSlot, Wake};
 
 /// How long the answer to a poll waits for the next order of a comparison, which usually takes a tenth of that. Without the
 /// wait, each range would cost a pause between two polls.
@@ -43,13 +43,13 @@ pub struct Owned {
     pub(super) epoch: Epoch,
     /// All its actors share a thread, so that one that was stopped never runs beside its successor.
     pub(super) lane: Lane,
-    pub(super) sync: Link<SyncActor>,
-    pub(super) oplog_apply: Link<OplogApplyActor>,
-    pub(super) snapshot: Link<SnapshotActor>,
-    pub(super) groom: Link<GroomActor>,
-    pub(super) restore: Link<RestoreActor>,
-    pub(super) check: Link<CheckActor>,
-    pub(super) places: Mutex<Vec<Weak<Place>>>,
+    pub(super) sync: ActorRef<SyncActor>,
+    pub(super) oplog_apply: ActorRef<OplogApplyActor>,
+    pub(super) snapshot: ActorRef<SnapshotActor>,
+    pub(super) groom: ActorRef<GroomActor>,
+    pub(super) restore: ActorRef<RestoreActor>,
+    pub(super) check: ActorRef<CheckActor>,
+    pub(super) slots: Mutex<Vec<Weak<ActorSlot>>>,
 }
 
 impl Owned {
@@ -120,12 +120,12 @@ impl Owned {
     }
 
     /// The troubles of all its actors as one text, and for how long there has been one.
-    pub fn trouble(&self) -> Option<(Duration, String)> {
+    pub fn problem(&self) -> Option<(Duration, String)> {
         let mut all: Vec<_> = self
-            .places
+            .slots
             .lock()
             .iter()
-            .filter_map(|place| place.upgrade()?.trouble())
+            .filter_map(|slot| slot.upgrade()?.problem())
             .collect();
         all.extend(
             self.set
@@ -214,13 +214,13 @@ impl Ownership {
             set,
             epoch,
             lane: Lane::Data(self.turn.fetch_add(1, Ordering::Relaxed)),
-            sync: Link::new(&ctx.host),
-            oplog_apply: Link::new(&ctx.host),
-            snapshot: Link::new(&ctx.host),
-            groom: Link::new(&ctx.host),
-            restore: Link::new(&ctx.host),
-            check: Link::new(&ctx.host),
-            places: Mutex::default(),
+            sync: ActorRef::new(&ctx.host),
+            oplog_apply: ActorRef::new(&ctx.host),
+            snapshot: ActorRef::new(&ctx.host),
+            groom: ActorRef::new(&ctx.host),
+            restore: ActorRef::new(&ctx.host),
+            check: ActorRef::new(&ctx.host),
+            slots: Mutex::default(),
         });
         open.insert(id.clone(), owned.clone());
         tracing::info!(set = %id, %epoch, "this node owns the replica set");

@@ -6,15 +6,15 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_node::work::WorkError;
 use headwater_restorer::runner::RestoreActor;
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 impl Supervised for RestoreActor {
     const NAME: &'static str = "restore";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<ReplicaSetContext>;
+    type Args = Arc<ReplicaSetContext>;
     type Shared = ();
 
-    async fn build(set: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(set: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(RestoreActor::new(set))
     }
 }

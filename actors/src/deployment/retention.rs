@@ -6,15 +6,15 @@ use headwater_backup::tasks::retention::RetentionActor;
 use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 impl Supervised for RetentionActor {
     const NAME: &'static str = "retention";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<Owned>;
+    type Args = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
-        Ok(RetentionActor::new(owned.set.clone(), place.has_trouble()))
+    async fn build(owned: Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+        Ok(RetentionActor::new(owned.set.clone(), slot.is_failing()))
     }
 }

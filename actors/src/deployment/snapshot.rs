@@ -6,15 +6,15 @@ use headwater_backup::tasks::snapshot::SnapshotActor;
 use headwater_node::work::WorkError;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 impl Supervised for SnapshotActor {
     const NAME: &'static str = "snapshot";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<Owned>;
+    type Args = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(owned: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(SnapshotActor::new(owned.set.clone(), owned.head()))
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::deployment::ownership::{Owned, Ownership};
 use crate::deployment::wanted::{ChildKind, wanted};
-use crate::tree::{Child, ControlChanged, Link, Place, Role, Runner, Subject, Supervised};
+use crate::tree::{ActorRef, ActorSlot, Child, ControlChanged, Role, Runner, Subject, Supervised};
 
 /// How long a step waits for replica sets that are being opened, before it looks at the others again.
 const OPENED_WITHIN: Duration = Duration::from_millis(250);
@@ -32,7 +32,7 @@ const FENCING_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct DeploymentSupervisor {
     name: DeploymentName,
     ownership: Arc<Ownership>,
-    place: Arc<Place>,
+    slot: Arc<ActorSlot>,
     running: BTreeMap<ReplicaSetId, Running>,
     opening: BTreeSet<ReplicaSetId>,
     opened: FuturesUnordered<BoxFuture<'static, Opened>>,
@@ -45,14 +45,14 @@ pub(crate) struct DeploymentSupervisor {
 impl Supervised for DeploymentSupervisor {
     const NAME: &'static str = "deployment supervisor";
     const ROLE: Role = Role::OfDeployment;
-    type Given = (DeploymentName, Arc<Ownership>);
+    type Args = (DeploymentName, Arc<Ownership>);
     type Shared = ();
 
-    async fn build((name, ownership): Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((name, ownership): Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(DeploymentSupervisor {
             name,
             ownership,
-            place: place.clone(),
+            slot: slot.clone(),
             running: BTreeMap::new(),
             opening: BTreeSet::new(),
             opened: FuturesUnordered::new(),
@@ -81,7 +81,7 @@ struct Running {
 
 impl Running {
     /// Starts and stops children, as the record requires.
-    fn follow(&mut self, record: &ReplicaSet, is_active: bool, parent: &Place) {
+    fn follow(&mut self, record: &ReplicaSet, is_active: bool, parent: &ActorSlot) {
         let owned = &self.owned;
         if self.incarnation != record.incarnation {
             // A child that works on the head of another incarnation must end before its successor begins.
@@ -98,24 +98,26 @@ impl Running {
         for kind in wanted {
             self.children.entry(kind).or_insert_with(|| start(kind, owned, parent));
         }
-        *owned.places.lock() = self
+        *owned.slots.lock() = self
             .children
             .values()
-            .map(|child| Arc::downgrade(&child.place))
+            .map(|child| Arc::downgrade(&child.slot))
             .collect();
     }
 }
 
-fn start(kind: ChildKind, owned: &Arc<Owned>, parent: &Place) -> Child {
-    let (lane, set, given) = (owned.lane, Subject::Set(owned.set.id.clone()), owned.clone());
+fn start(kind: ChildKind, owned: &Arc<Owned>, parent: &ActorSlot) -> Child {
+    let (lane, set, args) = (owned.lane, Subject::Set(owned.set.id.clone()), owned.clone());
     match kind {
-        ChildKind::Sync => parent.supervise(lane, set, &owned.sync, given),
-        ChildKind::OplogApply => parent.supervise(lane, set, &owned.oplog_apply, given),
-        ChildKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, given),
-        ChildKind::Groom => parent.supervise(lane, set, &owned.groom, given),
+        ChildKind::Sync => parent.supervise(lane, set, &owned.sync, args),
+        ChildKind::OplogApply => parent.supervise(lane, set, &owned.oplog_apply, args),
+        ChildKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, args),
+        ChildKind::Groom => parent.supervise(lane, set, &owned.groom, args),
         ChildKind::Restore => parent.supervise(lane, set, &owned.restore, owned.set.clone()),
-        ChildKind::Retention => parent.supervise::<RetentionActor>(lane, set, &Link::new(&owned.set.ctx.host), given),
-        ChildKind::Check => parent.supervise(lane, set, &owned.check, given),
+        ChildKind::Retention => {
+            parent.supervise::<RetentionActor>(lane, set, &ActorRef::new(&owned.set.ctx.host), args)
+        }
+        ChildKind::Check => parent.supervise(lane, set, &owned.check, args),
     }
 }
 
@@ -150,7 +152,7 @@ impl DeploymentSupervisor {
             self.running
                 .entry(id.clone())
                 .or_insert_with(new)
-                .follow(record, is_active, &self.place);
+                .follow(record, is_active, &self.slot);
         }
         self.is_changed = false;
     }
@@ -209,7 +211,7 @@ impl Work for DeploymentSupervisor {
         self.reconcile();
         let is_doubtful = |child: &Child| {
             child
-                .place
+                .slot
                 .fenced_for()
                 .is_some_and(|span| span > FENCING_UNEXPLAINED_AFTER)
         };

@@ -9,7 +9,7 @@ use headwater_node::work::WorkError;
 use tokio::sync::oneshot;
 
 use crate::deployment::ownership::Owned;
-use crate::tree::{Place, Role, Runner, Supervised};
+use crate::tree::{ActorSlot, Role, Runner, Supervised};
 
 /// The agent answers a request for documents. The reply says whether they were taken.
 #[derive(Message)]
@@ -19,10 +19,10 @@ pub(crate) struct DocumentsFetched(pub FetchedDocuments, pub oneshot::Sender<boo
 impl Supervised for SyncActor {
     const NAME: &'static str = "sync";
     const ROLE: Role = Role::OfDeployment;
-    type Given = Arc<Owned>;
+    type Args = Arc<Owned>;
     type Shared = ();
 
-    async fn build(owned: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(owned: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         SyncActor::open(owned.set.clone()).await
     }
 }

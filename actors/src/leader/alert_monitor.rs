@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::node::Upcall;
 use crate::notifier::Notifier;
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// How often everything is checked. Ops Manager does so every minute. A large cluster without trouble waits longer, up to
 /// the ten seconds of the actor's timer, since a check asks for the status of every replica set.
@@ -38,10 +38,10 @@ impl Supervised for AlertMonitor {
     const NAME: &'static str = "alert monitor";
     const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
-    type Given = (NodeContext, Upcall<AlertInputs>);
+    type Args = (NodeContext, Upcall<AlertInputs>);
     type Shared = ();
 
-    async fn build((ctx, survey): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((ctx, survey): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(AlertMonitor {
             notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
             next_heartbeat: Instant::now(),

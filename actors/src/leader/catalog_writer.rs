@@ -8,7 +8,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_recovery::catalog::writer::WrittenCatalog;
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// How often the state is checked. Changes within this time go into one catalog. Large clusters wait longer, since a check
 /// copies every record.
@@ -23,10 +23,10 @@ impl Supervised for CatalogWriter {
     const NAME: &'static str = "catalog writer";
     const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
-    type Given = NodeContext;
+    type Args = NodeContext;
     type Shared = ();
 
-    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(ctx: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let written = WrittenCatalog::default();
         Ok(CatalogWriter { ctx, written })
     }

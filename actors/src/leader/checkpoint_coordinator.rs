@@ -14,7 +14,7 @@ use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
 use crate::leader::{Leadership, submit_plan};
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// How often it plans without a message: checkpoints become due, and their stages time out, by time alone.
 const PLAN_EVERY: Duration = Duration::from_secs(1);
@@ -29,10 +29,10 @@ pub(crate) struct CheckpointCoordinator {
 impl Supervised for CheckpointCoordinator {
     const NAME: &'static str = "checkpoint coordinator";
     const ROLE: Role = Role::Vital;
-    type Given = (NodeContext, Arc<Leadership>);
+    type Args = (NodeContext, Arc<Leadership>);
     type Shared = ();
 
-    async fn build((ctx, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((ctx, leadership): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let open = BTreeMap::new();
         Ok(CheckpointCoordinator { ctx, leadership, open })
     }

@@ -7,15 +7,15 @@ use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::work::WorkError;
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 impl Supervised for Copier {
     const NAME: &'static str = "copier";
     const ROLE: Role = Role::Auxiliary;
-    type Given = (NodeContext, Option<CopyTarget>);
+    type Args = (NodeContext, Option<CopyTarget>);
     type Shared = ();
 
-    async fn build((ctx, target): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((ctx, target): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(Copier::new(ctx, target))
     }
 }

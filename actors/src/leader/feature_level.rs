@@ -12,7 +12,7 @@ use headwater_store::release;
 
 use crate::leader::{Leadership, submit_plan};
 use crate::node::failure_detector::Peers;
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// Upgrades are rare, and pings bring the versions of the others four times a second, so once a second is enough.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -26,10 +26,10 @@ pub(crate) struct FeatureLevel {
 impl Supervised for FeatureLevel {
     const NAME: &'static str = "feature level";
     const ROLE: Role = Role::Auxiliary;
-    type Given = (NodeContext, Arc<Peers>, Arc<Leadership>);
+    type Args = (NodeContext, Arc<Peers>, Arc<Leadership>);
     type Shared = ();
 
-    async fn build((ctx, peers, leadership): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((ctx, peers, leadership): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(FeatureLevel { ctx, peers, leadership })
     }
 }

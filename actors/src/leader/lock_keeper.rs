@@ -18,7 +18,7 @@ use headwater_store::objects::StoreError;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// How often a bucket's default retention is read, and a rejected extension is tried again. Each costs a few requests.
 const CHECK_EVERY: Duration = Duration::from_secs(300);
@@ -168,10 +168,10 @@ impl LockKeeper {
 impl Supervised for LockKeeper {
     const NAME: &'static str = "lock keeper";
     const ROLE: Role = Role::Auxiliary;
-    type Given = NodeContext;
+    type Args = NodeContext;
     type Shared = ();
 
-    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(ctx: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(LockKeeper::new(ctx))
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::node::membership::Member;
-use crate::tree::Link;
+use crate::tree::ActorRef;
 pub(crate) use alert_monitor::AlertMonitor;
 use checkpoint_coordinator::CheckpointCoordinator;
 use scheduler::{AgentsChanged, Scheduler};
@@ -35,8 +35,8 @@ pub struct Leadership {
     pub voters: tokio::sync::Mutex<()>,
     pub(crate) member: Arc<Member>,
     pub(crate) since: watch::Sender<Option<Instant>>,
-    pub(crate) scheduler: Link<Scheduler>,
-    pub(crate) coordinator: Link<CheckpointCoordinator>,
+    pub(crate) scheduler: ActorRef<Scheduler>,
+    pub(crate) coordinator: ActorRef<CheckpointCoordinator>,
 }
 
 impl Leadership {
@@ -44,8 +44,8 @@ impl Leadership {
         Leadership {
             voters: tokio::sync::Mutex::default(),
             since: watch::Sender::default(),
-            scheduler: Link::new(&member.ctx.host),
-            coordinator: Link::new(&member.ctx.host),
+            scheduler: ActorRef::new(&member.ctx.host),
+            coordinator: ActorRef::new(&member.ctx.host),
             member,
         }
     }

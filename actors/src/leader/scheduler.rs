@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::leader::submit_plan;
 use crate::node::Node;
-use crate::tree::{Place, Role, Runner, Supervised};
+use crate::tree::{ActorSlot, Role, Runner, Supervised};
 
 /// How often it plans without a message: leases expire, and a node becomes steady, by time alone.
 const PLAN_EVERY: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub(crate) struct AgentsChanged(pub oneshot::Sender<()>);
 impl Runner<Scheduler> {
     /// Grants leases beside the steps, since agents ask far more often than replica sets need to be placed.
     fn grant_for(&mut self, agents: Vec<oneshot::Sender<()>>, ctx: &mut Context<Self>) {
-        let node = self.given.clone();
+        let node = self.args.clone();
         self.shared = Some(Vec::new());
         let round = async move {
             // The next step reports a failure.
@@ -51,11 +51,11 @@ pub(crate) struct Scheduler {
 impl Supervised for Scheduler {
     const NAME: &'static str = "scheduler";
     const ROLE: Role = Role::Vital;
-    type Given = Arc<Node>;
+    type Args = Arc<Node>;
     /// The agents that wait for the next round of grants; `None` while no round runs.
     type Shared = Option<Vec<oneshot::Sender<()>>>;
 
-    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(node: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(Scheduler { node })
     }
 }
@@ -123,7 +123,7 @@ impl Scheduler {
     /// True if this node has been the leader for twice `lost_ms`, and the nodes whose requests reached it in that time
     /// are no majority. Its heartbeats get out, so it would stay the leader, but the others could not send it anything.
     fn is_unreachable(&self, leading: Duration) -> bool {
-        let (ctx, seen) = (&self.node.ctx, self.node.peers.sightings());
+        let (ctx, seen) = (&self.node.ctx, self.node.peers.heartbeats());
         let (deaf_ms, voters) = (2 * ctx.tuning.node_timeouts.lost_ms, ctx.control.voters());
         let heard = voters
             .iter()

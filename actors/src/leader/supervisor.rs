@@ -13,7 +13,7 @@ use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
-use crate::tree::{Child, Place, Role, Subject, Supervised};
+use crate::tree::{ActorSlot, Child, Role, Subject, Supervised};
 
 pub(crate) struct LeaderSupervisor {
     _children: Vec<Child>,
@@ -22,35 +22,35 @@ pub(crate) struct LeaderSupervisor {
 impl Supervised for LeaderSupervisor {
     const NAME: &'static str = "leader supervisor";
     const ROLE: Role = Role::Vital;
-    type Given = (Node, Upcall<AlertInputs>);
+    type Args = (Node, Upcall<AlertInputs>);
     type Shared = ();
 
-    async fn build((node, survey): Self::Given, place: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((node, survey): Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let Node { ctx, leadership, .. } = &node;
         let mut children = vec![
-            place.supervise(
+            slot.supervise(
                 Lane::Control,
                 Subject::Node,
                 &leadership.scheduler,
                 Arc::new(node.clone()),
             ),
-            place.supervise(
+            slot.supervise(
                 Lane::Control,
                 Subject::Node,
                 &leadership.coordinator,
                 (ctx.clone(), leadership.clone()),
             ),
-            place.supervise_timer::<FeatureLevel>(Lane::Control, (ctx.clone(), node.peers.clone(), leadership.clone())),
+            slot.supervise_timer::<FeatureLevel>(Lane::Control, (ctx.clone(), node.peers.clone(), leadership.clone())),
             // These read every deployment or the whole trash, which would delay pings.
-            place.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), survey)),
-            place.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
-            place.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
+            slot.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), survey)),
+            slot.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
+            slot.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
         ];
         if LockKeeper::is_needed(ctx) {
-            children.push(place.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
+            children.push(slot.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
         }
         for target in Copier::needed(ctx) {
-            children.push(place.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));
+            children.push(slot.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));
         }
         Ok(LeaderSupervisor { _children: children })
     }

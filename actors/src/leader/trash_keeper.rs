@@ -19,7 +19,7 @@ use headwater_store::objects::StoreError;
 use headwater_store::release;
 use tokio::time::Instant;
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// How often the trash is checked. That takes the control state only.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -113,10 +113,10 @@ impl TrashKeeper {
 impl Supervised for TrashKeeper {
     const NAME: &'static str = "trash keeper";
     const ROLE: Role = Role::Auxiliary;
-    type Given = NodeContext;
+    type Args = NodeContext;
     type Shared = ();
 
-    async fn build(ctx: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(ctx: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(TrashKeeper::new(ctx))
     }
 }

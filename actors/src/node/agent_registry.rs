@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::leader::Leadership;
-use crate::tree::{Link, Place, Role, Runner, Supervised};
+use crate::tree::{ActorRef, ActorSlot, Role, Runner, Supervised};
 
 /// How long the leader waits for the result of a trial: until the agent's next orders, up to 24 s for the trial, and
 /// the orders after that.
@@ -40,12 +40,12 @@ pub(crate) struct TrySource(SourceTrial, oneshot::Sender<SourceTried>);
 pub struct Agents {
     leadership: Arc<Leadership>,
     known: watch::Sender<KnownAgents>,
-    pub(super) registry: Link<AgentRegistry>,
+    pub(super) registry: ActorRef<AgentRegistry>,
 }
 
 impl Agents {
     pub(super) fn new(leadership: Arc<Leadership>) -> Agents {
-        let registry = Link::new(&leadership.member.ctx.host);
+        let registry = ActorRef::new(&leadership.member.ctx.host);
         Agents {
             leadership,
             known: watch::Sender::default(),
@@ -88,10 +88,10 @@ pub(crate) struct AgentRegistry {
 impl Supervised for AgentRegistry {
     const NAME: &'static str = "agent registry";
     const ROLE: Role = Role::Vital;
-    type Given = Arc<Agents>;
+    type Args = Arc<Agents>;
     type Shared = ();
 
-    async fn build(agents: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(agents: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let trials = Vec::new();
         Ok(AgentRegistry { agents, trials })
     }

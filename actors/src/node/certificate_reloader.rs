@@ -7,7 +7,7 @@ use headwater_host::Host;
 use headwater_host::real::TlsAcceptor;
 use headwater_node::work::{NextStep, Work, WorkError};
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// Two files are cheap to read, and a certificate that has expired must be replaced quickly.
 const RELOAD_EVERY: Duration = Duration::from_secs(5);
@@ -21,10 +21,10 @@ impl Supervised for CertificateReloader {
     const NAME: &'static str = "certificate reloader";
     const ROLE: Role = Role::Auxiliary;
     const FIRST_STEP_AFTER: Duration = RELOAD_EVERY;
-    type Given = (Host, TlsAcceptor);
+    type Args = (Host, TlsAcceptor);
     type Shared = ();
 
-    async fn build((host, tls): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((host, tls): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(CertificateReloader { host, tls })
     }
 }

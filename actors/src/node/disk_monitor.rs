@@ -6,7 +6,7 @@ use std::time::Duration;
 use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::node::failure_detector::Peers;
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// Disks take minutes to fill, even at the quickest.
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
@@ -16,10 +16,10 @@ pub(crate) struct DiskMonitor(Arc<Peers>);
 impl Supervised for DiskMonitor {
     const NAME: &'static str = "disk monitor";
     const ROLE: Role = Role::Auxiliary;
-    type Given = Arc<Peers>;
+    type Args = Arc<Peers>;
     type Shared = ();
 
-    async fn build(peers: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(peers: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(DiskMonitor(peers))
     }
 }

@@ -1,5 +1,5 @@
 //! The actor that pings every other node, and stands for election if the leader's port refuses connections. What counts as
-//! lost is decided by [`Sightings`].
+//! lost is decided by [`Heartbeats`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use headwater_cluster::alerts::Directory;
 use headwater_cluster::placement::NodeHealth;
 use headwater_cluster::{Addresses, NodeId, Program};
 use headwater_node::work::{NextStep, Work, WorkError};
+use headwater_peers::heartbeats::Heartbeats;
 use headwater_peers::rpc;
 use headwater_peers::rpc::{PeerRequest, Pinged, Pong};
-use headwater_peers::sightings::Sightings;
 use tokio::sync::watch;
 
 use crate::leader::Leadership;
 use crate::node::membership::Member;
-use crate::tree::{Link, Place, Role, Runner, Supervised, Wake};
+use crate::tree::{ActorRef, ActorSlot, Role, Runner, Supervised, Wake};
 
 /// How often the other nodes are pinged: eight times before one counts as lost.
 const PING_EVERY: Duration = Duration::from_millis(250);
@@ -37,28 +37,28 @@ pub(crate) struct PingReceived(NodeId);
 /// All nodes, as this one sees them.
 pub struct Peers {
     pub(super) member: Arc<Member>,
-    tree: Arc<Place>,
-    sightings: watch::Sender<Sightings>,
+    tree: Arc<ActorSlot>,
+    heartbeats: watch::Sender<Heartbeats>,
     /// Published by the disk monitor.
     pub(super) own_directories: watch::Sender<Vec<Directory>>,
-    pub(super) detector: Link<FailureDetector>,
+    pub(super) detector: ActorRef<FailureDetector>,
 }
 
 impl Peers {
-    pub(super) fn new(member: Arc<Member>, tree: Arc<Place>) -> Peers {
-        let detector = Link::new(&member.ctx.host);
+    pub(super) fn new(member: Arc<Member>, tree: Arc<ActorSlot>) -> Peers {
+        let detector = ActorRef::new(&member.ctx.host);
         Peers {
             member,
             tree,
-            sightings: watch::Sender::default(),
+            heartbeats: watch::Sender::default(),
             own_directories: watch::Sender::default(),
             detector,
         }
     }
 
     /// What the failure detector last published.
-    pub fn sightings(&self) -> watch::Ref<'_, Sightings> {
-        self.sightings.borrow()
+    pub fn heartbeats(&self) -> watch::Ref<'_, Heartbeats> {
+        self.heartbeats.borrow()
     }
 
     /// Answers the ping of another node.
@@ -69,14 +69,14 @@ impl Peers {
             program: Some(self.member.ctx.tuning.program),
             directories: self.own_directories.borrow().clone(),
             failing: self.tree.failing_auxiliaries(),
-            refusing: self.sightings().refusing(),
+            refusing: self.heartbeats().refusing(),
             clock_ms: Some(self.member.ctx.now_ms()),
         }
     }
 
     /// The health of every node, including this one's.
     pub fn health(&self) -> BTreeMap<NodeId, NodeHealth> {
-        let (ctx, seen) = (&self.member.ctx, self.sightings());
+        let (ctx, seen) = (&self.member.ctx, self.heartbeats());
         let voters = ctx.control.voters();
         let of = |id: NodeId| match id == ctx.node {
             true => NodeHealth {
@@ -113,14 +113,14 @@ impl Peers {
         let ctx = &self.member.ctx;
         let leader = ctx.control.leader().filter(|leader| *leader != ctx.node);
         leader
-            .and_then(|leader| self.sightings().clock_ms(leader))
+            .and_then(|leader| self.heartbeats().clock_ms(leader))
             .unwrap_or_else(|| ctx.now_ms())
     }
 
     /// The programs of the nodes that answer, including this one's.
     pub fn programs(&self) -> BTreeMap<NodeId, Program> {
         let (ctx, health) = (&self.member.ctx, self.health());
-        let mut programs = self.sightings().programs();
+        let mut programs = self.heartbeats().programs();
         programs.insert(ctx.node, ctx.tuning.program);
         programs.retain(|id, _| {
             health
@@ -132,14 +132,14 @@ impl Peers {
 
     /// The auxiliary actors of each node that keep failing, including this one's.
     pub fn failing(&self) -> BTreeMap<NodeId, BTreeMap<String, String>> {
-        let mut all = self.sightings().failing();
+        let mut all = self.heartbeats().failing();
         all.insert(self.member.ctx.node, self.tree.failing_auxiliaries());
         all
     }
 
     /// The directories that each node writes to, including this one's.
     pub fn directories(&self) -> BTreeMap<NodeId, Vec<Directory>> {
-        let mut all = self.sightings().directories();
+        let mut all = self.heartbeats().directories();
         all.insert(self.member.ctx.node, self.own_directories.borrow().clone());
         all
     }
@@ -161,10 +161,10 @@ pub(crate) struct FailureDetector {
 impl Supervised for FailureDetector {
     const NAME: &'static str = "failure detector";
     const ROLE: Role = Role::Vital;
-    type Given = (Arc<Peers>, Arc<Leadership>, Addresses);
+    type Args = (Arc<Peers>, Arc<Leadership>, Addresses);
     type Shared = ();
 
-    async fn build((peers, leadership, addresses): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((peers, leadership, addresses): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(FailureDetector {
             peers,
             leadership,
@@ -181,16 +181,18 @@ impl Handler<PingReceived> for Runner<FailureDetector> {
     type Result = ();
 
     fn handle(&mut self, PingReceived(from): PingReceived, _: &mut Context<Self>) {
-        let (peers, ..) = &self.given;
+        let (peers, ..) = &self.args;
         let lost_ms = peers.member.ctx.tuning.node_timeouts.lost_ms;
-        peers.sightings.send_modify(|seen| seen.request_received(from, lost_ms));
+        peers
+            .heartbeats
+            .send_modify(|seen| seen.request_received(from, lost_ms));
     }
 }
 
 impl FailureDetector {
     fn record(&mut self, peer: NodeId, pinged: Option<Pinged>) {
         let lost_ms = self.peers.member.ctx.tuning.node_timeouts.lost_ms;
-        self.peers.sightings.send_modify(|seen| match pinged {
+        self.peers.heartbeats.send_modify(|seen| match pinged {
             Some(Pinged::Answered(pong)) => seen.ping_answered(peer, &pong, lost_ms),
             Some(Pinged::Refused) => seen.ping_refused(peer),
             None => {}
@@ -244,7 +246,7 @@ impl FailureDetector {
         if let Some(leader) = control.leader()
             && let Some(refused) = self
                 .peers
-                .sightings()
+                .heartbeats()
                 .refused_majority(leader, member.ctx.node, &voters)
             && refused.last() == Some(&member.ctx.node)
             && !member.is_leaving()
@@ -267,7 +269,7 @@ impl Work for FailureDetector {
         let ctx = &self.peers.member.ctx;
         let (state, own) = (ctx.control.state(), ctx.node);
         self.peers
-            .sightings
+            .heartbeats
             .send_modify(|seen| seen.on_tick(state.nodes.keys().copied()));
         for peer in state.nodes.keys().copied().filter(|peer| *peer != own) {
             let transport = ctx.control.transport();

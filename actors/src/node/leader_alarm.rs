@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::leader::AlertMonitor;
 use crate::node::Node;
 use crate::notifier::Notifier;
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 /// A fraction of the shortest `alerts.nodeDown`.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -30,10 +30,10 @@ pub(crate) struct LeaderAlarm {
 impl Supervised for LeaderAlarm {
     const NAME: &'static str = "leader alarm";
     const ROLE: Role = Role::Auxiliary;
-    type Given = Node;
+    type Args = Node;
     type Shared = ();
 
-    async fn build(node: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(node: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let (ctx, alerts) = (&node.ctx, node.own_alerts.lock().clone());
         Ok(LeaderAlarm {
             led: Instant::now(),

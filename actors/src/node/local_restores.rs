@@ -15,7 +15,7 @@ use headwater_restorer::is_to_archive;
 use headwater_restorer::runner::RestoreActor;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::tree::{Child, Link, Place, Subject};
+use crate::tree::{ActorRef, ActorSlot, Child, Subject};
 
 /// The number of a local restore is that of its node, followed by nine random digits. A cluster counts its own restores from 1.
 const NUMBERS_PER_NODE: u64 = 1_000_000_000;
@@ -28,7 +28,7 @@ pub fn node_of(restore: u64) -> Option<NodeId> {
 /// The local restores of this process.
 pub struct LocalRestores {
     ctx: NodeContext,
-    tree: Arc<Place>,
+    tree: Arc<ActorSlot>,
     /// The oldest first.
     all: Mutex<Vec<Local>>,
 }
@@ -56,7 +56,7 @@ impl Local {
 
 impl LocalRestores {
     /// None yet. Their actors will be children of `tree`.
-    pub fn new(ctx: NodeContext, tree: Arc<Place>) -> LocalRestores {
+    pub fn new(ctx: NodeContext, tree: Arc<ActorSlot>) -> LocalRestores {
         LocalRestores {
             ctx,
             tree,
@@ -93,7 +93,10 @@ impl LocalRestores {
             .restores
             .get(&id)
             .is_some_and(|restore| is_to_archive(id, restore));
-        let (subject, link) = (Subject::Set(set.id.clone()), Link::<RestoreActor>::new(&self.ctx.host));
+        let (subject, link) = (
+            Subject::Set(set.id.clone()),
+            ActorRef::<RestoreActor>::new(&self.ctx.host),
+        );
         let _actor = (!is_streamed).then(|| self.tree.supervise(Lane::Data(all.len()), subject, &link, set.clone()));
         all.push(Local { id, token, set, _actor });
         Ok(id)

@@ -22,7 +22,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use crate::leader::trash_keeper::protect_new_cluster;
 use crate::node::Duties;
 use crate::node::supervisor::NodeSupervisor;
-use crate::tree::{ControlChanged, Link, Place, Role, Runner, Supervised, Wake};
+use crate::tree::{ActorRef, ActorSlot, ControlChanged, Role, Runner, Supervised, Wake};
 
 /// The pause before the cluster is asked again. Mostly it has no leader yet, and an election takes a few times as long.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ pub struct Member {
     has_keys: AtomicBool,
     leaving: AtomicBool,
     removed: AtomicBool,
-    pub(super) supervisor: Link<NodeSupervisor>,
+    pub(super) supervisor: ActorRef<NodeSupervisor>,
 }
 
 impl Member {
@@ -50,7 +50,7 @@ impl Member {
             has_keys: AtomicBool::new(false),
             leaving: AtomicBool::new(false),
             removed: AtomicBool::new(false),
-            supervisor: Link::new(&ctx.host),
+            supervisor: ActorRef::new(&ctx.host),
             ctx,
         }
     }
@@ -199,11 +199,11 @@ pub(crate) struct Membership {
 
 impl Supervised for Membership {
     const NAME: &'static str = "membership";
-    const ROLE: Role = Role::Patient;
-    type Given = (Arc<Member>, Duties);
+    const ROLE: Role = Role::Background;
+    type Args = (Arc<Member>, Duties);
     type Shared = ();
 
-    async fn build((member, duties): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((member, duties): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         duties.addresses.follow(&member.ctx.control);
         Ok(Membership { member, duties })
     }
@@ -218,7 +218,7 @@ impl Handler<ControlChanged> for Runner<Membership> {
     type Result = ();
 
     fn handle(&mut self, _: ControlChanged, _: &mut Context<Self>) {
-        let (member, duties) = &self.given;
+        let (member, duties) = &self.args;
         duties.addresses.follow(&member.ctx.control);
     }
 }

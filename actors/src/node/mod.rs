@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 
 use crate::deployment::ownership::Ownership;
 use crate::leader::Leadership;
-use crate::tree::{Child, Link, Place, Subject, Supervised};
+use crate::tree::{ActorRef, ActorSlot, Child, Subject, Supervised};
 use agent_registry::Agents;
 use failure_detector::Peers;
 use membership::Member;
@@ -54,7 +54,7 @@ pub struct Node {
     /// The replica sets that it owns.
     pub ownership: Arc<Ownership>,
     /// The root of the tree.
-    pub tree: Arc<Place>,
+    pub tree: Arc<ActorSlot>,
 }
 
 /// A call into the layer above the actors.
@@ -81,7 +81,7 @@ impl Node {
         let member = Arc::new(Member::new(ctx.clone()));
         let leadership = Arc::new(Leadership::new(member.clone()));
         let (name, role) = (NodeSupervisor::NAME, NodeSupervisor::ROLE);
-        let tree = Place::new(&ctx.host, &ctx.tuning.metrics, name, role, Subject::Node);
+        let tree = ActorSlot::new(&ctx.host, &ctx.tuning.metrics, name, role, Subject::Node);
         Node {
             own_alerts: Arc::default(),
             peers: Arc::new(Peers::new(member.clone(), tree.clone())),
@@ -103,9 +103,9 @@ impl Node {
     }
 }
 
-impl Place {
+impl ActorSlot {
     /// Lets the liveness of the node depend on the caller's thread, until the result is dropped.
     pub fn watch_this_thread(&self, ctx: &NodeContext) -> Child {
-        self.supervise::<Pulse>(Lane::Here, Subject::Node, &Link::new(&ctx.host), ctx.host.clone())
+        self.supervise::<Pulse>(Lane::Here, Subject::Node, &ActorRef::new(&ctx.host), ctx.host.clone())
     }
 }

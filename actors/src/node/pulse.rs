@@ -6,17 +6,17 @@ use std::sync::Arc;
 use headwater_host::Host;
 use headwater_node::work::{NextStep, Work, WorkError};
 
-use crate::tree::{Place, Role, Supervised};
+use crate::tree::{ActorSlot, Role, Supervised};
 
 pub(crate) struct Pulse(Host);
 
 impl Supervised for Pulse {
     const NAME: &'static str = "pulse";
     const ROLE: Role = Role::Vital;
-    type Given = Host;
+    type Args = Host;
     type Shared = ();
 
-    async fn build(host: Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(host: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(Pulse(host))
     }
 }

@@ -14,13 +14,13 @@ use headwater_node::context::NodeContext;
 use headwater_node::submit::ask_checks;
 use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_node::{history, store_problems};
-use headwater_store::health::StoreTrouble;
+use headwater_store::health::StoreProblem;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::ownership::{self, ClusterTraces};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::tree::{Place, Role, Runner, Supervised};
+use crate::tree::{ActorSlot, Role, Runner, Supervised};
 
 /// How often the claim of the blockstore is checked: one request, and a daemon whose store was moved ends within seconds.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -64,12 +64,12 @@ pub(crate) struct StoreGuard {
 
 impl Supervised for StoreGuard {
     const NAME: &'static str = "store guard";
-    const ROLE: Role = Role::Patient;
+    const ROLE: Role = Role::Background;
     const FIRST_STEP_AFTER: Duration = CHECK_EVERY;
-    type Given = (Arc<StoreStatus>, Vec<Arc<dyn Objects>>);
+    type Args = (Arc<StoreStatus>, Vec<Arc<dyn Objects>>);
     type Shared = ();
 
-    async fn build((status, separate): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((status, separate): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let renewed = Instant::now();
         Ok(StoreGuard {
             status,
@@ -82,7 +82,7 @@ impl Supervised for StoreGuard {
         let node = self.status.ctx.clone();
         // Beside the steps, which may wait for that store for ever.
         ctx.run_interval(CHECK_EVERY, move |_, _| {
-            if let Some((span, StoreTrouble::NotDurable(error))) = node.store_health.trouble()
+            if let Some((span, StoreProblem::NotDurable(error))) = node.store_health.problem()
                 && span >= ENDS_AFTER
             {
                 let text = format!("an fsync of the store failed ({error}); check its disk, and restart this daemon");

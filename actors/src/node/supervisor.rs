@@ -21,7 +21,7 @@ use crate::node::leader_alarm::LeaderAlarm;
 use crate::node::membership::Membership;
 use crate::node::store_guard::StoreGuard;
 use crate::node::{Duties, Node};
-use crate::tree::{Child, ControlChanged, Link, Place, Role, Runner, Subject, Supervised, Wake};
+use crate::tree::{ActorRef, ActorSlot, Child, ControlChanged, Role, Runner, Subject, Supervised, Wake};
 
 /// The longest delay of a takeover after a lost hint. Nothing is computed unless something has changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -34,19 +34,19 @@ pub(crate) struct NodeSupervisor {
     /// What the owned replica sets last depended on: every new owner gets a new epoch, and one may be opened after it was lost.
     ownership: Option<(Epoch, usize, usize, bool, bool)>,
     _permanent: Vec<Child>,
-    membership: Link<Membership>,
+    membership: ActorRef<Membership>,
     /// The term that it was started for, and the supervisor of the leader's work.
     leader: Option<(u64, Child)>,
-    deployments: BTreeMap<DeploymentName, (Link<DeploymentSupervisor>, Child)>,
+    deployments: BTreeMap<DeploymentName, (ActorRef<DeploymentSupervisor>, Child)>,
 }
 
 impl Supervised for NodeSupervisor {
     const NAME: &'static str = "node supervisor";
     const ROLE: Role = Role::Vital;
-    type Given = (Node, Duties);
+    type Args = (Node, Duties);
     type Shared = ();
 
-    async fn build((node, duties): Self::Given, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build((node, duties): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(NodeSupervisor::start(node, duties))
     }
 
@@ -67,7 +67,7 @@ impl NodeSupervisor {
         let Node {
             tree, peers, agents, ..
         } = &node;
-        let membership = Link::new(&node.ctx.host);
+        let membership = ActorRef::new(&node.ctx.host);
         let mut permanent = vec![
             tree.supervise(
                 Lane::Control,
@@ -141,8 +141,8 @@ impl NodeSupervisor {
         self.deployments.retain(|name, _| names.contains(name));
         for (turn, name) in names.into_iter().enumerate() {
             self.deployments.entry(name.clone()).or_insert_with(|| {
-                let (link, given) = (Link::new(&ctx.host), (name.clone(), ownership.clone()));
-                let child = tree.supervise(Lane::Data(turn), Subject::Deployment(name.clone()), &link, given);
+                let (link, args) = (ActorRef::new(&ctx.host), (name.clone(), ownership.clone()));
+                let child = tree.supervise(Lane::Data(turn), Subject::Deployment(name.clone()), &link, args);
                 (link, child)
             });
         }

@@ -28,7 +28,7 @@ pub(crate) enum Role {
     /// The node cannot work without it, and each of its waits has a deadline of seconds.
     Vital,
     /// The node cannot work without it, and it may wait long for the store or another service.
-    Patient,
+    Background,
     /// It serves the whole node, which goes on backing up without it. The next leader would run the same code on the same
     /// state, so ending the process would end every daemon in turn.
     Auxiliary,
@@ -40,7 +40,7 @@ impl Role {
     /// The longest pause between two steps on a node with so many actors, and so the longest delay after a lost hint.
     pub(super) fn longest_pause(self, actors: usize) -> Duration {
         match self {
-            Role::Vital | Role::Patient | Role::Auxiliary => SLOW_TIMER,
+            Role::Vital | Role::Background | Role::Auxiliary => SLOW_TIMER,
             Role::OfDeployment => {
                 Duration::from_secs(actors as u64 / IDLE_STEPS_PER_SECOND).clamp(SLOW_TIMER, BLOCKED_PAUSE)
             }
@@ -53,7 +53,7 @@ impl Role {
             // Several times its longest deadline.
             Role::Vital => Duration::from_secs(120),
             // A request to a bucket is retried for minutes, and a snapshot waits ten for the head.
-            Role::Patient | Role::Auxiliary | Role::OfDeployment => Duration::from_secs(1800),
+            Role::Background | Role::Auxiliary | Role::OfDeployment => Duration::from_secs(1800),
         }
     }
 }
@@ -99,7 +99,7 @@ impl Failures {
         self.recent.push_back(now);
         let pause = self.backoff.next_pause();
         match fault {
-            _ if matches!(self.role, Role::Vital | Role::Patient) && self.recent.len() >= FAILURES_MAX => {
+            _ if matches!(self.role, Role::Vital | Role::Background) && self.recent.len() >= FAILURES_MAX => {
                 Verdict::EndProcess
             }
             WorkError::Fenced(_) if self.role == Role::OfDeployment => Verdict::Leave,

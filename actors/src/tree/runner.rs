@@ -12,7 +12,7 @@ use headwater_protocol::actors::ActorState;
 use tokio::time::Instant;
 
 use super::watcher::Watcher;
-use super::{Place, Role};
+use super::{ActorSlot, Role};
 
 /// The pause while background work runs.
 const SOON: Duration = Duration::from_millis(500);
@@ -26,11 +26,11 @@ pub(crate) trait Supervised: Work + Sized {
     const FIRST_STEP_AFTER: Duration = Duration::ZERO;
 
     /// What it is built from: handles, and nothing that a former actor has left behind.
-    type Given: Clone + Send + Unpin + 'static;
+    type Args: Clone + Send + Unpin + 'static;
     /// What its handlers keep beside the state, which a step may have for minutes.
     type Shared: Default + Unpin;
 
-    fn build(given: Self::Given, place: &Arc<Place>) -> impl Future<Output = Result<Self, WorkError>>;
+    fn build(args: Self::Args, slot: &Arc<ActorSlot>) -> impl Future<Output = Result<Self, WorkError>>;
 
     /// Starts streams and timers beside the steps.
     fn started(&self, _: &mut Self::Shared, _: &mut Context<Runner<Self>>) {}
@@ -45,14 +45,14 @@ type Change<A> = Box<dyn FnOnce(&mut A)>;
 
 /// One life of an actor, with its mailbox.
 pub(crate) struct Runner<A: Supervised> {
-    pub given: A::Given,
+    pub args: A::Args,
     pub shared: A::Shared,
     /// `None` while a step has it.
     state: Option<(A, Watcher)>,
     changes: Vec<Change<A>>,
     is_woken: bool,
     timer: Option<SpawnHandle>,
-    place: Arc<Place>,
+    slot: Arc<ActorSlot>,
 }
 
 impl<A: Supervised> Actor for Runner<A> {
@@ -68,21 +68,21 @@ impl<A: Supervised> Handler<Wake> for Runner<A> {
 }
 
 impl<A: Supervised> Runner<A> {
-    /// Takes an actor that was built from `given`, and schedules its first step.
-    pub(super) fn new(actor: A, given: A::Given, place: &Arc<Place>, ctx: &mut Context<Self>) -> Self {
+    /// Takes an actor that was built from `args`, and schedules its first step.
+    pub(super) fn new(actor: A, args: A::Args, slot: &Arc<ActorSlot>, ctx: &mut Context<Self>) -> Self {
         let (mut shared, watcher) = (
             A::Shared::default(),
             Watcher(actor.gauge().map(|gauge| (gauge(), gauge))),
         );
         actor.started(&mut shared, ctx);
         let mut runner = Runner {
-            given,
+            args,
             shared,
             state: Some((actor, watcher)),
             changes: Vec::new(),
             is_woken: false,
             timer: None,
-            place: place.clone(),
+            slot: slot.clone(),
         };
         runner.wake_after(A::FIRST_STEP_AFTER, ctx);
         runner
@@ -97,14 +97,14 @@ impl<A: Supervised> Runner<A> {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        let place = self.place.clone();
+        let slot = self.slot.clone();
         let step = async move {
             // Without this, an actor that always has work would keep its mailbox and its thread to itself.
             tokio::task::yield_now().await;
-            place.enter(ActorState::Working);
+            slot.enter(ActorState::Working);
             let began = Instant::now();
-            let outcome = watcher.watch(&place, actor.step()).await;
-            place.metrics.steps.observe(began.elapsed().as_secs_f64());
+            let outcome = watcher.watch(&slot, actor.step()).await;
+            slot.metrics.steps.observe(began.elapsed().as_secs_f64());
             (actor, watcher, outcome)
         };
         ctx.spawn(
@@ -114,7 +114,7 @@ impl<A: Supervised> Runner<A> {
                     runner.wake_after(pause, ctx);
                 }
                 Err(fault) => {
-                    *runner.place.fault.lock() = Some(fault);
+                    *runner.slot.fault.lock() = Some(fault);
                     ctx.stop();
                 }
             }),
@@ -146,12 +146,12 @@ impl<A: Supervised> Runner<A> {
     /// Takes the state back, and returns the pause before the next step.
     fn ended(&mut self, mut actor: A, mut watcher: Watcher, next: NextStep) -> Duration {
         match &next {
-            NextStep::Again | NextStep::Soon => _ = watcher.look(&self.place),
-            NextStep::After(_) | NextStep::Idle => self.place.succeeded(),
-            NextStep::Retry(_, error) if self.place.failed(error, None) => tracing::warn!("{error}"),
+            NextStep::Again | NextStep::Soon => _ = watcher.probe(&self.slot),
+            NextStep::After(_) | NextStep::Idle => self.slot.succeeded(),
+            NextStep::Retry(_, error) if self.slot.failed(error, None) => tracing::warn!("{error}"),
             NextStep::Retry(..) => {}
         }
-        self.place.enter(if next == NextStep::Soon {
+        self.slot.enter(if next == NextStep::Soon {
             ActorState::Working
         } else {
             ActorState::Idle
@@ -162,8 +162,8 @@ impl<A: Supervised> Runner<A> {
             _ if self.is_woken => Duration::ZERO,
             NextStep::Again => Duration::ZERO,
             NextStep::Soon => SOON,
-            NextStep::After(pause) | NextStep::Retry(pause, _) => pause.min(self.place.longest_pause()),
-            NextStep::Idle => self.place.longest_pause(),
+            NextStep::After(pause) | NextStep::Retry(pause, _) => pause.min(self.slot.longest_pause()),
+            NextStep::Idle => self.slot.longest_pause(),
         }
     }
 }

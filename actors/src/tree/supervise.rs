@@ -19,12 +19,12 @@ use tracing::Instrument;
 
 use super::policy::{Failures, Verdict};
 use super::watcher::Watcher;
-use super::{Link, Place, Runner, Subject, Supervised};
+use super::{ActorRef, ActorSlot, Runner, Subject, Supervised};
 
 /// A running actor. Dropping this ends the actor and its children at their next await, which their work must tolerate.
 #[must_use = "the actor ends when this is dropped"]
 pub struct Child {
-    pub(crate) place: Arc<Place>,
+    pub(crate) slot: Arc<ActorSlot>,
     task: Task<()>,
 }
 
@@ -34,67 +34,67 @@ impl Drop for Child {
     }
 }
 
-impl Place {
+impl ActorSlot {
     /// Starts a child of the actor at this place.
     pub(crate) fn supervise<A: Supervised>(
         &self,
         lane: Lane,
         subject: Subject,
-        link: &Link<A>,
-        given: A::Given,
+        link: &ActorRef<A>,
+        args: A::Args,
     ) -> Child {
-        self.add_child(A::NAME, A::ROLE, subject).occupy(lane, link, given)
+        self.add_child(A::NAME, A::ROLE, subject).occupy(lane, link, args)
     }
 
     /// Starts a child that serves the whole node and gets no messages. On the control lane it must be quick.
-    pub(crate) fn supervise_timer<A: Supervised>(&self, lane: Lane, given: A::Given) -> Child {
-        self.supervise::<A>(lane, Subject::Node, &Link::new(&self.host), given)
+    pub(crate) fn supervise_timer<A: Supervised>(&self, lane: Lane, args: A::Args) -> Child {
+        self.supervise::<A>(lane, Subject::Node, &ActorRef::new(&self.host), args)
     }
 
     /// Starts the actor of this place.
-    pub(crate) fn occupy<A: Supervised>(self: Arc<Self>, lane: Lane, link: &Link<A>, given: A::Given) -> Child {
+    pub(crate) fn occupy<A: Supervised>(self: Arc<Self>, lane: Lane, link: &ActorRef<A>, args: A::Args) -> Child {
         let span = match &self.subject {
             Subject::Node => tracing::info_span!(parent: None, "task", name = A::NAME),
             Subject::Deployment(name) => tracing::info_span!(parent: None, "task", deployment = %name, name = A::NAME),
             Subject::Set(id) => tracing::info_span!(parent: None, "task", set = %id, name = A::NAME),
         };
-        let (place, link) = (self.clone(), link.clone());
+        let (slot, link) = (self.clone(), link.clone());
         let task = self
             .host
-            .spawn_local(lane, move || keep_alive(place, link, given).instrument(span));
-        Child { place: self, task }
+            .spawn_local(lane, move || keep_alive(slot, link, args).instrument(span));
+        Child { slot: self, task }
     }
 }
 
-async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::Given) {
+async fn keep_alive<A: Supervised>(slot: Arc<ActorSlot>, link: ActorRef<A>, args: A::Args) {
     let mut failures = Failures::new(A::ROLE);
     loop {
-        let mut life = Box::pin(run(&place, &link, given.clone()));
+        let mut life = Box::pin(run(&slot, &link, args.clone()));
         let polled = poll_fn(|cx| {
-            place.host.lanes.before_poll(A::NAME);
+            slot.host.lanes.before_poll(A::NAME);
             life.as_mut().poll(cx)
         });
         let ended = AssertUnwindSafe(polled).catch_unwind().await;
         drop(life);
         let fault = ended.unwrap_or_else(|panic| WorkError::Retry(format!("panicked: {}", panic_text(&*panic))));
-        let verdict = failures.decide(&fault, !place.has_trouble(), Instant::now());
-        place.failed(&fault.to_string(), Some(&fault));
+        let verdict = failures.decide(&fault, !slot.is_failing(), Instant::now());
+        slot.failed(&fault.to_string(), Some(&fault));
         match verdict {
             Verdict::Rebuild(pause) => {
                 if failures.is_news() {
                     tracing::warn!("{} failed and is retried: {fault}", A::NAME);
                 }
-                place.enter(ActorState::Restarting);
+                slot.enter(ActorState::Restarting);
                 tokio::time::sleep(pause).await;
-                place.enter(ActorState::Starting);
+                slot.enter(ActorState::Starting);
             }
-            Verdict::Leave => return place.enter(ActorState::Fenced),
+            Verdict::Leave => return slot.enter(ActorState::Fenced),
             Verdict::EndProcess => {
                 let text = format!(
                     "the actor \"{}\" keeps failing, so this daemon exits for another to take over: {fault}",
                     A::NAME
                 );
-                return place.host.exit.exit(ExitReason::Defect(text));
+                return slot.host.exit.exit(ExitReason::Defect(text));
             }
         }
     }
@@ -102,12 +102,12 @@ async fn keep_alive<A: Supervised>(place: Arc<Place>, link: Link<A>, given: A::G
 
 /// One life of an actor. Messages that arrive while it is built wait in its mailbox.
 #[expect(clippy::disallowed_methods, reason = "this is the way that the others must take")]
-async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given) -> WorkError {
+async fn run<A: Supervised>(slot: &Arc<ActorSlot>, link: &ActorRef<A>, args: A::Args) -> WorkError {
     let mut ctx = Context::new();
     ctx.set_mailbox_capacity(limits::MAILBOX_CAPACITY);
     link.connect(ctx.address());
-    let runner = match Watcher(None).watch(place, A::build(given.clone(), place)).await {
-        Ok(actor) => Runner::new(actor, given, place, &mut ctx),
+    let runner = match Watcher(None).watch(slot, A::build(args.clone(), slot)).await {
+        Ok(actor) => Runner::new(actor, args, slot, &mut ctx),
         Err(fault) => return fault,
     };
     let mut running = ctx.into_future(runner);
@@ -116,6 +116,6 @@ async fn run<A: Supervised>(place: &Arc<Place>, link: &Link<A>, given: A::Given)
         let _ = catch_unwind(AssertUnwindSafe(|| drop(running)));
         resume_unwind(panic);
     }
-    let fault = place.fault.lock().take();
+    let fault = slot.fault.lock().take();
     fault.unwrap_or_else(|| WorkError::Retry("ended".to_owned()))
 }

@@ -94,10 +94,10 @@ impl<const KIND: u8> Work for Scripted<KIND> {
 impl<const KIND: u8> Supervised for Scripted<KIND> {
     const NAME: &'static str = "scripted";
     const ROLE: Role = [Role::OfDeployment, Role::Vital, Role::Auxiliary][KIND as usize];
-    type Given = Arc<Script>;
+    type Args = Arc<Script>;
     type Shared = ();
 
-    async fn build(script: Arc<Script>, _: &Arc<Place>) -> Result<Self, WorkError> {
+    async fn build(script: Arc<Script>, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(Scripted(script))
     }
 }
@@ -106,14 +106,14 @@ impl<const KIND: u8> Handler<ControlChanged> for Runner<Scripted<KIND>> {
     type Result = ();
 
     fn handle(&mut self, _: ControlChanged, ctx: &mut Context<Self>) {
-        self.given.messages.fetch_add(1, Ordering::Relaxed);
+        self.args.messages.fetch_add(1, Ordering::Relaxed);
         self.wake(ctx);
     }
 }
 
 struct Run<const KIND: u8> {
     script: Arc<Script>,
-    link: Link<Scripted<KIND>>,
+    link: ActorRef<Scripted<KIND>>,
     child: Child,
 }
 
@@ -128,21 +128,21 @@ impl<const KIND: u8> Run<KIND> {
             ..Host::real().unwrap()
         };
         let role = Scripted::<KIND>::ROLE;
-        let (place, link) = (
-            Place::new(&host, &Metrics::default(), "scripted", role, Subject::Node),
-            Link::new(&host),
+        let (slot, link) = (
+            ActorSlot::new(&host, &Metrics::default(), "scripted", role, Subject::Node),
+            ActorRef::new(&host),
         );
-        let child = place.occupy(Lane::Here, &link, script.clone());
+        let child = slot.occupy(Lane::Here, &link, script.clone());
         Run { script, link, child }
     }
 
     fn shown(&self) -> (ActorState, u64) {
-        let view = self.child.place.views(None).remove(0);
+        let view = self.child.slot.views(None).remove(0);
         (view.state, view.restarts)
     }
 
     fn trouble_seconds(&self) -> Option<u64> {
-        self.child.place.trouble().map(|(since, _)| since.elapsed().as_secs())
+        self.child.slot.problem().map(|(since, _)| since.elapsed().as_secs())
     }
 }
 
@@ -167,7 +167,7 @@ fn an_actor_is_rebuilt_after_a_panic_and_a_fault_and_ends_when_fenced() {
             (run.shown(), run.script.steps.load(Ordering::Relaxed)),
             ((ActorState::Fenced, 2), 3)
         );
-        assert_eq!(run.child.place.metrics.restarts.get(), 2);
+        assert_eq!(run.child.slot.metrics.restarts.get(), 2);
     });
 }
 
@@ -248,7 +248,7 @@ fn an_auxiliary_actor_that_keeps_failing_is_reported_until_it_works_and_ends_no_
         let runs = [&[Act::Panic; 20][..], &[Act::Hang; 2], &[Act::Panic, Act::WaitForStore]].map(Run::<AUXILIARY>::of);
         let failing = || {
             runs.each_ref()
-                .map(|run| run.child.place.failing_auxiliaries().remove("scripted"))
+                .map(|run| run.child.slot.failing_auxiliaries().remove("scripted"))
         };
         pass(60).await;
         assert_eq!(failing(), [Some("panicked: injected".to_owned()), None, None]);
@@ -268,15 +268,15 @@ fn hanging_again_is_a_trouble_and_only_a_vital_actor_then_fails_the_liveness() {
             Run::<OF_DEPLOYMENT>::of(&[Act::Hang; 2]),
         );
         pass(100).await;
-        assert_eq!(vital.child.place.check_live(), Ok(()));
+        assert_eq!(vital.child.slot.check_live(), Ok(()));
         pass(1800).await;
-        assert!(vital.child.place.check_live().unwrap_err().contains("no progress"));
+        assert!(vital.child.slot.check_live().unwrap_err().contains("no progress"));
         assert_eq!(
             (other.shown(), other.trouble_seconds()),
             ((ActorState::Stalled, 1), Some(1900))
         );
         assert_eq!(
-            other.child.place.check_live(),
+            other.child.slot.check_live(),
             Ok(()),
             "it may wait for a store that does not answer"
         );
@@ -294,7 +294,7 @@ fn a_thread_that_does_not_run_its_actors_fails_the_liveness() {
     let run = thread.block_on(&runtime, async { Run::<OF_DEPLOYMENT>::of(&[]) });
     let live_after = async |seconds| {
         pass(seconds).await;
-        run.child.place.check_live()
+        run.child.slot.check_live()
     };
     assert_eq!(thread.block_on(&runtime, live_after(600)), Ok(()));
     assert!(
@@ -326,8 +326,8 @@ fn a_mailbox_is_bounded_and_answers_during_a_step_and_a_lost_hint_only_delays() 
 #[test]
 fn idle_actors_of_deployments_pause_longer_only_while_there_are_many() {
     async fn steps_in_a_minute<const KIND: u8>(run: &Run<KIND>, actors: usize) -> u64 {
-        let place = &run.child.place;
-        let _others = Vec::from_iter((0..actors).map(|_| place.add_child("other", Role::OfDeployment, Subject::Node)));
+        let slot = &run.child.slot;
+        let _others = Vec::from_iter((0..actors).map(|_| slot.add_child("other", Role::OfDeployment, Subject::Node)));
         pass(31).await;
         run.script.steps.store(0, Ordering::Relaxed);
         pass(60).await;

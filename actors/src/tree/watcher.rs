@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use headwater_model::readable;
 use headwater_node::work::{Gauge, Progress, StoreAnswers, WorkError};
 
-use super::{Place, Role};
+use super::{ActorSlot, Role};
 
 /// How often a long step is looked at. A trouble must last a minute to count, so this is soon enough to end it.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ impl Watcher {
     /// any wait. A vital actor has no excuse.
     pub async fn watch<T>(
         &mut self,
-        place: &Place,
+        slot: &ActorSlot,
         work: impl Future<Output = Result<T, WorkError>>,
     ) -> Result<T, WorkError> {
         let (answers, wakes) = (StoreAnswers::default(), Cell::new(0_u64));
@@ -38,32 +38,32 @@ impl Watcher {
         let mut only = FuturesUnordered::from_iter([counted]);
         // Counted in looks, so that a process that was suspended does not take its actors for stalled.
         let (mut signs, mut still) = (0, Duration::ZERO);
-        while still <= place.role.patience() {
+        while still <= slot.role.patience() {
             if let Ok(Some(outcome)) = tokio::time::timeout(LOOK_EVERY, only.next()).await {
                 return outcome;
             }
-            let now = match (place.role, &self.0) {
+            let now = match (slot.role, &self.0) {
                 (Role::Vital, _) => 0,
                 (_, Some(_)) => answers.count(),
                 (_, None) => wakes.get(),
             };
-            let has_moved = self.look(place) | (std::mem::replace(&mut signs, now) != now);
+            let has_moved = self.probe(slot) | (std::mem::replace(&mut signs, now) != now);
             still = if has_moved { Duration::ZERO } else { still + LOOK_EVERY };
         }
         let text = format!("it made no progress for {}", readable::seconds(still.as_secs()));
-        place.stalled(still);
+        slot.stalled(still);
         Err(WorkError::Retry(text))
     }
 
     /// Returns whether the gauge shows any activity since the last look.
-    pub fn look(&mut self, place: &Place) -> bool {
-        place.beat();
+    pub fn probe(&mut self, slot: &ActorSlot) -> bool {
+        slot.beat();
         let Some((last, gauge)) = &mut self.0 else {
             return false;
         };
         let before = std::mem::replace(last, gauge());
         if last.achieved != before.achieved {
-            place.progressed();
+            slot.progressed();
         }
         *last != before || last.activity.is_none()
     }

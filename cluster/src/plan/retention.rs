@@ -13,7 +13,7 @@ use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
 use super::retention_policy::{self, Backup, CompletedSnapshot, HeadAt, Reason, RetentionPlan};
 use crate::queries::{checkpoints, copies, holds, sharding};
-use crate::records::holds::Kept;
+use crate::records::holds::RetainedPeriod;
 use crate::records::levels::Level;
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{RejectionKind, Response};
@@ -115,8 +115,8 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
 fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Option<RetentionPlan> {
     let (backup, deployment) = (backup_of(state, set, rules)?, state.deployments.get(set.deployment())?);
     let window_hours = deployment.schedule.retention.point_in_time_window_hours;
-    let holds: Vec<Kept> = holds::active(state, set.deployment())
-        .map(|(_, hold)| hold.kept())
+    let holds: Vec<RetainedPeriod> = holds::active(state, set.deployment())
+        .map(|(_, hold)| hold.retained_period())
         .collect();
     let listed = completed(
         state,
@@ -126,7 +126,10 @@ fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Opti
     );
     let mut plan = retention_policy::plan(&backup, window_hours, &listed, &holds, now_ms);
     if state.trashed_of(set.deployment()).next().is_some() {
-        let holds: Vec<Kept> = state.binding_holds(set.deployment()).map(|hold| hold.kept()).collect();
+        let holds: Vec<RetainedPeriod> = state
+            .binding_holds(set.deployment())
+            .map(|hold| hold.retained_period())
+            .collect();
         let (window_hours, all) = (
             state.longest_window(set.deployment()),
             before_deletions(state, set, rules),
@@ -168,7 +171,7 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
     let has_snapshot = state.snapshots_of(set).any(|(_, snapshot)| of_present(snapshot));
     // A hold on an instant of this incarnation needs its oplog.
     let is_held = state.binding_holds(set.deployment()).any(|hold| {
-        let kept = hold.kept();
+        let kept = hold.retained_period();
         let mut images = state.stored_snapshots(set);
         i64::from(tip.ts.seconds()) * 1000 >= kept.from_ms
             && images.any(|(_, snapshot)| {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use headwater_model::{Incarnation, Optime, SnapshotId, Ts};
 
-use crate::records::holds::Kept;
+use crate::records::holds::RetainedPeriod;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -159,7 +159,7 @@ pub fn plan(
     backup: &Backup,
     window_hours: u32,
     held: &[CompletedSnapshot],
-    holds: &[Kept],
+    holds: &[RetainedPeriod],
     now_ms: i64,
 ) -> RetentionPlan {
     let window_ms = backup

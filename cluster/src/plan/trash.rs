@@ -132,7 +132,7 @@ pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCom
 }
 
 /// The earliest time at which an entry's delay is over, in milliseconds since 1970.
-pub fn kept_until_ms(entry: &TrashEntry, now_ms: i64) -> i64 {
+pub fn retained_until_ms(entry: &TrashEntry, now_ms: i64) -> i64 {
     let counted = now_ms.saturating_add_unsigned(entry.left_ms.saturating_sub(COUNT_EVERY_MS));
     let promised = entry
         .by

@@ -15,7 +15,7 @@ fn lasting(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64) -> Op
 
 impl Reach {
     /// Its damage, or a failure that has lasted `patience_ms`.
-    pub(crate) fn fault(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
+    pub(crate) fn problem(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
         self.damage
             .clone()
             .or_else(|| lasting(&self.problem, patience_ms, now_ms))
@@ -24,7 +24,7 @@ impl Reach {
 
 impl StoreCopy {
     /// A failure of the whole copy that has lasted `patience_ms`.
-    pub(crate) fn fault(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
+    pub(crate) fn problem(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
         lasting(&self.problem, patience_ms, now_ms)
     }
 
@@ -36,7 +36,7 @@ impl StoreCopy {
     /// Why it is behind the first store with a replica set. A failure counts once it has lasted `patience_ms`.
     pub fn lack(&self, state: &State, set: &ReplicaSetId, patience_ms: i64, now_ms: i64) -> Option<String> {
         let reach = self.reach(state, set).cloned().unwrap_or_default();
-        if let Some(why) = reach.fault(patience_ms, now_ms) {
+        if let Some(why) = reach.problem(patience_ms, now_ms) {
             return Some(why);
         }
         let waiting = state

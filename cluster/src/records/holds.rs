@@ -84,9 +84,9 @@ impl Hold {
     }
 
     /// The period that it keeps.
-    pub(crate) fn kept(&self) -> Kept {
+    pub(crate) fn retained_period(&self) -> RetainedPeriod {
         let to_ms = i64::from(self.at.seconds()) * 1000;
-        Kept {
+        RetainedPeriod {
             from_ms: to_ms - i64::from(self.window_hours) * 3_600_000,
             to_ms,
         }
@@ -95,7 +95,7 @@ impl Hold {
 
 /// The period that a hold keeps, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct RetainedPeriod {
     /// Every instant from here…
     pub from_ms: i64,
     /// …up to here; snapshots also from before.

@@ -38,7 +38,7 @@ impl StoreLocks {
     }
 
     /// What a user has to fix: a rejection, or an extension that is as late as the time between two.
-    pub fn trouble(&self, now_ms: i64) -> Option<&str> {
+    pub fn problem(&self, now_ms: i64) -> Option<&str> {
         let is_late = now_ms - self.since_ms >= self.period_ms().max(DAY_MS) / 2;
         self.problem
             .as_deref()
@@ -58,12 +58,12 @@ mod tests {
             ..StoreLocks::default()
         };
         assert_eq!(
-            (locks.until_ms(), locks.is_due(DAY_MS), locks.trouble(DAY_MS)),
+            (locks.until_ms(), locks.is_due(DAY_MS), locks.problem(DAY_MS)),
             (None, true, None)
         );
         locks.is_extended = true;
         assert_eq!(locks.until_ms(), Some(29 * DAY_MS));
-        let on = |day: i64| (locks.is_due(day * DAY_MS), locks.trouble(day * DAY_MS).is_some());
+        let on = |day: i64| (locks.is_due(day * DAY_MS), locks.problem(day * DAY_MS).is_some());
         assert_eq!(
             [7, 8, 14, 15].map(on),
             [(false, false), (true, false), (true, false), (true, true)]

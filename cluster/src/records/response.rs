@@ -73,7 +73,7 @@ impl Response {
     }
 
     /// The refusal's kind, if it is one.
-    pub fn refusal(&self) -> Option<RejectionKind> {
+    pub fn rejection(&self) -> Option<RejectionKind> {
         match self {
             Response::Refused { kind, .. } => Some(*kind),
             _ => None,

@@ -32,7 +32,7 @@ pub struct RestoreProgress {
     pub total_bytes: u64,
     /// Why it failed; while it runs, what hinders it.
     pub error: Option<String>,
-    /// What was left out, or created differently from the source; see [`crate::restores::kept_remarks`].
+    /// What was left out, or created differently from the source; see [`crate::restores::stored_warnings`].
     #[serde(rename = "notes")]
     pub remarks: Vec<String>,
     /// What the target refused, limited in the same way; empty below level 2.
@@ -116,7 +116,7 @@ impl Restore {
 
 /// Truncates both lists and their texts, and adds how many texts are missing. What was left out has priority, since a
 /// user has to act on it.
-pub fn kept_remarks(left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
+pub fn stored_warnings(left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
     let left_out = some(
         left_out,
         limits::RESTORE_REMARKS_KEPT - limits::RESTORE_REMARKS_AT_LEAST,

@@ -309,9 +309,9 @@ mod tests {
         }
         // An interval of seven hours has no time of day to keep.
         let seven = next(7 * 3600, berlin(2, 0), winter, "2026-03-28T12:00:00Z", 6);
-        let instants: Vec<i64> = seven.iter().map(|text| ms(text)).collect();
+        let points_in_time: Vec<i64> = seven.iter().map(|text| ms(text)).collect();
         assert!(
-            instants.windows(2).all(|two| two[1] - two[0] == 7 * 3_600_000),
+            points_in_time.windows(2).all(|two| two[1] - two[0] == 7 * 3_600_000),
             "{seven:?}"
         );
     }

@@ -13,7 +13,7 @@ fn outcome(state: &State) -> Option<&str> {
 fn an_audited_action_is_recorded_once_and_gets_one_outcome() {
     let mut state = State::default();
     assert_eq!(
-        apply(&mut state, &end_audit(7, None)).refusal(),
+        apply(&mut state, &end_audit(7, None)).rejection(),
         Some(RejectionKind::NotFound)
     );
     for _ in 0..2 {

@@ -52,7 +52,7 @@ fn its_mode_is_recorded_before_it_is_stopped_and_noop_entries_follow() {
     done(&mut state, &report_balancer(0, found("autoSplitOnly")));
     assert_eq!(wanted(&state), Some((1, Wanted::Stop)));
     let twice = apply(&mut state, &report_balancer(0, found("off")));
-    assert_eq!(twice.refusal(), Some(RejectionKind::OutOfOrder));
+    assert_eq!(twice.rejection(), Some(RejectionKind::OutOfOrder));
     assert!(!is_quiet(&state));
     done(&mut state, &report_balancer(1, BalancerStep::Stopped));
     assert!(is_quiet(&state));

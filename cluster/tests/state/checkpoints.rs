@@ -15,7 +15,7 @@ fn refusal(state: &mut State, command: &Command) -> RejectionKind {
     let before = state.clone();
     let answer = apply(state, command);
     assert_eq!(*state, before, "{command:?}");
-    answer.refusal().unwrap()
+    answer.rejection().unwrap()
 }
 
 fn bounds(state: &State) -> [ApplyLimit; 2] {

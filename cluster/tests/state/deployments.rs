@@ -43,7 +43,7 @@ fn adding_a_deployment_again_is_harmless_and_another_one_of_its_name_is_refused(
         directory: None,
         filter: None,
     };
-    assert_eq!(apply(&mut state, &other).refusal(), Some(RejectionKind::Conflict));
+    assert_eq!(apply(&mut state, &other).rejection(), Some(RejectionKind::Conflict));
 }
 
 #[test]
@@ -109,7 +109,10 @@ fn a_stopped_deployment_takes_no_agents() {
             active: false,
         },
     );
-    assert_eq!(apply(&mut state, &register()).refusal(), Some(RejectionKind::NotReady));
+    assert_eq!(
+        apply(&mut state, &register()).rejection(),
+        Some(RejectionKind::NotReady)
+    );
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn whether_a_deployment_is_encrypted_is_decided_once_and_its_key_stays() {
         "the first one counts"
     );
     let plain = apply(&mut state, &again(None));
-    assert_eq!(plain.refusal(), Some(RejectionKind::Conflict));
+    assert_eq!(plain.rejection(), Some(RejectionKind::Conflict));
     for refused in [
         rewrap(3),
         Command::RewrapKey {
@@ -142,7 +145,7 @@ fn whether_a_deployment_is_encrypted_is_decided_once_and_its_key_stays() {
             key: other,
         },
     ] {
-        assert_eq!(apply(&mut state, &refused).refusal(), Some(RejectionKind::Conflict));
+        assert_eq!(apply(&mut state, &refused).rejection(), Some(RejectionKind::Conflict));
     }
     for _ in 0..2 {
         done(&mut state, &rewrap(2));
@@ -157,5 +160,5 @@ fn an_interval_of_zero_is_refused() {
         name: deployment(),
         seconds: 0,
     };
-    assert_eq!(apply(&mut state, &zero).refusal(), Some(RejectionKind::Limit));
+    assert_eq!(apply(&mut state, &zero).rejection(), Some(RejectionKind::Limit));
 }

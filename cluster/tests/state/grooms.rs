@@ -22,7 +22,7 @@ fn packs_are_condemned_by_the_owner_only_and_until_they_are_removed() {
     let mut state = routine();
     done(&mut state, &condemn(1, &["a", "b"]));
     assert_eq!(
-        apply(&mut state, &condemn(2, &["c"])).refusal(),
+        apply(&mut state, &condemn(2, &["c"])).rejection(),
         Some(RejectionKind::Stale)
     );
     let removed = Command::PacksRemoved {
@@ -36,7 +36,7 @@ fn packs_are_condemned_by_the_owner_only_and_until_they_are_removed() {
     let many: Vec<String> = (0..65).map(|n| n.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     assert_eq!(
-        apply(&mut state, &condemn(1, &many)).refusal(),
+        apply(&mut state, &condemn(1, &many)).rejection(),
         Some(RejectionKind::Limit)
     );
 }

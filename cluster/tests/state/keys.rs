@@ -26,13 +26,13 @@ fn a_key_is_added_once_and_never_changed() {
     ];
     for change in changes {
         assert_eq!(
-            apply(&mut state, &with(change)).refusal(),
+            apply(&mut state, &with(change)).rejection(),
             Some(RejectionKind::Conflict)
         );
     }
     let remove = Command::RemoveKey { id: "ab".to_owned() };
     assert_eq!(apply(&mut state, &remove), Response::Done);
-    assert_eq!(apply(&mut state, &remove).refusal(), Some(RejectionKind::NotFound));
+    assert_eq!(apply(&mut state, &remove).rejection(), Some(RejectionKind::NotFound));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn two_keys_never_have_one_name() {
     };
     let id = "cd".to_owned();
     assert_eq!(
-        apply(&mut state, &Command::AddKey { id, key }).refusal(),
+        apply(&mut state, &Command::AddKey { id, key }).rejection(),
         Some(RejectionKind::Conflict)
     );
 }
@@ -55,7 +55,7 @@ fn a_key_itself_is_never_taken_for_its_hash_or_its_id() {
     for wrong in ["", "hw_ab_secret", &"AB".repeat(32), &"ab".repeat(33), &"zz".repeat(32)] {
         let by_hash = with(|key| wrong.clone_into(&mut key.hash));
         assert_eq!(
-            apply(&mut state, &by_hash).refusal(),
+            apply(&mut state, &by_hash).rejection(),
             Some(RejectionKind::Limit),
             "{wrong}"
         );
@@ -67,7 +67,7 @@ fn a_key_itself_is_never_taken_for_its_hash_or_its_id() {
             key,
         };
         assert_eq!(
-            apply(&mut state, &by_id).refusal(),
+            apply(&mut state, &by_id).rejection(),
             Some(RejectionKind::Limit),
             "{wrong}"
         );

@@ -98,7 +98,7 @@ fn nothing_an_owner_may_say_is_accepted_from_a_former_one() {
                 expected: Epoch(1),
             };
             samples::done(&mut overtaken, &assign);
-            let refusal = apply(&mut overtaken, &command).refusal();
+            let refusal = apply(&mut overtaken, &command).rejection();
             assert_eq!(refusal, Some(RejectionKind::Stale), "{name}");
             kinds.insert(name);
         }

@@ -69,8 +69,14 @@ fn without_another_agent_the_lease_stays() {
 fn of_two_that_were_chosen_at_once_one_gets_it() {
     let mut state = registered();
     done(&mut state, &grant("a", 0));
-    assert_eq!(apply(&mut state, &grant("b", 0)).refusal(), Some(RejectionKind::Stale));
+    assert_eq!(
+        apply(&mut state, &grant("b", 0)).rejection(),
+        Some(RejectionKind::Stale)
+    );
     done(&mut state, &grant("b", 1));
-    assert_eq!(apply(&mut state, &grant("a", 1)).refusal(), Some(RejectionKind::Stale));
+    assert_eq!(
+        apply(&mut state, &grant("a", 1)).rejection(),
+        Some(RejectionKind::Stale)
+    );
     assert_eq!(state.leases[&deployment()].agent, "b");
 }

@@ -37,7 +37,7 @@ fn a_start_fences_the_process_before_it() {
     assert_eq!(state.replica_sets[&set()].epoch, Epoch(2));
     assert_eq!(done(&mut state, &start_node(9)), Response::Started { floor: Epoch(2) });
     assert_eq!(
-        apply(&mut state, &phase(headwater_model::Phase::Transferring)).refusal(),
+        apply(&mut state, &phase(headwater_model::Phase::Transferring)).rejection(),
         Some(RejectionKind::Stale)
     );
 }
@@ -60,11 +60,11 @@ fn a_start_leaves_what_others_own_alone() {
 fn the_last_node_stays_and_one_that_was_removed_does_not_start_again() {
     let mut state = begun();
     let remove = |node| Command::RemoveNode { node: NodeId(node) };
-    assert_eq!(apply(&mut state, &remove(1)).refusal(), Some(RejectionKind::Conflict));
+    assert_eq!(apply(&mut state, &remove(1)).rejection(), Some(RejectionKind::Conflict));
     done(&mut state, &add_node(5));
     done(&mut state, &remove(1));
     assert_eq!(
-        apply(&mut state, &start_node(8)).refusal(),
+        apply(&mut state, &start_node(8)).rejection(),
         Some(RejectionKind::NotFound)
     );
 }

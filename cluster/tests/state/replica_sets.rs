@@ -28,7 +28,7 @@ fn overtaken() -> headwater_cluster::State {
 #[test]
 fn a_former_owner_cannot_publish_a_recovery_image() {
     assert_eq!(
-        apply(&mut overtaken(), &recovery_image(200)).refusal(),
+        apply(&mut overtaken(), &recovery_image(200)).rejection(),
         Some(RejectionKind::Stale)
     );
 }
@@ -38,7 +38,7 @@ fn a_former_owner_cannot_complete_a_snapshot() {
     let mut state = overtaken();
     done(&mut state, &request("daily-1"));
     assert_eq!(
-        apply(&mut state, &complete("daily-1")).refusal(),
+        apply(&mut state, &complete("daily-1")).rejection(),
         Some(RejectionKind::Stale)
     );
     assert!(state.snapshots[&(set(), snapshot("daily-1"))].image.is_none());
@@ -56,7 +56,7 @@ fn a_former_owner_cannot_set_the_phase() {
         },
     );
     assert_eq!(
-        apply(&mut state, &phase(Phase::Transferring)).refusal(),
+        apply(&mut state, &phase(Phase::Transferring)).rejection(),
         Some(RejectionKind::Stale)
     );
 }
@@ -69,7 +69,7 @@ fn a_former_owner_cannot_say_where_images_are_consistent() {
         epoch: Epoch(1),
         from: at(300),
     };
-    assert_eq!(apply(&mut overtaken(), &say).refusal(), Some(RejectionKind::Stale));
+    assert_eq!(apply(&mut overtaken(), &say).rejection(), Some(RejectionKind::Stale));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn two_takeovers_of_one_epoch_cannot_both_succeed() {
         node: NodeId(3),
         expected: Epoch(1),
     };
-    assert_eq!(apply(&mut overtaken(), &again).refusal(), Some(RejectionKind::Stale));
+    assert_eq!(apply(&mut overtaken(), &again).rejection(), Some(RejectionKind::Stale));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn what_belongs_to_an_ended_incarnation_is_refused() {
         },
     ] {
         assert_eq!(
-            apply(&mut state, &late).refusal(),
+            apply(&mut state, &late).rejection(),
             Some(RejectionKind::Stale),
             "{late:?}"
         );
@@ -150,13 +150,13 @@ fn a_new_incarnation_starts_empty_and_keeps_what_is_restorable() {
 fn phases_follow_the_table() {
     let mut state = registered();
     assert_eq!(
-        apply(&mut state, &phase(Phase::Complete)).refusal(),
+        apply(&mut state, &phase(Phase::Complete)).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &phase(Phase::Transferring));
     done(&mut state, &phase(Phase::Transferring));
     assert_eq!(
-        apply(&mut state, &phase(Phase::Starting)).refusal(),
+        apply(&mut state, &phase(Phase::Starting)).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
 }
@@ -179,7 +179,7 @@ fn a_late_end_of_the_transfer_takes_nothing_back() {
             }
         }
     }
-    let refused = apply(&mut state, &phase(Phase::ApplyingOplog)).refusal();
+    let refused = apply(&mut state, &phase(Phase::ApplyingOplog)).rejection();
     assert_eq!(refused, Some(RejectionKind::OutOfOrder));
 }
 
@@ -195,7 +195,7 @@ fn an_initial_sync_is_not_complete_without_a_recovery_image() {
         done(&mut state, &phase(step));
     }
     assert_eq!(
-        apply(&mut state, &phase(Phase::Complete)).refusal(),
+        apply(&mut state, &phase(Phase::Complete)).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &recovery_image(100));
@@ -212,7 +212,7 @@ fn after_the_initial_sync_a_recovery_image_does_not_replace_one_at_the_same_posi
     if let Command::PublishRecoveryImage { image, .. } = &mut late {
         image.name = format!("{}-late", image.name);
     }
-    assert_eq!(apply(&mut state, &late).refusal(), Some(RejectionKind::OutOfOrder));
+    assert_eq!(apply(&mut state, &late).rejection(), Some(RejectionKind::OutOfOrder));
     done(&mut state, &recovery_image(250));
 }
 
@@ -220,7 +220,7 @@ fn after_the_initial_sync_a_recovery_image_does_not_replace_one_at_the_same_posi
 fn recovery_images_and_consistency_never_go_back() {
     let mut state = full();
     assert_eq!(
-        apply(&mut state, &recovery_image(249)).refusal(),
+        apply(&mut state, &recovery_image(249)).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &recovery_image(250));
@@ -231,7 +231,7 @@ fn recovery_images_and_consistency_never_go_back() {
         from,
     };
     assert_eq!(
-        apply(&mut state, &say(at(80))).refusal(),
+        apply(&mut state, &say(at(80))).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
     done(&mut state, &say(at(95)));
@@ -251,7 +251,7 @@ fn the_end_of_the_scan_is_fixed_once_building_begins() {
     done(&mut state, &phase(Phase::Building));
     done(&mut state, &stop(at(11)));
     assert_eq!(
-        apply(&mut state, &stop(at(12))).refusal(),
+        apply(&mut state, &stop(at(12))).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
 }

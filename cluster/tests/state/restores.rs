@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_cluster::restores::{end_time, kept_remarks};
+use headwater_cluster::restores::{end_time, stored_warnings};
 use headwater_cluster::{Command, Level, NodeId, RejectionKind, Response, RestoreState, State, apply};
 use headwater_model::{Epoch, limits};
 
@@ -26,7 +26,7 @@ fn a_restore_asked_for_twice_with_one_token_is_one_restore() {
     assert_eq!(planned_again, Response::RestoreCreated { id: 1 });
     assert_eq!(state.restores, before, "the first plan stays");
     let other = apply(&mut state, &again("other/rs0"));
-    assert_eq!(other.refusal(), Some(RejectionKind::Conflict));
+    assert_eq!(other.rejection(), Some(RejectionKind::Conflict));
 }
 
 #[test]
@@ -38,11 +38,11 @@ fn an_ended_restore_stays_as_it_is() {
     done(&mut state, &progress(1, RestoreState::Finished));
     assert!(state.restores[&1].cursor_json.is_empty(), "no node continues it");
     assert_eq!(
-        apply(&mut state, &progress(1, RestoreState::Running)).refusal(),
+        apply(&mut state, &progress(1, RestoreState::Running)).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
     assert_eq!(
-        apply(&mut state, &progress(1, RestoreState::Failed)).refusal(),
+        apply(&mut state, &progress(1, RestoreState::Failed)).rejection(),
         Some(RejectionKind::OutOfOrder)
     );
     assert_eq!(apply(&mut state, &progress(1, RestoreState::Finished)), Response::Done);
@@ -65,16 +65,16 @@ fn a_restore_that_a_user_ended_is_over_whatever_its_owner_says() {
     assert!(state.restores[&1].cursor_json.is_empty(), "no node continues it");
     for late in [RestoreState::Running, RestoreState::Finished, RestoreState::Failed] {
         assert_eq!(
-            apply(&mut state, &progress(1, late)).refusal(),
+            apply(&mut state, &progress(1, late)).rejection(),
             Some(RejectionKind::OutOfOrder)
         );
     }
     done(&mut state, &restore(43));
     done(&mut state, &progress(2, RestoreState::Finished));
     let too_late = apply(&mut state, &Command::CancelRestore { id: 2, ended_ms: None });
-    assert_eq!(too_late.refusal(), Some(RejectionKind::OutOfOrder));
+    assert_eq!(too_late.rejection(), Some(RejectionKind::OutOfOrder));
     let unknown = apply(&mut state, &Command::CancelRestore { id: 3, ended_ms: None });
-    assert_eq!(unknown.refusal(), Some(RejectionKind::NotFound));
+    assert_eq!(unknown.rejection(), Some(RejectionKind::NotFound));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_restore_that_failed_goes_on_where_it_was_and_no_other_does() {
         (4, None),
         (5, Some(RejectionKind::NotFound)),
     ] {
-        assert_eq!(resume(&mut state, id).refusal(), refusal, "{id}");
+        assert_eq!(resume(&mut state, id).rejection(), refusal, "{id}");
     }
 }
 
@@ -149,7 +149,7 @@ fn what_a_restore_left_out_is_remembered_within_bounds() {
         panic!()
     };
     let left_out: Vec<String> = (0..20).map(|n| format!("index {n}")).collect();
-    (progress.left_out, progress.remarks) = kept_remarks(&left_out, &remarks);
+    (progress.left_out, progress.remarks) = stored_warnings(&left_out, &remarks);
     done(&mut state, &Command::UpdateRestore { id, epoch, progress });
     let kept = &state.restores[&1];
     let last = |remarks: &[String]| remarks.last().cloned();
@@ -164,7 +164,7 @@ fn what_a_restore_left_out_is_remembered_within_bounds() {
             .iter()
             .all(|remark| remark.len() <= limits::RESTORE_REMARK_MAX_BYTES)
     );
-    assert_eq!(kept_remarks(&[], &remarks).1.len(), limits::RESTORE_REMARKS_KEPT + 1);
+    assert_eq!(stored_warnings(&[], &remarks).1.len(), limits::RESTORE_REMARKS_KEPT + 1);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_former_owner_cannot_report_on_a_restore() {
         },
     );
     assert_eq!(
-        apply(&mut state, &progress(1, RestoreState::Finished)).refusal(),
+        apply(&mut state, &progress(1, RestoreState::Finished)).rejection(),
         Some(RejectionKind::Stale)
     );
 }
@@ -192,7 +192,7 @@ fn running_restores_are_limited_and_old_ended_ones_are_forgotten() {
         done(&mut state, &restore(token));
     }
     assert_eq!(
-        apply(&mut state, &restore(9999)).refusal(),
+        apply(&mut state, &restore(9999)).rejection(),
         Some(RejectionKind::NotReady)
     );
     for id in 2..=limits::RESTORES_RUNNING_MAX as u64 {

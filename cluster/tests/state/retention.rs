@@ -151,7 +151,7 @@ fn yearly_snapshots_outlive_the_monthly_ones() {
             ..Retention::default()
         })
     };
-    assert!(apply(&mut state, &policy(101)).refusal().is_some());
+    assert!(apply(&mut state, &policy(101)).rejection().is_some());
     done(&mut state, &policy(3));
     let days = (0..6 * 365).step_by(5);
     days.for_each(|day| take_and_expire(&mut state, NEW_YEAR_S + day * DAY_S));
@@ -192,7 +192,7 @@ fn a_users_choice_to_keep_a_snapshot_holds_before_and_after_it_completes() {
     take_and_expire(&mut state, NEW_YEAR_S + 6 * DAY_S);
     assert!(!state.snapshots.contains_key(&(set(), snapshot("a"))), "it expired");
     let gone = apply(&mut state, &update(true, None));
-    assert_eq!(gone.refusal(), Some(RejectionKind::NotFound));
+    assert_eq!(gone.rejection(), Some(RejectionKind::NotFound));
 }
 
 /// A state with snapshots of days 0, 10 and 20, all past their expiry on day 30.
@@ -284,7 +284,7 @@ fn the_last_good_the_kept_and_the_used_are_never_expired() {
     assert_eq!(reasons(&state, "d10"), [Reason::InUse]);
     for id in ["d0", "d10", "d20"] {
         let refused = apply(&mut state, &expire(id, DAY_30_MS));
-        assert_eq!(refused.refusal(), Some(RejectionKind::OutOfOrder), "{id}");
+        assert_eq!(refused.rejection(), Some(RejectionKind::OutOfOrder), "{id}");
     }
     done(&mut state, &keep(false));
     done(&mut state, &expire("d0", DAY_30_MS));
@@ -296,7 +296,7 @@ fn the_last_good_the_kept_and_the_used_are_never_expired() {
         epoch: Epoch(9),
         now_ms: DAY_30_MS,
     };
-    assert_eq!(apply(&mut state, &stale).refusal(), Some(RejectionKind::Stale));
+    assert_eq!(apply(&mut state, &stale).rejection(), Some(RejectionKind::Stale));
     assert_eq!(state.snapshots.len(), 1);
 }
 
@@ -318,11 +318,11 @@ fn a_restore_cannot_begin_with_an_expired_image_or_released_oplog() {
     };
     done(&mut state, &expire("d0", DAY_30_MS));
     let refused = apply(&mut state, &create(1, 0, 0));
-    assert_eq!(refused.refusal(), Some(RejectionKind::OutOfOrder));
+    assert_eq!(refused.rejection(), Some(RejectionKind::OutOfOrder));
     done(&mut state, &trim(NEW_YEAR_S + 19 * DAY_S, DAY_30_MS));
     let refused = apply(&mut state, &create(2, 10, 11));
     assert_eq!(
-        refused.refusal(),
+        refused.rejection(),
         Some(RejectionKind::OutOfOrder),
         "its oplog is released"
     );
@@ -336,7 +336,7 @@ fn the_oplog_is_released_only_before_what_is_needed_and_permanently() {
     let day = |day: u32| NEW_YEAR_S + day * DAY_S;
     let refused = apply(&mut state, &trim(day(20), DAY_30_MS));
     assert_eq!(
-        refused.refusal(),
+        refused.rejection(),
         Some(RejectionKind::OutOfOrder),
         "it is replayed from a second before"
     );
@@ -350,7 +350,7 @@ fn the_oplog_is_released_only_before_what_is_needed_and_permanently() {
     let mut lagging = three();
     lagging.replica_sets.get_mut(&set()).unwrap().recovery_image = Some(image(day(5)));
     let refused = apply(&mut lagging, &trim(day(5), DAY_30_MS));
-    assert_eq!(refused.refusal(), Some(RejectionKind::OutOfOrder));
+    assert_eq!(refused.rejection(), Some(RejectionKind::OutOfOrder));
 }
 
 #[test]
@@ -479,7 +479,11 @@ fn oplog_between_a_hold_and_the_window_goes_and_nothing_is_restored_through_it()
     done(&mut state, &hold_at(day(11)));
     for (after, until) in [(10, 15), (12, 20), (15, 15), (16, 15)] {
         let refused = apply(&mut state, &between(day(after), day(until)));
-        assert_eq!(refused.refusal(), Some(RejectionKind::OutOfOrder), "{after} to {until}");
+        assert_eq!(
+            refused.rejection(),
+            Some(RejectionKind::OutOfOrder),
+            "{after} to {until}"
+        );
     }
     done(&mut state, &between(day(12), day(13)));
     done(&mut state, &between(day(14), day(16)));
@@ -525,7 +529,7 @@ fn settings_out_of_bounds_are_refused() {
         monthly_snapshot_retention_months: 121,
         ..Retention::default()
     });
-    assert_eq!(apply(&mut state, &wrong).refusal(), Some(RejectionKind::Limit));
+    assert_eq!(apply(&mut state, &wrong).rejection(), Some(RejectionKind::Limit));
     let Command::SetSchedule { name, retention, .. } = wrong else {
         panic!()
     };
@@ -539,7 +543,7 @@ fn settings_out_of_bounds_are_refused() {
         },
         now_ms: 0,
     };
-    assert_eq!(apply(&mut state, &wrong).refusal(), Some(RejectionKind::Limit));
+    assert_eq!(apply(&mut state, &wrong).rejection(), Some(RejectionKind::Limit));
     let schedule = state.deployments[&deployment()].schedule.clone();
     assert_eq!(schedule.timetable.interval_s, 21_600);
     assert_eq!(apply(&mut state, &set_schedule(Retention::default())), Response::Done);

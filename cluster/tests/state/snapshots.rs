@@ -8,7 +8,7 @@ use crate::samples::*;
 #[test]
 fn a_snapshot_can_be_asked_for_once_the_sync_is_complete() {
     assert_eq!(
-        apply(&mut registered(), &request("a")).refusal(),
+        apply(&mut registered(), &request("a")).rejection(),
         Some(RejectionKind::NotReady)
     );
     done(&mut routine(), &request("a"));
@@ -30,7 +30,7 @@ fn completing_twice_is_harmless_and_never_changes_what_a_snapshot_holds() {
         stored_bytes: 1,
         completed_ms: 1,
     };
-    assert_eq!(apply(&mut state, &other).refusal(), Some(RejectionKind::Conflict));
+    assert_eq!(apply(&mut state, &other).rejection(), Some(RejectionKind::Conflict));
     assert_eq!(state, before);
 }
 
@@ -46,7 +46,7 @@ fn a_dropped_snapshot_cannot_be_completed() {
         },
     );
     assert_eq!(
-        apply(&mut state, &complete("a")).refusal(),
+        apply(&mut state, &complete("a")).rejection(),
         Some(RejectionKind::NotFound)
     );
 }
@@ -58,7 +58,7 @@ fn only_so_many_snapshots_wait_at_once() {
         done(&mut state, &request(&format!("s{n}")));
     }
     assert_eq!(
-        apply(&mut state, &request("more")).refusal(),
+        apply(&mut state, &request("more")).rejection(),
         Some(RejectionKind::NotReady)
     );
     done(&mut state, &complete("s0"));

@@ -226,7 +226,7 @@ fn time_counts_once_and_only_for_entries_that_existed_and_a_lower_delay_waits() 
     done(&mut state, &delete("a"));
     done(&mut state, &measured);
     assert_eq!(state.trash[&1].left_ms, DELAY_MS);
-    assert_eq!(apply(&mut state, &measured).refusal(), Some(RejectionKind::Stale));
+    assert_eq!(apply(&mut state, &measured).rejection(), Some(RejectionKind::Stale));
     done(&mut state, &set_delay(0));
     assert_eq!(trash::plan(&state, Some(0), span(&state, 1)), None);
     wait(&mut state, DELAY_MS - 1);

@@ -180,7 +180,7 @@ impl Status {
     }
 
     /// Sets a fault that the stream tries to overcome by itself; `None` when it is over.
-    pub fn trouble(&self, fault: Option<StreamProblem>) {
+    pub fn set_problem(&self, fault: Option<StreamProblem>) {
         self.change(|state| state.fault = fault);
     }
 

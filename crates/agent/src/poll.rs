@@ -7,7 +7,7 @@ use std::time::Duration;
 use bson::{RawDocumentBuf, rawdoc};
 use futures::FutureExt;
 use headwater_model::limits;
-use headwater_protocol::agent::{FetchRequest, Looked, NoopEntry, NoopOrder, PollRequest};
+use headwater_protocol::agent::{FetchRequest, NoopEntry, NoopOrder, PollRequest, ProbeResult};
 use tokio::time::Instant;
 
 use crate::comparison::Comparisons;
@@ -33,7 +33,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 }
 
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
-    let mut looked = Looked::default();
+    let mut looked = ProbeResult::default();
     let mut has_idled = false;
     let mut sessions = BTreeMap::new();
     loop {
@@ -114,7 +114,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             sessions.insert(id, found.ok());
         }
         if let Some(order) = reply.look {
-            looked = position::look(ctx, order).await;
+            looked = position::probe(ctx, order).await;
         }
         if reply.look.is_some() || !sessions.is_empty() {
             // A user waits for this report, so poll again at once.

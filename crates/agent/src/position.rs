@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use headwater_model::{Optime, Ts};
-use headwater_protocol::agent::{LookOrder, Looked};
+use headwater_protocol::agent::{ProbeOrder, ProbeResult};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::StreamContext;
@@ -106,7 +106,7 @@ pub(crate) async fn record(ctx: &StreamContext) {
 }
 
 /// Carries out an order to look.
-pub(crate) async fn look(ctx: &StreamContext, order: LookOrder) -> Looked {
+pub(crate) async fn probe(ctx: &StreamContext, order: ProbeOrder) -> ProbeResult {
     let looking = async {
         loop {
             let at = confirmed(ctx).await;
@@ -123,7 +123,7 @@ pub(crate) async fn look(ctx: &StreamContext, order: LookOrder) -> Looked {
             sleep(LOOK_PAUSE).await;
         }
     };
-    Looked {
+    ProbeResult {
         number: order.number,
         confirmed: timeout(LOOK_WITHIN, looking).await.ok().flatten(),
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use headwater_host::{Backoff, Host};
 use headwater_model::{Incarnation, ReplicaSetId};
 use headwater_mongo::lookalikes;
-use headwater_protocol::agent::{Looked, OpenReply, OpenRequest, PollRequest, StreamProblem};
+use headwater_protocol::agent::{OpenReply, OpenRequest, PollRequest, ProbeResult, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::context::{Status, StreamContext, StreamError};
@@ -291,7 +291,7 @@ impl Stream {
             written_noop: None,
             balancer: None,
             compared: None,
-            looked: Some(Looked::default()),
+            looked: Some(ProbeResult::default()),
             members: Vec::new(),
             only_secondary: None,
             filter: None,

@@ -146,7 +146,7 @@ impl Ingest {
         set: &ReplicaSetId,
         mut request: PollRequest,
     ) -> Result<PollReply, RequestError> {
-        let arrived = self.peers.sightings().earliest_arrival();
+        let arrived = self.peers.heartbeats().earliest_arrival();
         let (owned, compared) = (self.ownership.owned(set).await?, request.compared.take());
         let mut reply = owned.set.poll(request, arrived).await?;
         if let Some(report) = compared.filter(|_| !reply.reopen) {
@@ -161,7 +161,7 @@ impl Ingest {
             return self.poll_here(set, request).await;
         }
         // An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
-        if self.peers.sightings().earliest_arrival().elapsed() > health::REPORTS_WITHIN {
+        if self.peers.heartbeats().earliest_arrival().elapsed() > health::REPORTS_WITHIN {
             let message = "this node stood still, so the report may be outdated; send a new one";
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }

@@ -32,7 +32,7 @@ fn pending(state: &State, problem: &Problem, now_ms: i64) -> AlertView {
 impl StatusViews {
     /// Like [`Alerts::alerts`], from a survey that was already made.
     pub(crate) fn all_alerts(&self, state: &State, survey: &Survey) -> Vec<AlertView> {
-        let (sights, now_ms) = (survey.sights(self), self.ctx.now_ms());
+        let (sights, now_ms) = (survey.alert_inputs(self), self.ctx.now_ms());
         let is_open = |id: &str| state.alerts.get(id).is_some_and(|alert| alert.ended_ms.is_none());
         let mut problems = self.problems_now(state, &sights);
         // An alert that is over is shown as ended, although the leader records that only within seconds.
@@ -92,7 +92,7 @@ impl Alerts {
             .find(|alert| alert.id == id);
         if found.ok_or_else(missing)?.pending {
             // A pending trouble becomes an alert at once, since a user already takes care of it.
-            let mut problems = self.status.problems_now(&state, &survey.sights(&self.status));
+            let mut problems = self.status.problems_now(&state, &survey.alert_inputs(&self.status));
             problems.retain(|problem| problem.id() == id);
             for command in alerts::plan(&state, &AlertInputs::default(), &problems, self.ctx.now_ms()) {
                 if matches!(&command, Command::BeginAlert { .. }) {

@@ -86,7 +86,7 @@ fn waits_for(checkpoint: &Checkpoint) -> Option<String> {
 
 /// Texts about clusters whose newest checkpoint failed or may be inconsistent, and about balancers that are still
 /// stopped after a checkpoint.
-pub fn troubles(state: &State) -> Vec<String> {
+pub fn problems(state: &State) -> Vec<String> {
     let newest = state.checkpoints.iter().filter_map(|(name, all)| {
         let (id, newest) = all.all.iter().max_by_key(|(_, checkpoint)| checkpoint.asked_ms)?;
         match &newest.outcome {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use headwater_actors::leader::Leadership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::membership::Member;
-use headwater_actors::tree::Place;
+use headwater_actors::tree::ActorSlot;
 use headwater_cluster::codec::Version;
 use headwater_cluster::{Command, Level, NodeId, levels};
 use headwater_model::DeploymentName;
@@ -29,7 +29,7 @@ pub struct Cluster {
     pub(crate) member: Arc<Member>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) leadership: Arc<Leadership>,
-    pub(crate) tree: Arc<Place>,
+    pub(crate) tree: Arc<ActorSlot>,
 }
 
 impl Cluster {
@@ -42,7 +42,7 @@ impl Cluster {
         let (looks, programs, said) = (
             self.peers.health(),
             self.peers.programs(),
-            self.peers.sightings().programs(),
+            self.peers.heartbeats().programs(),
         );
         let nodes = state.nodes.iter().map(|(id, known)| {
             let sight = looks.get(id).copied().unwrap_or_default();

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use headwater_backup::replica_set::catch_up::Patience;
+use headwater_backup::replica_set::progress::BackupPosition;
 use headwater_backup::replica_set::sessions::SessionSearch;
-use headwater_backup::replica_set::standing::BackupPosition;
 use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
@@ -140,7 +140,7 @@ impl SourceIdentity {
                     "no agent can confirm that {} is the source of {name}; it could also be a copy with the same names",
                     server.address
                 );
-                out.remark(remark).await?;
+                out.warn(remark).await?;
             }
         }
         let view = ServerView {

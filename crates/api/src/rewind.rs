@@ -93,7 +93,7 @@ impl Past {
         let (since, until, remarks, (mut view, writes)) = Box::pin(planned).await?;
         view.server = Some(server);
         for remark in remarks.iter().chain(&writes.remarks) {
-            out.remark(remark.clone()).await?;
+            out.warn(remark.clone()).await?;
         }
         out.send(PastLine::From(until.into())).await?;
         out.send(PastLine::To(since.into())).await?;

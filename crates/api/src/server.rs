@@ -88,7 +88,7 @@ impl Server {
                 value(api.status.with_last_snapshot(&state, status))
             }
             PeerRequest::GroomDecision(set) => value(ownership.set(&set).await?.live_status.groom_decision()),
-            PeerRequest::Standing(set) => value(ownership.set(&set).await?.standing().await?),
+            PeerRequest::Standing(set) => value(ownership.set(&set).await?.progress().await?),
             PeerRequest::CatchUp(set, at_least, patience) => {
                 value(api.present.catch_up_here(&set, at_least, patience).await?)
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use headwater_backup::replica_set::standing::BackupPosition;
+use headwater_backup::replica_set::progress::BackupPosition;
 use headwater_cluster::{Command, ControlError, Deployment, Level};
 use headwater_model::{DeploymentName, Optime, ReplicaSetId};
 use headwater_node::error::not_found;

@@ -150,7 +150,13 @@ pub async fn start(
         }),
         survey: Arc::new(move || {
             let status = status.clone();
-            async move { status.survey(&status.ctx.control.state(), None).await.sights(&status) }.boxed()
+            async move {
+                status
+                    .survey(&status.ctx.control.state(), None)
+                    .await
+                    .alert_inputs(&status)
+            }
+            .boxed()
         }),
     };
     // Only a node without peers can register before it serves. Counting voters would not show that: in the middle of a change

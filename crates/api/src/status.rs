@@ -164,7 +164,7 @@ impl StatusViews {
             };
             all.extend(eras::readable_eras(config, range).await?);
         }
-        let whole = eras::whole(&all, |set| {
+        let whole = eras::cluster_ranges(&all, |set| {
             let own = ranges.iter().filter(|range| range.replica_set.set() == set);
             own.map(|range| range.range).collect()
         });

@@ -66,7 +66,7 @@ impl Survey {
     }
 
     /// The facts from which alerts are made.
-    pub fn sights(&self, views: &StatusViews) -> AlertInputs {
+    pub fn alert_inputs(&self, views: &StatusViews) -> AlertInputs {
         let answered = self.sets.iter().filter(|(_, (_, is_owners))| *is_owners);
         let now_ms = views.ctx.now_ms();
         let sight = |status: &ReplicaSetStatus| ReplicaSetHealth {
@@ -226,7 +226,7 @@ impl StatusViews {
         let open_alerts: Vec<_> = self.all_alerts(&state, &survey);
         let open_alerts: Vec<_> = open_alerts.into_iter().filter(|alert| alert.ended.is_none()).collect();
         let mut messages: Vec<String> = open_alerts.iter().map(|alert| alert.text.clone()).collect();
-        messages.extend(checkpoints::troubles(&state));
+        messages.extend(checkpoints::problems(&state));
         if control.leader().is_none() || self.peers.lack_majority() {
             messages.push(headwater_cluster::ControlError::NoLeader.to_string());
         }
@@ -447,7 +447,7 @@ impl StatusViews {
             report: &report,
             host: &host,
             of_store,
-            trouble: owned.trouble(),
+            trouble: owned.problem(),
             open: match report.received {
                 Some(_) => Vec::new(),
                 None => alerts::open_problems(&state, &id.to_string()),

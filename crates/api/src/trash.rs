@@ -1,7 +1,7 @@
 //! The trash, as users list it, take deletions back, and make them final.
 
 use headwater_cluster::times::rfc3339;
-use headwater_cluster::trash::{TrashCommand, TrashEntry, held_by, kept_until_ms};
+use headwater_cluster::trash::{TrashCommand, TrashEntry, held_by, retained_until_ms};
 use headwater_cluster::{Command, State};
 use headwater_model::DeploymentName;
 use headwater_node::context::NodeContext;
@@ -87,7 +87,7 @@ impl Trash {
             what: entry.item.text(),
             by: entry.by.as_ref().map(|by| by.key.clone()),
             deleted: entry.by.as_ref().map(|by| rfc3339(by.at_ms)),
-            until: rfc3339(kept_until_ms(entry, self.ctx.now_ms())),
+            until: rfc3339(retained_until_ms(entry, self.ctx.now_ms())),
             held_by: held_by(state, entry),
             encryption: entry.item.key().map(encryption_view),
         }

@@ -111,7 +111,7 @@ fn describe_plan(plan: &Plan) -> String {
         Some(id) => format!("snapshot {id}"),
         None => "the head's recovery image".to_owned(),
     };
-    match plan.is_whole_image() {
+    match plan.needs_no_oplog() {
         true => base,
         false => format!("{base} with the oplog from {} on", plan.base.at.ts),
     }

@@ -308,7 +308,7 @@ impl Head {
 
     /// What to look for in the entries after this cluster time, to know which of the transactions that are prepared now
     /// committed by then. The head must have applied everything up to `until`.
-    pub fn outlook(&self, until: Ts) -> Lookahead {
+    pub fn lookahead(&self, until: Ts) -> Lookahead {
         self.interpreter.lookahead(until)
     }
 

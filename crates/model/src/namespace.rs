@@ -34,7 +34,7 @@ impl Namespace {
     }
 
     /// Whether a backup keeps anything of this database. Not if only its own server can use it.
-    pub fn is_kept_database(name: &str) -> bool {
+    pub fn is_backed_up_database(name: &str) -> bool {
         name == SEARCH_DATABASE || name != "local" && !name.starts_with(INTERNAL_PREFIX)
     }
 
@@ -56,16 +56,16 @@ impl Namespace {
 
     /// Whether its documents define something: views, accounts, settings, routing tables.
     pub fn holds_definitions(&self) -> bool {
-        self.coll == "system.views" || matches!(self.db.as_str(), "admin" | "config") && self.is_kept()
+        self.coll == "system.views" || matches!(self.db.as_str(), "admin" | "config") && self.is_backed_up()
     }
 
     /// Whether a backup keeps the documents of this namespace, by the table in `docs/internals/oplog.md`, "Namespaces".
     ///
     /// Only for the result of applied oplog entries, never for an entry: a rename can turn a temporary collection into
     /// a user's.
-    pub fn is_kept(&self) -> bool {
+    pub fn is_backed_up(&self) -> bool {
         match self.db.as_str() {
-            db if !Namespace::is_kept_database(db) => false,
+            db if !Namespace::is_backed_up_database(db) => false,
             SEARCH_DATABASE => self.is_search_catalog(),
             "admin" => !matches!(self.coll.as_str(), "system.keys") && !self.coll.starts_with("system.drop."),
             "config" => {
@@ -129,7 +129,7 @@ mod tests {
             ("config.transactions", false),
             ("config.cache.chunks.a.b", false),
         ] {
-            assert_eq!(Namespace::parse(text).unwrap().is_kept(), kept, "{text}");
+            assert_eq!(Namespace::parse(text).unwrap().is_backed_up(), kept, "{text}");
         }
     }
 }

@@ -80,7 +80,7 @@ impl NamespaceFilter {
     pub fn leaving(&self, next: &NamespaceFilter, names: &[Namespace]) -> BTreeSet<String> {
         let lasting = names
             .iter()
-            .filter(|name| name.is_kept() && name.db != "config" && !is_transient(&name.coll));
+            .filter(|name| name.is_backed_up() && name.db != "config" && !is_transient(&name.coll));
         let leaving = lasting.filter(|name| self.includes(name) && !next.includes(name));
         leaving.map(|name| as_users_see(name).to_string()).collect()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headwater_cluster::Level;
 use headwater_cluster::alerts::Problem;
 use headwater_model::BackupState;
-use headwater_store::health::StoreTrouble;
+use headwater_store::health::StoreProblem;
 use tokio::time::Instant;
 
 use crate::context::NodeContext;
@@ -18,7 +18,7 @@ pub const EMPTIED: &str = "the store has lost the objects of this cluster: check
 pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
     let now_ms = ctx.now_ms();
     let ago_ms = |span: Duration| Some(now_ms - i64::try_from(span.as_millis()).unwrap_or(0));
-    let trouble = ctx.store_health.trouble().map(|(span, trouble)| {
+    let trouble = ctx.store_health.problem().map(|(span, trouble)| {
         let (state, reason) = described(trouble, ctx.control.state().level);
         Problem::general(state, ago_ms(span), reason)
     });
@@ -27,7 +27,7 @@ pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
     trouble.into_iter().chain(emptied).collect()
 }
 
-fn described(trouble: StoreTrouble, level: Level) -> (BackupState, String) {
+fn described(trouble: StoreProblem, level: Level) -> (BackupState, String) {
     const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues automatically";
     // A daemon of an earlier release cannot read the newer state in the answer of another one.
     let unreachable = match level >= Level::THIRD {
@@ -35,16 +35,16 @@ fn described(trouble: StoreTrouble, level: Level) -> (BackupState, String) {
         false => BackupState::Behind,
     };
     match trouble {
-        StoreTrouble::Full => (
+        StoreProblem::Full => (
             BackupState::StoreFull,
             format!("the store is full: free or add space, or raise its quota. {GOES_ON}"),
         ),
-        StoreTrouble::Silent(None) => (
+        StoreProblem::Silent(None) => (
             unreachable,
             format!("the store does not answer: check its service or disk, and the network to it. {GOES_ON}"),
         ),
-        StoreTrouble::Silent(Some(error)) => (unreachable, format!("requests to the store fail ({error}). {GOES_ON}")),
-        StoreTrouble::NotDurable(error) => (
+        StoreProblem::Silent(Some(error)) => (unreachable, format!("requests to the store fail ({error}). {GOES_ON}")),
+        StoreProblem::NotDurable(error) => (
             unreachable,
             format!(
                 "an fsync of the store failed ({error}): check its disk. This daemon stops acknowledging writes and \

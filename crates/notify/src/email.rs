@@ -19,7 +19,7 @@ use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 
-use super::http::with_cure;
+use super::http::with_advice;
 use super::text::{Notification, notification, one_line, truncated};
 
 /// How long sending a mail may take in all. Many servers greet a client only after several seconds, since senders of spam do
@@ -187,7 +187,7 @@ fn why(status: Option<u16>, cause: &str) -> String {
             "no password is sent without TLS: write smtps:// and the port that uses implicit TLS, or omit the user \
              and password"
         }
-        _ => return with_cure(&cause),
+        _ => return with_advice(&cause),
     };
     format!("{cause}: {cure}")
 }

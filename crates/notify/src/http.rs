@@ -118,7 +118,7 @@ impl Endpoint {
             let json = json.map_err(|error| format!("the message cannot be written as JSON: {error}"))?;
             let mut answer = request.body(json).send().await.map_err(|error| {
                 let is_on_the_way = has_proxy && error.is_connect();
-                let reason = with_cure(&innermost(&error.without_url()));
+                let reason = with_advice(&innermost(&error.without_url()));
                 match is_on_the_way {
                     true => format!("through the proxy in alerts.webhookProxy: {reason}"),
                     false => reason,
@@ -129,7 +129,7 @@ impl Endpoint {
                 return Ok(());
             }
             if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
-                return Err(with_cure("proxy authorization required").into());
+                return Err(with_advice("proxy authorization required").into());
             }
             let pause = answer
                 .headers()
@@ -153,7 +153,7 @@ impl Endpoint {
 }
 
 /// A cause, with a cure if one is known.
-pub fn with_cure(cause: &str) -> String {
+pub fn with_advice(cause: &str) -> String {
     let cure = match cause {
         cause if cause.to_lowercase().contains("expired") => "it needs a new certificate",
         cause if cause.contains("certificate") => {
@@ -273,7 +273,7 @@ mod tests {
             ("proxy authorization required", "USER:PASSWORD"),
             ("Connection refused (os error 111)", "Connection refused (os error 111)"),
         ] {
-            let reason = with_cure(cause);
+            let reason = with_advice(cause);
             assert!(reason.starts_with(cause) && reason.contains(cure), "{reason}");
         }
     }

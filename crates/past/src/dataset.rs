@@ -62,7 +62,7 @@ impl Dataset {
     /// One replica set.
     pub fn of_replica_set(at: Ts, data: PointInTimeData) -> Dataset {
         let mut dataset = Dataset::empty(at);
-        dataset.add(Arc::new(data), Namespace::is_kept);
+        dataset.add(Arc::new(data), Namespace::is_backed_up);
         dataset
     }
 
@@ -70,10 +70,10 @@ impl Dataset {
     /// requests for collections that are incomplete.
     pub fn of_cluster(at: Ts, catalog: Catalog<PointInTimeData>) -> Dataset {
         let mut dataset = Dataset::empty(at);
-        dataset.add(catalog.config, |name| name.is_kept() && name.db == "admin");
+        dataset.add(catalog.config, |name| name.is_backed_up() && name.db == "admin");
         dataset.members.extend(catalog.shards.into_values());
         for (name, resolved) in catalog.collections {
-            if !name.is_kept() || resolved.parts.is_empty() {
+            if !name.is_backed_up() || resolved.parts.is_empty() {
                 continue;
             }
             let parts = resolved.parts.into_iter().map(|part| Part {
@@ -116,14 +116,14 @@ impl Dataset {
     pub async fn announce(&self, out: &Lines) -> Result<(), RequestError> {
         out.send(PastLine::At(self.at.into())).await?;
         for doubt in self.doubts.iter().chain(&self.remarks) {
-            out.remark(doubt.clone()).await?;
+            out.warn(doubt.clone()).await?;
         }
         Ok(())
     }
 
     /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
     pub(super) async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
-        self.require_whole(name)?;
+        self.require_complete(name)?;
         let mut sum = Count {
             is_exact: true,
             ..Count::default()
@@ -163,7 +163,7 @@ impl Dataset {
     }
 
     /// Fails if the backup lacks the documents of a collection, on any shard.
-    pub(super) fn require_whole(&self, name: &Namespace) -> Result<(), RequestError> {
+    pub(super) fn require_complete(&self, name: &Namespace) -> Result<(), RequestError> {
         let mut parts = self.parts(name).iter().filter_map(Part::collection);
         if parts.any(Collection::is_partial) {
             return Err(unreadable(HeadError::Partial(name.clone())));
@@ -178,7 +178,7 @@ impl Dataset {
 
     /// Like [`Dataset::definition`], with a refusal that says what else has the name.
     pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, RequestError> {
-        self.require_whole(name)?;
+        self.require_complete(name)?;
         if let Some(collection) = self.definition(name) {
             return Ok(collection);
         }

@@ -134,7 +134,7 @@ pub async fn run(
             .chain(&to.remarks)
             .chain(&lacking)
         {
-            out.remark(doubt.clone()).await?;
+            out.warn(doubt.clone()).await?;
         }
     }
     for name in chosen {
@@ -178,7 +178,7 @@ pub(super) fn chosen<'a>(
         let message = "--ns matches no collection on either side; check its spelling";
         return Err(RequestError::new(RequestErrorKind::NotFound, message));
     }
-    let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_whole(name));
+    let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_complete(name));
     let lacking = Vec::from_iter(chosen.extract_if(.., |name| require(name).is_err()));
     let Some(first) = lacking.first() else {
         return Ok((chosen, None));

@@ -92,7 +92,7 @@ impl Lines {
     }
 
     /// Sends a remark.
-    pub async fn remark(&self, text: String) -> Result<(), RequestError> {
+    pub async fn warn(&self, text: String) -> Result<(), RequestError> {
         self.send(PastLine::Remark(text)).await
     }
 }

@@ -40,7 +40,7 @@ impl Resumable for Listing {
         };
         for name in dataset.names() {
             // No partial collection can be read. One that should be in the backup is listed, so that a dump of everything fails.
-            let is_whole = dataset.require_whole(name).is_ok();
+            let is_whole = dataset.require_complete(name).is_ok();
             if !is_whole
                 && dataset
                     .members

@@ -91,7 +91,7 @@ impl LiveDatabase {
 
     pub(super) async fn hello(&self) -> Result<Document, RequestError> {
         let reply = self.target.try_run("admin", &doc! { "hello": 1 }).await;
-        reply.map_err(|error| self.refusal("a connection", &error))
+        reply.map_err(|error| self.error("a connection", &error))
     }
 
     /// The UUID of a collection; `None` if it does not exist.
@@ -108,7 +108,7 @@ impl LiveDatabase {
             // A router asks every shard with a chunk for the count, and answers with the latest of their positions.
             let reply = self.target.try_run(&name.db, &doc! { "count": &name.coll }).await;
             reply
-                .map_err(|error| self.refusal(&format!("reading {name}"), &error))?
+                .map_err(|error| self.error(&format!("reading {name}"), &error))?
                 .get_timestamp("operationTime")
         } else {
             let hello = self.hello().await?;
@@ -127,13 +127,13 @@ impl LiveDatabase {
         // Without the last field, a database that the user may not read would look like a dropped one.
         let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
         let reply = self.target.try_run("admin", &command).await;
-        let reply = reply.map_err(|error| self.refusal("listDatabases", &error))?;
+        let reply = reply.map_err(|error| self.error("listDatabases", &error))?;
         let mut found = BTreeMap::new();
         for database in reply.get_array("databases").map_err(RequestError::internal)? {
             let name = database
                 .as_document()
                 .and_then(|database| database.get_str("name").ok());
-            let Some(db) = name.filter(|db| Namespace::is_kept_database(db) && !["admin", "config"].contains(db))
+            let Some(db) = name.filter(|db| Namespace::is_backed_up_database(db) && !["admin", "config"].contains(db))
             else {
                 continue;
             };
@@ -169,7 +169,7 @@ impl LiveDatabase {
             "find": &name.coll, "sort": { "_id": 1 }, "collation": { "locale": "simple" }, "allowDiskUse": true,
             "maxTimeMS": 0,
         };
-        let refused = move |error| self.refusal(&format!("reading {name}"), &error);
+        let refused = move |error| self.error(&format!("reading {name}"), &error);
         let cursor = self
             .target
             .cursor(&name.db, collection.data.reading(find))
@@ -185,11 +185,11 @@ impl LiveDatabase {
 
     pub(super) async fn list(&self, db: &str, command: Document) -> Result<Vec<Document>, RequestError> {
         let listed = self.target.listed(db, &command).await;
-        listed.map_err(|error| self.refusal(&format!("a listing of {db}"), &error))
+        listed.map_err(|error| self.error(&format!("a listing of {db}"), &error))
     }
 
-    pub(super) fn refusal(&self, what: &str, error: &mongodb::error::Error) -> RequestError {
-        self.explained(self.target.fault(what, error))
+    pub(super) fn error(&self, what: &str, error: &mongodb::error::Error) -> RequestError {
+        self.explained(self.target.error(what, error))
     }
 
     pub(super) fn explained(&self, fault: LoadError) -> RequestError {

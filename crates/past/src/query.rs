@@ -112,7 +112,7 @@ impl Resumable for Query {
             .is_some()
             && self.place.is_none()
         {
-            out.remark("these documents are the buckets of a time series, not its measurements".to_owned())
+            out.warn("these documents are the buckets of a time series, not its measurements".to_owned())
                 .await?;
         }
         let project = |document: &[u8]| match &projection {

@@ -399,7 +399,7 @@ impl<'a> Replay<'a> {
         }
         let filter = self.filter.insert(self.head.filter().clone());
         self.out
-            .remark(format!(
+            .warn(format!(
                 "some changed documents are not known, since the filter of the backup kept {filter}"
             ))
             .await

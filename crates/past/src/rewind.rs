@@ -91,7 +91,7 @@ impl Rewind {
             ));
         }
         let wanted = self.wanted.require(name).await?;
-        self.present.require_whole(name)?;
+        self.present.require_complete(name)?;
         let Some(present) = self.present.definition(name) else {
             return conflict(format!(
                 "{name} was dropped or renamed, and a rewind writes only documents; {restore}"
@@ -204,7 +204,7 @@ impl Purpose for Rewinding<'_> {
                 self.view.refused += 1;
                 if self.view.refused <= REFUSALS_SHOWN {
                     self.out
-                        .remark(format!("the server rejected a document: {reason}"))
+                        .warn(format!("the server rejected a document: {reason}"))
                         .await?;
                 }
             }

@@ -34,7 +34,7 @@ pub async fn run(
     )?;
     out.send(PastLine::From(from.at.into())).await?;
     for doubt in from.doubts.iter().chain(&lacking) {
-        out.remark(doubt.clone()).await?;
+        out.warn(doubt.clone()).await?;
     }
     for name in chosen {
         let (defined, documents) = match listed.get(name) {

@@ -64,7 +64,7 @@ pub enum PeerRequest {
     Expel(NodeId),
     /// To the owner: the decision about its next groom.
     GroomDecision(ReplicaSetId),
-    /// To the owner: how far the backup is, and whether it goes on. Answered with [`headwater_backup::replica_set::standing::BackupPosition`].
+    /// To the owner: how far the backup is, and whether it goes on. Answered with [`headwater_backup::replica_set::progress::BackupPosition`].
     Standing(ReplicaSetId),
     /// To the owner: wait until the backup has every confirmed write, and this position. Answered with
     /// [`headwater_backup::replica_set::catch_up::CaughtUp`].

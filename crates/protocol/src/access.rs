@@ -21,7 +21,7 @@ pub fn key_id(key: &str) -> Option<&str> {
 
 /// Whether a text has the form and the length that [`key_text`] gives. The cluster stores a fast hash, which would not protect
 /// a short secret.
-pub fn is_whole_key(key: &str) -> bool {
+pub fn is_complete_key(key: &str) -> bool {
     let is_hex = |text: &str, len| text.len() == len && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     let parts = key.strip_prefix(BEGIN).and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(id, secret)| is_hex(id, 8) && is_hex(secret, 64))
@@ -123,7 +123,7 @@ mod tests {
         let key = key_text([0, 1, 0xfe, 0xff], [7; 32]);
         assert_eq!(key.len(), 3 + 8 + 1 + 64);
         assert_eq!(key_id(&key), Some("0001feff"));
-        assert!(is_whole_key(&key) && !is_whole_key(&key[..74]) && !is_whole_key("hw_0001feff_secret"));
+        assert!(is_complete_key(&key) && !is_complete_key(&key[..74]) && !is_complete_key("hw_0001feff_secret"));
         for wrong in ["", "hw_", "hw_ab", "hw__x", "hw_ab_", "Hw_ab_x", "abcdef"] {
             assert_eq!(key_id(wrong), None, "{wrong}");
         }

@@ -348,9 +348,9 @@ pub struct PollRequest {
     /// What the agent found for a comparison of the backup with the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compared: Option<CompareReport>,
-    /// The answer to the last [`LookOrder`]. Agents before release 0.3.0 take no such order, and never send this field.
+    /// The answer to the last [`ProbeOrder`]. Agents before release 0.3.0 take no such order, and never send this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub looked: Option<Looked>,
+    pub looked: Option<ProbeResult>,
     /// The members that the primary names; empty if the agent reads one server only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
@@ -385,16 +385,16 @@ pub struct PollReplies {
 
 /// An order to find out at once how far a majority has confirmed the source's oplog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LookOrder {
+pub struct ProbeOrder {
     /// The number of the order, which the answer repeats.
     pub number: u64,
     /// If the source is not that far, the agent first writes a no-op entry.
     pub at_least: Ts,
 }
 
-/// The answer to a [`LookOrder`].
+/// The answer to a [`ProbeOrder`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Looked {
+pub struct ProbeResult {
     /// The number of the order; 0 before the first.
     pub number: u64,
     /// No write that was confirmed before the order has a later position. `None` if no primary could tell.
@@ -553,7 +553,7 @@ pub struct PollReply {
     pub compare: Option<CompareOrder>,
     /// An order to ask the source for its position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub look: Option<LookOrder>,
+    pub look: Option<ProbeOrder>,
     /// Sessions to look for at the source, by their ids in hexadecimal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sessions: Vec<String>,

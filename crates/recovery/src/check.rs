@@ -10,7 +10,7 @@ use headwater_store::objects::{Objects, StoreError};
 use headwater_store::repository::Repository;
 use headwater_store::sealed::Keyring;
 
-use super::look::{StoreContents, objects_of, separate_damage};
+use crate::scan::{StoreContents, objects_of, separate_damage};
 
 /// What [`check_store`] leaves unread, for users.
 pub const NOT_READ: [&str; 2] = [

@@ -9,7 +9,7 @@ use headwater_model::{ReplicaSetId, SnapshotId};
 use headwater_store::oplog_store::Walked;
 use headwater_store::repository::prefix;
 
-use super::look::FoundReplicaSet;
+use crate::scan::FoundReplicaSet;
 
 /// The damage of a replica set by the key of its object, for the images and the oplog that are recovered.
 pub(super) fn found(

@@ -11,12 +11,12 @@ mod damage;
 #[cfg(test)]
 mod golden;
 pub mod history;
-pub mod look;
 pub mod plan;
 mod reading;
+pub mod scan;
 
 pub use begin::{RecoveredCluster, RecoveryError, begin};
 pub use check::{NOT_READ, check_store};
-pub use look::{StoreContents, detect_running_cluster, scan_store};
 pub use plan::{EmptyStore, RecoveryPlan, plan_recovery};
 pub use reading::control_to_read;
+pub use scan::{StoreContents, detect_running_cluster, scan_store};

@@ -20,7 +20,7 @@ use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId, S
 use serde::Serialize;
 
 use super::damage;
-use super::look::{FoundImage, FoundIncarnation, FoundReplicaSet, StoreContents};
+use crate::scan::{FoundImage, FoundIncarnation, FoundReplicaSet, StoreContents};
 
 /// The result of planning a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]

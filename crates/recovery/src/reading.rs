@@ -11,8 +11,8 @@ use headwater_model::{Optime, ReplicaSetId};
 use headwater_peers::join::FIRST;
 
 use super::begin::{RecoveryError, import_catalog};
-use super::look::StoreContents;
 use super::plan::RecoveryPlan;
+use crate::scan::StoreContents;
 
 /// A store whose oplog is older than this has no cluster at work: even an idle source writes every ten seconds.
 const ABANDONED_AFTER_MS: i64 = 300_000;

@@ -207,7 +207,7 @@ pub async fn select(
 }
 
 /// An instant, and what it is built from.
-pub struct Instant<'a> {
+pub struct PointInTime<'a> {
     /// The image to start from.
     pub image: Image,
     /// The oplog to apply; may be `None` when `until` is the instant of the image itself.
@@ -225,9 +225,9 @@ pub struct Instant<'a> {
 pub async fn materialize(
     repository: Arc<dyn Blocks>,
     scratch: Arc<dyn Blocks>,
-    instant: Instant<'_>,
+    instant: PointInTime<'_>,
 ) -> Result<PointInTimeData, MaterializeError> {
-    let Instant {
+    let PointInTime {
         image,
         oplog,
         until,
@@ -286,7 +286,7 @@ pub async fn materialize(
     }
     let undecided = match (prepared, oplog) {
         (Prepared::AtCommitTime, Some(oplog)) => decide(&mut head, oplog, until).await?,
-        (Prepared::AtCommitTime, None) => Undecided::of(&head.outlook(until)),
+        (Prepared::AtCommitTime, None) => Undecided::of(&head.lookahead(until)),
         (Prepared::AtEntry, _) => None,
     };
     head.trim_capped(0).await?;
@@ -345,7 +345,7 @@ pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts)
 /// Applies the transactions that were prepared at or before `until` and have a commit timestamp up to there, wherever their
 /// commit entries are in the oplog. Returns those whose outcome is not in the stored oplog; they count as not committed.
 async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<Option<Undecided>, MaterializeError> {
-    let mut outlook = head.outlook(until);
+    let mut outlook = head.lookahead(until);
     match look_ahead(&mut outlook, oplog.read(head.applied()), until).await {
         // A damaged or removed slice says as little about the outcome as a missing one.
         Err(MaterializeError::Oplog(StoreError::Damaged { .. } | StoreError::Refused { .. })) => {}

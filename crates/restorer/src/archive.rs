@@ -20,11 +20,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::dbpath;
-use super::kept::{StoredRequest, kept_lists, stored_request};
 use super::open::source_of;
-use super::plan::plan_kept_at;
+use super::plan::plan_of_restore;
 use super::request::selection;
 use crate::pipe::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe};
+use crate::stored::{StoredRequest, stored_lists, stored_request};
 
 /// How many pieces of an archive may wait for a slow reader.
 const ARCHIVE_CHUNKS: usize = 4;
@@ -46,7 +46,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     selection(&kept.request)?;
     if !kept.whole {
         // A restore that is impossible is refused before the stream begins.
-        plan_kept_at(set, &kept.request.at, Some(restore)).await?;
+        plan_of_restore(set, &kept.request.at, Some(restore)).await?;
     }
     let (writer, stream) = pipe(ARCHIVE_CHUNKS);
     let (set, restore) = (set.clone(), restore.clone());
@@ -66,7 +66,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
             tracing::warn!(restore = id, "{line}");
         }
         let (left_out, remarks) = outcome.clone().unwrap_or_default();
-        let (left_out, remarks) = kept_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
+        let (left_out, remarks) = stored_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
         let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
         let reported = record_end(&set, id, |progress| {
             progress.ended_ms = ended_ms;

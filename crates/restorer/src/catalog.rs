@@ -22,7 +22,7 @@ use super::history::{History, steps};
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
-use crate::not_restorable::instant;
+use crate::not_restorable::position_text;
 
 /// What is read of a member.
 #[derive(Clone, Copy)]
@@ -56,7 +56,7 @@ pub trait Opener: Sync {
 }
 
 /// A cluster at one cluster time.
-pub struct Instant<D: ?Sized> {
+pub struct ClusterAtTime<D: ?Sized> {
     /// Its collections and their chunks.
     pub catalog: Catalog<D>,
     /// The instant by which the plans can be made again.
@@ -100,7 +100,11 @@ impl<'a, D: Source + ?Sized> Shard<'a, D> {
 type Histories = BTreeMap<ReplicaSetId, History>;
 
 /// Resolves the catalog of a snapshot or a position. Incomplete collections are marked; see [`reject_incomplete`].
-pub async fn resolve<O: Opener>(members: &Members, at: &At, opener: &O) -> Result<Instant<O::Data>, RequestError> {
+pub async fn resolve<O: Opener>(
+    members: &Members,
+    at: &At,
+    opener: &O,
+) -> Result<ClusterAtTime<O::Data>, RequestError> {
     let of_config = opener.plan(&members.config, at).await?;
     let config = opener.open(&members.config, &of_config, Need::Config).await?;
     let mut routing = Routing::read(&*config).await?;
@@ -180,7 +184,7 @@ pub async fn resolve<O: Opener>(members: &Members, at: &At, opener: &O) -> Resul
             (*plan, at) = (earlier, At::Position(until.into()));
         }
     }
-    Ok(Instant { catalog, at, plans })
+    Ok(ClusterAtTime { catalog, at, plans })
 }
 
 /// Takes all histories back to the begin of an operation. `None` if that of its coordinator or of the config servers does not
@@ -241,7 +245,7 @@ async fn parts<O: Opener>(
 /// Why an instant may not be what the user expects. `at` is the one of the request.
 pub fn doubts<D: ?Sized>(members: &Members, at: &At, catalog: &Catalog<D>) -> Vec<String> {
     let (state, config) = (members.config.ctx.control.state(), &members.config.id);
-    let of_instant = match at {
+    let of_point_in_time = match at {
         At::Snapshot(id) => {
             let snapshot = state.snapshots.get(&(config.clone(), id.clone()));
             let why = snapshot.and_then(|snapshot| snapshot.possibly_inconsistent.as_ref());
@@ -262,7 +266,7 @@ pub fn doubts<D: ?Sized>(members: &Members, at: &At, catalog: &Catalog<D>) -> Ve
         }
         At::Position(_) | At::WallClock(_) => Vec::new(),
     };
-    [of_instant, catalog.doubts.clone()].concat()
+    [of_point_in_time, catalog.doubts.clone()].concat()
 }
 
 /// Opens no documents of users.
@@ -310,7 +314,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
     for candidates in [before, after] {
         for candidate in candidates.into_iter().take(limits::WHOLE_INSTANT_TRIES) {
             let found = resolve(members, &At::Position(candidate.into()), &Definitions).await;
-            let is_whole = |found: &Instant<_>| {
+            let is_whole = |found: &ClusterAtTime<_>| {
                 found
                     .catalog
                     .collections
@@ -318,7 +322,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
                     .is_none_or(|one| one.incomplete.is_none())
             };
             if found.is_ok_and(|found| is_whole(&found)) {
-                nearest.push(instant(candidate));
+                nearest.push(position_text(candidate));
                 break;
             }
         }

@@ -10,8 +10,8 @@ pub(super) use headwater_restore::dbpath::with_pauses;
 use headwater_restore::dbpath::{Frames, Sender};
 use headwater_restore::skipping::Skipped;
 
-use super::kept::StoredRequest;
 use super::open::{old_cluster, source_of};
+use crate::stored::StoredRequest;
 use headwater_backup::replica_set::ReplicaSetContext;
 
 /// The highest term in any image of a deployment. Applications have seen the later incarnations too, whichever is restored.

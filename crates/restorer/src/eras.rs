@@ -157,7 +157,7 @@ async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>,
 }
 
 /// The instants of eras at which each of their shards can be restored. `ranges_of` takes the name of a replica set.
-pub fn whole(eras: &[Era], ranges_of: impl Fn(&str) -> Vec<Range>) -> Vec<Range> {
+pub fn cluster_ranges(eras: &[Era], ranges_of: impl Fn(&str) -> Vec<Range>) -> Vec<Range> {
     let of_era = |era: &Era| {
         let all = vec![Range {
             from: era.from.into(),
@@ -230,7 +230,7 @@ async fn latest(members: &Members) -> Result<At, RequestError> {
             .collect();
         for from in begins.into_iter().chain([range.from]) {
             let eras = eras(&members.config, Restorable { from, ..range }).await?;
-            if let Some(newest) = whole(&eras, |set| of(set).into_iter().map(as_range).collect()).pop() {
+            if let Some(newest) = cluster_ranges(&eras, |set| of(set).into_iter().map(as_range).collect()).pop() {
                 return Ok(At::Position(newest.to));
             }
         }
@@ -262,6 +262,6 @@ mod tests {
             "b" => vec![range(25, 58)],
             _ => vec![],
         };
-        assert_eq!(whole(&eras, ranges_of), [range(12, 19), range(25, 49)]);
+        assert_eq!(cluster_ranges(&eras, ranges_of), [range(12, 19), range(25, 49)]);
     }
 }

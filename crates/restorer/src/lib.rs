@@ -3,11 +3,11 @@
 //!
 //! - [`mod@subject`]: a replica set or a sharded cluster; [`mod@planner`]: the plan for either.
 //! - [`mod@inventory`]: the images and oplog that a restore can start from; [`mod@plan`]: the choice for one replica set.
-//! - [`mod@whole`]: what only a sharded cluster needs.
+//! - [`mod@cluster`]: what only a sharded cluster needs.
 //! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
 //! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
 //! - [`mod@hidden`]: the instants inside an operation whose begin a backup lacks.
-//! - [`mod@request`]: which collections a request selects; [`mod@kept`]: how the control state stores it.
+//! - [`mod@request`]: which collections a request selects; [`mod@stored`]: how the control state stores it.
 //! - [`mod@materialize`]: rebuilds a replica set at the instant of its plan.
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
 //! - [`mod@dbpath`]: the stream from which a command writes data directories.
@@ -18,6 +18,7 @@
 
 mod archive;
 pub mod catalog;
+mod cluster;
 mod cursors;
 mod damage;
 mod dbpath;
@@ -25,7 +26,6 @@ pub mod eras;
 pub mod hidden;
 mod history;
 pub mod inventory;
-mod kept;
 pub mod materialize;
 pub mod members;
 mod not_restorable;
@@ -36,9 +36,9 @@ mod planner;
 mod request;
 pub mod runner;
 mod shared;
+mod stored;
 pub mod subject;
 mod target;
-mod whole;
 
 use headwater_cluster::levels::Level;
 use headwater_cluster::times::rfc3339;
@@ -52,12 +52,12 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 pub use archive::archive;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
-pub use kept::{StoredRequest, is_to_archive, kept_lists, stored_request};
 pub use materialize::materialize;
 pub use members::{Members, Names};
 pub use open::{old_cluster, source_of};
 pub use planner::{FixedPlan, PlanProgress, Planned, plan};
 pub use request::load_settings;
+pub use stored::{StoredRequest, is_to_archive, stored_lists, stored_request};
 pub use subject::Subject;
 pub use target::RestoreTarget;
 

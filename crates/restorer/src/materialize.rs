@@ -10,7 +10,7 @@ use headwater_cluster::{State, checkpoints, retention};
 use headwater_head::{HeadError, Image};
 use headwater_model::ReplicaSetId;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::materialize::{Extent, Instant, MaterializeError, PointInTimeData, Prepared};
+use headwater_restore::materialize::{Extent, MaterializeError, PointInTime, PointInTimeData, Prepared};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::plan::{Base, Plan};
 use headwater_store::blocks::Blocks;
@@ -40,19 +40,19 @@ pub async fn materialize_from(
     let image = image(set, &plan.base).await?;
     let state = set.ctx.control.state();
     // The image of a checkpoint was written after all of its transactions were decided.
-    let is_decided = plan.is_whole_image() && is_of_checkpoint(&state, &set.id, &plan.base);
+    let is_decided = plan.needs_no_oplog() && is_of_checkpoint(&state, &set.id, &plan.base);
     let prepared = match checkpoints::has_shared_checkpoints(&state, &set.id) && !is_decided {
         true => Prepared::AtCommitTime,
         false => Prepared::AtEntry,
     };
     // The time of a checkpoint is later than the last entry in its image.
-    let (oplog, until) = match plan.is_whole_image() {
+    let (oplog, until) = match plan.needs_no_oplog() {
         true if prepared == Prepared::AtEntry => (None, image.applied.ts),
         true => (oplog_to_decide(set, &image).await?, image.applied.ts),
         false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
     };
     let oplog = oplog.as_ref();
-    let instant = Instant {
+    let instant = PointInTime {
         image,
         oplog,
         until,
@@ -73,11 +73,11 @@ pub async fn materialize_from(
 /// several shards changes those.
 pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
     let image = image(set, &plan.base).await?;
-    let (oplog, until) = match plan.is_whole_image() {
+    let (oplog, until) = match plan.needs_no_oplog() {
         true => (None, image.applied.ts),
         false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
     };
-    let instant = Instant {
+    let instant = PointInTime {
         image,
         oplog: oplog.as_ref(),
         until,

@@ -118,17 +118,17 @@ fn describe(refused: &NotRestorable) -> String {
 }
 
 /// A position with its time.
-pub(super) fn instant(ts: Ts) -> String {
+pub(super) fn position_text(ts: Ts) -> String {
     format!("{} ({ts})", rfc3339(i64::from(ts.seconds()) * 1000))
 }
 
 fn nearest(before: Option<Ts>, after: Option<Ts>) -> String {
     match (before, after) {
         (None, None) => "nothing can be restored yet: wait for the first snapshot".to_owned(),
-        (Some(before), None) => format!("the nearest restorable point in time is {}", instant(before)),
-        (None, Some(after)) => format!("the first restorable point in time is {}", instant(after)),
+        (Some(before), None) => format!("the nearest restorable point in time is {}", position_text(before)),
+        (None, Some(after)) => format!("the first restorable point in time is {}", position_text(after)),
         (Some(before), Some(after)) => {
-            let (before, after) = (instant(before), instant(after));
+            let (before, after) = (position_text(before), position_text(after));
             format!("the nearest restorable points in time are {before} and {after}")
         }
     }

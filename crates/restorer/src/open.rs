@@ -23,13 +23,13 @@ use parking_lot::Mutex;
 
 use super::catalog::{Need, Opener, resolve};
 use super::damage::as_requested;
-use super::kept::stored_request;
 use super::materialize::materialize;
 use super::members::Members;
-use super::plan::plan_kept_at;
+use super::plan::plan_of_restore;
 use super::request::{chosen, selection};
 use super::subject::Subject;
-use super::whole;
+use crate::cluster;
+use crate::stored::stored_request;
 
 /// What a restore writes to one server, dump or data directory.
 pub struct RestoreSource {
@@ -113,7 +113,7 @@ pub async fn old_cluster(
         &stored_request(id, restore)?.request,
         Subject::of_restore(set, true).await?,
     );
-    whole::check(&subject, request)?;
+    cluster::check(&subject, request)?;
     let Subject::Cluster(members) = &subject else {
         return Err(RequestError::internal("a cluster was opened as a replica set"));
     };
@@ -125,7 +125,7 @@ pub async fn old_cluster(
         skipped,
     };
     let (catalog, version) = opening.catalog(members, Extent::Everything).await?;
-    Ok((whole::divide(catalog, request).await?, version))
+    Ok((cluster::divide(catalog, request).await?, version))
 }
 
 /// How the documents of a request are read.
@@ -144,7 +144,7 @@ impl Opening<'_> {
     pub async fn source(&self, extent: Extent, repeats: Repeats) -> Result<(Arc<dyn Source>, String), RequestError> {
         match self.subject {
             Subject::Set(set) => {
-                let plan = plan_kept_at(set, &self.request.at, self.restore).await?;
+                let plan = plan_of_restore(set, &self.request.at, self.restore).await?;
                 let data = materialize(set, &plan, self.scratch.clone(), extent).boxed().await?;
                 let version = data.source_version().to_owned();
                 Ok((as_requested(Arc::new(data), "", self.request, self.skipped), version))
@@ -182,7 +182,7 @@ impl Opener for Builder<'_> {
     type Data = dyn Source;
 
     async fn plan(&self, set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestError> {
-        plan_kept_at(set, at, self.opening.restore).await
+        plan_of_restore(set, at, self.opening.restore).await
     }
 
     async fn open(
@@ -200,8 +200,8 @@ impl Opener for Builder<'_> {
                 config.source_version().clone_into(&mut self.version.lock());
                 return Ok(Arc::new(config));
             }
-            (Need::Shard(shard, routing), _) if whole::is_other_member(request, shard, routing) => {
-                (shard, whole::definitions(set, plan).await?)
+            (Need::Shard(shard, routing), _) if cluster::is_other_member(request, shard, routing) => {
+                (shard, cluster::definitions(set, plan).await?)
             }
             (Need::Shard(shard, _), extent) | (Need::Earlier(shard, _), extent @ Extent::Definitions) => {
                 (shard, built(extent.clone()).await?)

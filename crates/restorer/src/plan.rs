@@ -74,7 +74,7 @@ pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestEr
 }
 
 /// The plan of a restore in the control state: it begins with the image that is kept for that restore.
-pub(super) async fn plan_kept_at(
+pub(super) async fn plan_of_restore(
     set: &ReplicaSetContext,
     at: &At,
     restore: Option<&Restore>,
@@ -97,12 +97,12 @@ pub(super) async fn plan_kept_at(
 
 /// Up to where a plan needs the oplog. A whole image needs none, and its last entry is before the time of its checkpoint.
 pub(super) fn oplog_until(plan: &Plan, image: &ImageRef) -> Ts {
-    if plan.is_whole_image() { image.at.ts } else { plan.until }
+    if plan.needs_no_oplog() { image.at.ts } else { plan.until }
 }
 
 /// The slices of oplog that a plan applies, and their bytes.
 pub async fn oplog_of(set: &ReplicaSetContext, plan: &Plan) -> Result<(u64, u64), RequestError> {
-    if plan.is_whole_image() {
+    if plan.needs_no_oplog() {
         return Ok((0, 0));
     }
     let oplog = set.oplog_to_read(plan.incarnation()).await?;

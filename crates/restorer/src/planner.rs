@@ -25,18 +25,19 @@ use headwater_restore::skipping::Skipped;
 use headwater_restore::source::Source;
 use parking_lot::Mutex;
 
-use super::catalog::{Instant, Need, Opener, resolve};
+use super::catalog::{ClusterAtTime, Need, Opener, resolve};
 use super::damage::{as_requested, left_out};
 use super::eras::cluster_time;
 use super::inventory::image_ref;
-use super::kept::StoredRequest;
 use super::materialize::{head_error, materialize};
 use super::open::Opening;
 use super::plan::{oplog_until, plan_at, view};
 use super::request::{chosen, selection};
 use super::subject::Subject;
 use super::target::{RestoreTarget, refuse_stray_database};
-use super::{PLANS, is_overtaken, whole};
+use super::{PLANS, is_overtaken};
+use crate::cluster;
+use crate::stored::StoredRequest;
 
 /// A plan.
 pub struct Planned {
@@ -150,8 +151,8 @@ impl Opener for Outliner<'_> {
                 self.progress
                     .members
                     .store(routing.shards().len() + 1, Ordering::Relaxed);
-                let source = match whole::is_other_member(self.request, shard, routing) {
-                    true => Arc::new(whole::definitions(set, plan).await?),
+                let source = match cluster::is_other_member(self.request, shard, routing) {
+                    true => Arc::new(cluster::definitions(set, plan).await?),
                     false => self.outline(set, plan, shard).await?,
                 };
                 self.progress.read.fetch_add(1, Ordering::Relaxed);
@@ -195,8 +196,8 @@ impl Outliner<'_> {
             }
         };
         let at = cluster_time(members, &request.at).await?;
-        let Instant { mut catalog, at, plans } = resolve(members, &at, self).await?;
-        whole::check_new_cluster(members, request, &catalog).await?;
+        let ClusterAtTime { mut catalog, at, plans } = resolve(members, &at, self).await?;
+        cluster::check_new_cluster(members, request, &catalog).await?;
         // The routing tables are read by now, where a loss is an error.
         catalog.config = as_requested(catalog.config, "", request, &self.skipped);
         Ok(Outline {
@@ -216,7 +217,7 @@ pub async fn plan(
 ) -> Result<Planned, RequestError> {
     // An invalid request is rejected before anything is waited for.
     selection(request)?;
-    whole::check(subject, request)?;
+    cluster::check(subject, request)?;
     for _ in 1..PLANS {
         match plan_once(subject, request, progress).boxed().await {
             Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
@@ -243,7 +244,7 @@ async fn plan_once(
     let chosen = chosen(&*outline.source, request).await?;
     let mut view = view(request, &outline.plans, &chosen).await?;
     if let (Subject::Cluster(members), Some(catalog)) = (subject, &outline.catalog) {
-        whole::describe(members, request, catalog, &outline.plans, &chosen, &mut view).await?;
+        cluster::describe(members, request, catalog, &outline.plans, &chosen, &mut view).await?;
     }
     let (lost, version) = (outliner.lost.into_inner(), outliner.version.into_inner());
     let lost = lost.iter().map(|(shard, ranges)| (&**shard, &ranges[..]));

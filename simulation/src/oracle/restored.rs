@@ -33,7 +33,7 @@ struct Contents {
 
 /// The kind of an instant, which decides whether prepared transactions count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instant {
+pub enum PointInTime {
     /// A position in one oplog.
     Entry(Ts),
     /// A cluster time of a sharded cluster.
@@ -42,11 +42,11 @@ pub enum Instant {
     Member(Ts),
 }
 
-impl Instant {
+impl PointInTime {
     /// The instant as a position.
     pub fn ts(self) -> Ts {
         match self {
-            Instant::Entry(at) | Instant::Cluster(at) | Instant::Member(at) => at,
+            PointInTime::Entry(at) | PointInTime::Cluster(at) | PointInTime::Member(at) => at,
         }
     }
 }
@@ -70,7 +70,7 @@ impl Restored {
 }
 
 /// Compares an archive with the state of the source at an instant.
-pub fn check(archive: &Bytes, at: Instant, source: &set::Shared) -> Result<Restored, RestoreMismatch> {
+pub fn check(archive: &Bytes, at: PointInTime, source: &set::Shared) -> Result<Restored, RestoreMismatch> {
     let mut wanted = wanted(&set::lock(source), at);
     // A collection that a filter has left out may be missing, but never wrong.
     let mut excluded = set::lock(source).excluded.clone();
@@ -100,7 +100,7 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
             let owner = account(document).and_then(|account| consistency::owner_of(&owners, account));
             owner == Some(&shard.name)
         };
-        for (namespace, mut contents) in wanted(&shard, Instant::Cluster(at)) {
+        for (namespace, mut contents) in wanted(&shard, PointInTime::Cluster(at)) {
             if namespace.db == catalog::DB && namespace != bank() {
                 continue;
             }
@@ -115,7 +115,7 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
     }
     all.extend(changing(config, shards, at));
     // Every restore of the simulation asks for the settings, which a cluster has on its config servers.
-    let of_config = wanted(&set::lock(config), Instant::Cluster(at));
+    let of_config = wanted(&set::lock(config), PointInTime::Cluster(at));
     all.extend(of_config.into_iter().filter(|(name, _)| name.db == "config"));
     let differs = |what: String| RestoreMismatch { at, what };
     compare_all(archive, &all).map_err(differs)
@@ -240,7 +240,7 @@ fn is_restored(meta: &Meta) -> bool {
     (meta.db != "config" || meta.name == "settings") && !meta.name.starts_with("system.resharding.")
 }
 
-fn wanted(source: &Mongo, at: Instant) -> BTreeMap<Namespace, Contents> {
+fn wanted(source: &Mongo, at: PointInTime) -> BTreeMap<Namespace, Contents> {
     let mut count = source.oplog.count_at(at.ts());
     if mutants::is(Mutant::RestoreStopsShort) {
         count -= 1;
@@ -248,8 +248,10 @@ fn wanted(source: &Mongo, at: Instant) -> BTreeMap<Namespace, Contents> {
     let collections = source.oplog.collections(count).filter(|(_, meta)| is_restored(meta));
     let all = collections.map(|(uuid, meta)| {
         let documents: Vec<&Document> = match at {
-            Instant::Entry(_) => source.oplog.documents(uuid, count, 0).map(|(_, d)| d).collect(),
-            Instant::Cluster(at) | Instant::Member(at) => source.oplog.documents_at(uuid, at).into_values().collect(),
+            PointInTime::Entry(_) => source.oplog.documents(uuid, count, 0).map(|(_, d)| d).collect(),
+            PointInTime::Cluster(at) | PointInTime::Member(at) => {
+                source.oplog.documents_at(uuid, at).into_values().collect()
+            }
         };
         (Namespace::new(&meta.db, &meta.name), contents(meta, documents))
     });

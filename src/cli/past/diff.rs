@@ -13,7 +13,7 @@ use super::answer::Answer;
 use super::listing::{Listing, with_documents};
 use super::{Limits, printable};
 use crate::cli::deployment_name::Named;
-use crate::cli::restore::instant;
+use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id, typed, uri};
 use crate::output::{Format, print, table};
 
@@ -34,10 +34,10 @@ pub struct Diff {
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// First point in time, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     from: At,
     /// Second point in time, or "source" to read the live database
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = second, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = second, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
     to: Second,
     /// Connection string that the daemon uses for the live database [default: HEADWATER_LIVE_URI, or the deployment's]
@@ -59,14 +59,14 @@ pub struct Diff {
 /// The second side of a comparison.
 #[derive(Clone, Debug)]
 enum Second {
-    Instant(At),
+    PointInTime(At),
     Source,
 }
 
 fn second(text: &str) -> Result<Second, String> {
     match text.trim().eq_ignore_ascii_case("source") {
         true => Ok(Second::Source),
-        false => instant(text).map(Second::Instant),
+        false => point_in_time(text).map(Second::PointInTime),
     }
 }
 
@@ -75,15 +75,15 @@ impl Diff {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named::or_only(client, self.source).await?;
         let (to, to_source) = match self.to {
-            Second::Instant(at) => (at, false),
+            Second::PointInTime(at) => (at, false),
             Second::Source => (At::Latest, true),
         };
         let given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
         let given = given.or_else(|| typed::variable(URI.variable).filter(|_| to_source));
         let request = DiffRequest {
             namespaces: self.ns,
-            from: snapshot_id::of_instant(client, &source.deployment, self.from).await?,
-            to: snapshot_id::of_instant(client, &source.deployment, to).await?,
+            from: snapshot_id::of_point_in_time(client, &source.deployment, self.from).await?,
+            to: snapshot_id::of_point_in_time(client, &source.deployment, to).await?,
             to_source,
             uri: given.map(|uri| URI.with_password(uri)).transpose()?,
             show: self.show,

@@ -48,7 +48,9 @@ impl Limits {
 /// An optional instant, with the whole id if it names a snapshot.
 pub(super) async fn resolved(client: &Client, source: &Named, at: Option<At>) -> Outcome<Option<At>> {
     match at {
-        Some(at) => snapshot_id::of_instant(client, &source.deployment, at).await.map(Some),
+        Some(at) => snapshot_id::of_point_in_time(client, &source.deployment, at)
+            .await
+            .map(Some),
         None => Ok(None),
     }
 }

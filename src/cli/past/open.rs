@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 use super::{Limits, printable};
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
-use crate::cli::restore::{instant, pattern};
+use crate::cli::restore::{pattern, point_in_time};
 use crate::cli::{complete, snapshot_id};
 use crate::output::{Format, print};
 use crate::restore_point::position_here;
@@ -50,7 +50,7 @@ pub struct Open {
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// Point in time, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
     at: At,
     /// Address to listen on; a non-loopback address requires a password and TLS [default: 127.0.0.1:27100, or a free
@@ -116,7 +116,7 @@ impl Open {
 
         let source = Named::or_only(client, self.source.clone()).await?;
         let opened = DefinitionsRequest {
-            at: snapshot_id::of_instant(client, &source.deployment, self.at.clone()).await?,
+            at: snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?,
             sizes: false,
             options: self.limits.options(&source),
         };

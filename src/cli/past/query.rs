@@ -13,7 +13,7 @@ use super::listing::Listing;
 use super::{Limits, columns, printable};
 use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
-use crate::cli::restore::instant;
+use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
 use crate::output::{Format, aligned, print};
 
@@ -42,7 +42,7 @@ pub struct Query {
     #[arg(value_name = "DB.COLLECTION")]
     namespace: String,
     /// Point in time, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
     at: At,
     /// Filter, as in mongosh
@@ -92,7 +92,7 @@ impl Query {
         let screen = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
         let request = QueryRequest {
             namespace: self.namespace,
-            at: snapshot_id::of_instant(client, &source.deployment, self.at).await?,
+            at: snapshot_id::of_point_in_time(client, &source.deployment, self.at).await?,
             filter: self.filter,
             projection: self.projection,
             sort: self.sort,

@@ -15,7 +15,7 @@ use super::answer::{Answer, Facts};
 use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable, quoted, resolved};
 use crate::cli::deployment_name::Named;
-use crate::cli::restore::instant;
+use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
 use crate::confirm;
 use crate::output::{Format, pairs};
@@ -37,13 +37,13 @@ pub struct Rewind {
     #[arg(long, value_name = "DB.COLLECTION")]
     ns: String,
     /// Point in time to return to, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     to: At,
     /// Rewind only documents that were deleted, updated or inserted since then [default: all three]
     #[arg(long, value_enum, value_name = "KIND[,KIND]", value_delimiter = ',')]
     only: Vec<Only>,
     /// Skip documents that changed after this point in time, usually the end of the mistake
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     keep_newer: Option<At>,
     #[command(flatten)]
     writing: Writing,
@@ -111,7 +111,7 @@ impl Rewind {
         };
         Ok(RewindRequest {
             namespace: self.ns.clone(),
-            to: snapshot_id::of_instant(client, &self.name, self.to.clone()).await?,
+            to: snapshot_id::of_point_in_time(client, &self.name, self.to.clone()).await?,
             uri: self.writing.uri()?,
             allow_other_server: self.writing.allow_other_server,
             only: self.only.iter().map(operation).collect(),

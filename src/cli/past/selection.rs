@@ -11,7 +11,7 @@ use headwater_protocol::undo::Selection;
 use super::{quoted, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
-use crate::cli::restore::instant;
+use crate::cli::restore::point_in_time;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selecting {
@@ -25,10 +25,10 @@ pub(super) struct Selecting {
     #[arg(long, value_name = "OP[,OP]", value_delimiter = ',', value_parser = operations())]
     op: Vec<Operation>,
     /// Only changes after this point in time
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     since: Option<At>,
     /// Only changes up to this point in time [default: latest]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     until: Option<At>,
     /// Only changes of documents that match this filter before or afterwards
     #[arg(long, value_name = "DOCUMENT")]

@@ -14,7 +14,7 @@ use super::query::shortened;
 use super::{Limits, columns, printable, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
-use crate::cli::restore::instant;
+use crate::cli::restore::point_in_time;
 use crate::output::{Format, print};
 use crate::restore_point::position_here;
 
@@ -37,10 +37,10 @@ pub struct Versions {
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     id: String,
     /// Start of the search; all later oplog is read [default: the oldest snapshot]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     since: Option<At>,
     /// End of the search [default: latest]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = instant, add = complete::instants())]
+    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     until: Option<At>,
     #[command(flatten)]
     limits: Limits,

@@ -256,7 +256,7 @@ async fn before(client: &Client, view: &CheckView) -> Option<String> {
     };
     match status.checks.iter().find(is_earlier) {
         Some(earlier) => Some(format!("check {} runs first", earlier.number)),
-        None => waiting::trouble(client, deployment).await,
+        None => waiting::problem(client, deployment).await,
     }
 }
 

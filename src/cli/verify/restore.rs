@@ -18,7 +18,7 @@ pub struct Tested {
     #[arg(add = complete::deployments())]
     name: Option<Named>,
     /// Point in time, as for `headwater restore` [default: random]
-    #[arg(long, allow_hyphen_values = true, add = complete::instants())]
+    #[arg(long, allow_hyphen_values = true, add = complete::points_in_time())]
     at: Option<String>,
     /// Do not wait for completion; `verify status` shows its progress
     #[arg(long)]
@@ -38,7 +38,7 @@ impl Tested {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let Tested { name, at, no_wait } = self;
-        let at = at.as_deref().map(restore::instant).transpose();
+        let at = at.as_deref().map(restore::point_in_time).transpose();
         let at = at.map_err(|e| CommandError::new(Exit::Usage, e))?;
         let name = Named::or_only(client, name).await?;
         let at = past::resolved(client, &name, at).await?;

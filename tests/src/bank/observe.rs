@@ -27,7 +27,7 @@ pub struct Seen {
     /// Times from the request of a checkpoint until it was sealed.
     pub took: Vec<Duration>,
     /// What the servers report for other cluster times.
-    pub instants: Vec<Truth>,
+    pub points_in_time: Vec<Truth>,
 }
 
 /// Parses a position in JSON.

@@ -62,7 +62,7 @@ impl ThreeDaemons {
         random: &mut StdRng,
         count: usize,
     ) -> Result<()> {
-        let instants = verification::instants(self.commands(), source, random, count, 50).await?;
-        verification::all_come_back(env, self.commands(), source, &instants).await
+        let points_in_time = verification::points_in_time(self.commands(), source, random, count, 50).await?;
+        verification::all_come_back(env, self.commands(), source, &points_in_time).await
     }
 }

@@ -34,7 +34,7 @@ pub struct Rolling<'a> {
     pub(super) restoring: Option<Restoring>,
     /// How often the control state was changed by commands.
     pub(super) orders: usize,
-    instants: Vec<RecordedInstant>,
+    points_in_time: Vec<RecordedPointInTime>,
     promised: Option<Promised>,
     /// The cluster's feature level before the first upgrade.
     level: u64,
@@ -43,7 +43,7 @@ pub struct Rolling<'a> {
 
 /// An instant that is restored at the end.
 #[derive(Clone, Copy, Debug)]
-struct RecordedInstant {
+struct RecordedPointInTime {
     at: Ts,
     upgraded: usize,
 }
@@ -110,7 +110,7 @@ pub async fn run(env: &TestEnvironment, binaries: &Builds, seed: u64) -> Result<
         builds: [Build::Old; DAEMONS],
         restoring: None,
         orders: 0,
-        instants: Vec::new(),
+        points_in_time: Vec::new(),
         promised: None,
         tally: Tally::default(),
     };
@@ -206,11 +206,11 @@ impl Rolling<'_> {
                 let at = self.source.mark("to be restored").await?;
                 self.trio.until_applied(at).await?;
                 let upgraded = self.upgraded();
-                self.instants.push(RecordedInstant { at, upgraded });
+                self.points_in_time.push(RecordedPointInTime { at, upgraded });
                 Ok(())
             }
             Step::Restore => {
-                let instant = self.instants[random.gen_range(0..self.instants.len())];
+                let instant = self.points_in_time[random.gen_range(0..self.points_in_time.len())];
                 verification::all_come_back(self.env, self.trio.commands(), &self.source, &[instant.at]).await?;
                 self.count(Event::RestoredMeanwhile);
                 Ok(())
@@ -257,7 +257,7 @@ impl Rolling<'_> {
     }
 
     async fn begin_restore(&mut self) -> Result<()> {
-        let at = self.instants.last().context("no instant was recorded yet")?.at;
+        let at = self.points_in_time.last().context("no instant was recorded yet")?.at;
         self.restoring = Some(Restoring::begin(self.env, &self.trio, at).await?);
         Ok(())
     }
@@ -288,7 +288,7 @@ impl Rolling<'_> {
     async fn prove(&mut self, random: &mut StdRng) -> Result<()> {
         self.trio.comes_back(self.env, &self.source).await?;
         let commands = self.trio.commands();
-        for instant in &self.instants {
+        for instant in &self.points_in_time {
             verification::all_come_back(self.env, commands, &self.source, &[instant.at]).await?;
             self.tally.count(Event::Equal, instant.upgraded);
         }

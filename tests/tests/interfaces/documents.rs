@@ -12,8 +12,8 @@ use headwater_protocol::admin::{
     SourceChanged, Status, Timeline,
 };
 use headwater_protocol::agent::{
-    BalancerCommand, BalancerOutcome, BalancerReport, DeploymentProblem, LookOrder, Looked, OpenReply, OpenRequest,
-    OplogAck, OrdersReply, OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, SourceTried, StreamProblem,
+    BalancerCommand, BalancerOutcome, BalancerReport, DeploymentProblem, OpenReply, OpenRequest, OplogAck, OrdersReply,
+    OrdersRequest, PollBatch, PollReplies, PollReply, PollRequest, ProbeOrder, ProbeResult, SourceTried, StreamProblem,
     SyncEnd,
 };
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest, DocumentsRead};
@@ -297,7 +297,7 @@ fn plan_requests() -> Result<Vec<Value>> {
 }
 
 fn namespaces_requests() -> Result<Vec<Value>> {
-    let instants = || {
+    let points_in_time = || {
         anyhow::Ok(
             values::<HoldRequest>()?
                 .iter()
@@ -308,8 +308,8 @@ fn namespaces_requests() -> Result<Vec<Value>> {
     let whole =
         json!({ "replica_set": "a", "databases": true, "database": "a", "search": "", "offset": 7, "limit": 7 });
     Ok([
-        joined::<NamespacesRequest>(instants()?, whole)?,
-        joined::<NamespacesRequest>(instants()?, json!({}))?,
+        joined::<NamespacesRequest>(points_in_time()?, whole)?,
+        joined::<NamespacesRequest>(points_in_time()?, json!({}))?,
     ]
     .concat())
 }
@@ -413,7 +413,7 @@ fn poll_requests() -> Result<Vec<Value>> {
         whole["source_newest"] = whole["source_last"].clone();
         whole["clock_ms"] = json!(7);
         whole["source_ahead_ms"] = json!(7);
-        whole["looked"] = values::<Looked>()?.swap_remove(0);
+        whole["looked"] = values::<ProbeResult>()?.swap_remove(0);
         whole["members"] = json!(["a"]);
         whole["only_secondary"] = json!("a");
         whole["filter"] = filter()?;
@@ -439,7 +439,7 @@ fn poll_replies() -> Result<Vec<Value>> {
         let mut whole = bare.clone();
         whole["fetch"] = json!([values::<headwater_protocol::agent::FetchRequest>()?.swap_remove(0)]);
         whole["note"] = values::<headwater_protocol::agent::NoopOrder>()?.swap_remove(0);
-        whole["look"] = values::<LookOrder>()?.swap_remove(0);
+        whole["look"] = values::<ProbeOrder>()?.swap_remove(0);
         whole["balancer"] = json!({ "step": 7, "wish": command });
         found.push(again::<PollReply>(whole)?);
     }

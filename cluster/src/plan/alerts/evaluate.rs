@@ -345,7 +345,7 @@ fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Problem> {
     let text = format!(
         "its object locks are not extended{}: {}",
         end.unwrap_or_default(),
-        locks.trouble(now_ms)?
+        locks.problem(now_ms)?
     );
     Some(Problem {
         key: Some(locks.store.clone()),
@@ -358,9 +358,9 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
     let patience_ms = limits.problem_s as i64 * 1000;
     let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
     // The copy may have the only backups of a deployment that was removed.
-    let fault = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.fault(patience_ms, now_ms)?));
+    let fault = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.problem(patience_ms, now_ms)?));
     let why = copy
-        .fault(patience_ms, now_ms)
+        .problem(patience_ms, now_ms)
         .or_else(|| state.replica_sets.keys().find_map(lack))
         .or_else(|| copy.sets.iter().find_map(fault))?;
     Some(Problem {

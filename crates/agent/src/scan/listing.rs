@@ -6,7 +6,7 @@ use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::raw;
 
-use super::remarks::Remarks;
+use super::remarks::Warnings;
 use super::views;
 use crate::context::StreamContext;
 use crate::source::{Batches, Member, SourceError, uuid};
@@ -59,7 +59,7 @@ pub struct Listing {
     /// The documents that `system.views` of each database must hold.
     pub views: BTreeMap<String, Vec<RawDocumentBuf>>,
     /// What users should know about them.
-    pub remarks: Remarks,
+    pub remarks: Warnings,
 }
 
 impl Listing {
@@ -71,7 +71,7 @@ impl Listing {
         // Whatever its type is called, only what is stored has a UUID. Time series have one since MongoDB 9.0; before,
         // they were views of a collection with another name.
         if let Some(uuid) = identity(item) {
-            if namespace.is_kept() {
+            if namespace.is_backed_up() {
                 let options = options(item);
                 let name = namespace.to_string();
                 self.remarks.of_type(&name, kind);

@@ -8,13 +8,13 @@ use headwater_oplog::raw;
 
 /// The remarks about one listing.
 #[derive(Clone, Debug, Default)]
-pub struct Remarks {
+pub struct Warnings {
     left_out: Vec<String>,
     /// What is not known, and the first collection that has it. Others may be many.
     unknown: BTreeMap<String, String>,
 }
 
-impl Remarks {
+impl Warnings {
     /// Adds something that is not backed up, and why.
     pub fn left_out(&mut self, name: &str, why: &str) {
         self.left_out.push(format!("{name} is not backed up: {why}"));
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_named_once_with_an_example() {
-        let mut remarks = Remarks::default();
+        let mut remarks = Warnings::default();
         for name in ["d.a", "d.b"] {
             remarks.of_options(name, &rawdoc! { "capped": true, "size": 1, "brandNew": 7 });
             remarks.of_index(

@@ -121,7 +121,7 @@ impl Member {
         let names = databases
             .iter()
             .filter_map(|db| db.as_document()?.get_str("name").ok().map(str::to_owned));
-        Ok(names.filter(|name| Namespace::is_kept_database(name)).collect())
+        Ok(names.filter(|name| Namespace::is_backed_up_database(name)).collect())
     }
 
     /// The `replicaSetId` in hexadecimal; `None` if the server does not tell this user.

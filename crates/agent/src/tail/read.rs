@@ -88,7 +88,7 @@ pub async fn run(
         let wait = backoff.after_failure(ctx.host.entropy.number());
         tracing::warn!(set = %ctx.set, after = %reader.last, "the tail was interrupted: {why}");
         if backoff.failures() >= TROUBLE_AFTER {
-            ctx.status.trouble(Some(StreamProblem::Unreachable { detail: why }));
+            ctx.status.set_problem(Some(StreamProblem::Unreachable { detail: why }));
         }
         tokio::time::sleep(wait).await;
     }
@@ -176,7 +176,7 @@ impl Reader<'_> {
                         )));
                     }
                     joined = true;
-                    self.ctx.status.trouble(None);
+                    self.ctx.status.set_problem(None);
                     continue;
                 }
                 if at.ts <= self.last.ts {

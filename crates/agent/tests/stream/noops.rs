@@ -7,7 +7,7 @@ use bson::{Document, doc};
 use futures::TryStreamExt;
 use headwater_host::Host;
 use headwater_model::Ts;
-use headwater_protocol::agent::LookOrder;
+use headwater_protocol::agent::ProbeOrder;
 use headwater_protocol::comparison::{CompareOrder, CompareOutcome, CompareRead, ComparedMember};
 use mongodb::Client;
 
@@ -112,7 +112,7 @@ async fn held_noops_delay_neither_a_write_nor_a_user() {
     let agent = holding_agent(&host, &set, &receiver).await;
 
     let held = held_noop(client, &receiver).await;
-    receiver.kept().look = Some(LookOrder {
+    receiver.kept().look = Some(ProbeOrder {
         number: 1,
         at_least: Ts::ZERO,
     });

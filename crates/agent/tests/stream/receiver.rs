@@ -45,7 +45,7 @@ pub struct Kept {
     pub last_poll: Option<PollRequest>,
     pub fetch: Vec<FetchRequest>,
     /// The order for the next poll.
-    pub look: Option<LookOrder>,
+    pub look: Option<ProbeOrder>,
     pub compare: Option<CompareOrder>,
     pub answers: BTreeMap<u64, (DocumentsHeader, Vec<Vec<u8>>)>,
     /// One in this many requests is disturbed; 0 for none.

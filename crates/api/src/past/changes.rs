@@ -74,7 +74,7 @@ impl Reading {
         let (mut bursts, incidents) = match counted {
             Err(refusal) if request.find_incidents && refusal.kind != RequestErrorKind::Conflict => {
                 let counted = self.count(&search, &window).await?;
-                out.remark(format!(
+                out.warn(format!(
                     "the time before the search cannot be compared: {}",
                     refusal.message
                 ))
@@ -110,7 +110,7 @@ impl Reading {
             out.send(PastLine::Burst(Box::new(burst))).await?;
         }
         if left_out > 0 {
-            out.remark(format!(
+            out.warn(format!(
                 "smaller bursts are left out: {left_out}; raise --limit to see them"
             ))
             .await?;
@@ -173,7 +173,7 @@ impl Reading {
             incidents = activity.incidents(&request.selection());
         } else if activity.is_incomplete && incidents.is_empty() {
             let remark = "the changes are too varied to find incidents among them; narrow --since and --until";
-            out.remark(remark.to_owned()).await?;
+            out.warn(remark.to_owned()).await?;
         }
         Ok((bursts, incidents))
     }

@@ -20,7 +20,7 @@ use headwater_protocol::past::DiffRequest;
 use headwater_restore::materialize::{Extent, PointInTimeData, Recorder, select};
 use headwater_restore::naming::Namespaces;
 use headwater_restore::plan::{Base, Plan};
-use headwater_restorer::catalog::{Instant, Need, Opener, doubts, reject_incomplete, resolve};
+use headwater_restorer::catalog::{ClusterAtTime, Need, Opener, doubts, reject_incomplete, resolve};
 use headwater_restorer::eras::cluster_time;
 use headwater_restorer::inventory::image_ref;
 use headwater_restorer::materialize::materialize_from;
@@ -92,7 +92,7 @@ impl Reading {
             names,
             keys,
         };
-        let Instant { catalog, plans, .. } = resolve(members, &time, &reader).await?;
+        let ClusterAtTime { catalog, plans, .. } = resolve(members, &time, &reader).await?;
         let mut incomplete = catalog.collections.iter().filter(|(_, one)| one.incomplete.is_some());
         let needed = incomplete.find_map(|(name, one)| names.contains(name).then_some(one));
         reject_incomplete(members, &plans, needed).await?;
@@ -210,7 +210,7 @@ impl Reading {
         {
             return Ok(data);
         }
-        if let Some(keys) = keys.filter(|_| !plan.is_whole_image()) {
+        if let Some(keys) = keys.filter(|_| !plan.needs_no_oplog()) {
             return self.materialize_keys(set, plan, keys).await;
         }
         let recorder = Recorder::new(self.scratch.clone());

@@ -93,7 +93,7 @@ impl Reading {
                 // The backups of the members begin at different instants, and only the last of them shows the cluster.
                 Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable && operation.is_none() => {}
                 Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable => {
-                    out.remark(format!(
+                    out.warn(format!(
                         "a shard dropped or renamed {name} at {at}, where not every member can be read"
                     ))
                     .await?;
@@ -137,7 +137,7 @@ impl Reading {
         };
         if selection.unindexed > 0 {
             let (id, count) = (&set.id, selection.unindexed);
-            out.remark(format!(
+            out.warn(format!(
                 "the search takes longer, because oplog segments of {id} are read whole: {count}. Release 0.1.0 wrote them \
                  without a key index, or their index cannot be read; --since leaves out older ones"
             )).await?;

@@ -11,13 +11,13 @@ pub mod health;
 pub mod holds;
 pub mod ingest;
 pub mod live_status;
-mod looks;
 pub mod lost_blocks;
+mod probes;
+pub mod progress;
 pub mod scratch;
 pub mod second_copies;
 pub mod sessions;
 mod source;
-pub mod standing;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::replica_set::live_status::LiveStatus;
-use crate::replica_set::looks::Looks;
+use crate::replica_set::probes::Probes;
 use crate::replica_set::second_copies::SecondCopies;
 use crate::replica_set::sessions::Searches;
 
@@ -74,7 +74,7 @@ pub struct ReplicaSetContext {
     /// The live status, in memory only.
     pub live_status: LiveStatus,
     /// The questions about the position of the source.
-    looks: Looks,
+    looks: Probes,
     /// The questions about sessions at the source.
     searches: Searches,
     /// Keeps the groom from deleting images that are not published yet. Locked for reading from the writing of an image's
@@ -141,7 +141,7 @@ impl ReplicaSetContext {
             ctx,
             repository,
             live_status: epoch.map_or_else(LiveStatus::default, LiveStatus::of),
-            looks: epoch.map_or_else(Looks::default, Looks::of),
+            looks: epoch.map_or_else(Probes::default, Probes::of),
             searches: Searches::default(),
             images: Arc::default(),
             head: Arc::default(),
@@ -254,7 +254,7 @@ impl ReplicaSetContext {
         {
             tracing::error!("damage, repaired: the store had lost {key}; repaired from a second copy");
         }
-        oplog.require_whole_end()?;
+        oplog.require_intact_end()?;
         let opened = Stores {
             incarnation,
             oplog,

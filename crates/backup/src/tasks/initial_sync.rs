@@ -343,7 +343,7 @@ fn brought_back<'a>(
     there: impl Fn(&CollectionUuid) -> Option<&'a Namespace>,
 ) -> Option<WorkError> {
     let mut there = dropped.iter().filter_map(there);
-    let namespace = there.find(|namespace| namespace.is_kept())?;
+    let namespace = there.find(|namespace| namespace.is_backed_up())?;
     Some(WorkError::Blocked(format!(
         "the scan found {namespace} dropped, but the source's oplog still has it at the end of the scan: a rollback brought it \
          back, and documents of it are missing. Resync this deployment"

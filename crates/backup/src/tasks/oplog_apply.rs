@@ -281,7 +281,7 @@ impl OplogApplyActor {
 
     /// The later commits that belong to the checkpoint; `None` while a transaction that was prepared by then is undecided.
     async fn decided(&self, at: Ts) -> Result<Option<Vec<Bytes>>, WorkError> {
-        let mut outlook = self.head.head.outlook(at);
+        let mut outlook = self.head.head.lookahead(at);
         let read = look_ahead(&mut outlook, self.oplog.read(self.head.head.applied()), at).await;
         read.map_err(|error| match error {
             MaterializeError::Oplog(error) => error.into(),
@@ -315,7 +315,7 @@ impl OplogApplyActor {
         if !is_asked || head.is_ahead() {
             return Ok(());
         }
-        let outlook = head.outlook(applied.ts);
+        let outlook = head.lookahead(applied.ts);
         self.set.live_status.set_undecided_from(outlook.undecided_from());
         if outlook.undecided() > 0 {
             return Ok(());

@@ -110,7 +110,7 @@ impl SourceWatch {
         let unknown = head.take_unknown();
         if !unknown.is_empty() && !self.has_unlogged {
             let mut named = unknown.into_values().filter_map(|unknown| unknown.namespace);
-            if let Some(namespace) = named.find(|namespace| namespace.is_kept() && is_users(namespace)) {
+            if let Some(namespace) = named.find(|namespace| namespace.is_backed_up() && is_users(namespace)) {
                 let what = format!("{}.{}", namespace.db, namespace.coll);
                 self.changed_without_oplog(
                     before.ts,

@@ -87,9 +87,9 @@ impl Comparer {
 
     /// Compares collections, options, indexes and views.
     pub async fn definitions(&mut self) -> Result<(), WorkError> {
-        let suspects = definitions::look(&self.sides, Secondary).await?;
+        let suspects = definitions::compare(&self.sides, Secondary).await?;
         if !suspects.is_empty() {
-            let mut confirmed = definitions::look(&self.sides, Primary).await?;
+            let mut confirmed = definitions::compare(&self.sides, Primary).await?;
             for (uuid, suspect) in suspects {
                 match confirmed.remove(&uuid) {
                     Some(found) => {
@@ -107,7 +107,7 @@ impl Comparer {
         let open = |head: &Head, _: &Repair| {
             let views = head
                 .collections()
-                .filter(|one| has_views(one) && one.namespace().is_kept());
+                .filter(|one| has_views(one) && one.namespace().is_backed_up());
             views
                 .map(|views| Ranges::open(head, views, None))
                 .collect::<Result<Vec<_>, _>>()
@@ -127,7 +127,7 @@ impl Comparer {
             self.position.has_gaps = true;
             self.sides.left_open();
             let count = range.digest.documents;
-            self.remark(format!(
+            self.warn(format!(
                 "{namespace}: {count} documents were not compared: the source cannot read them in ranges of _id"
             ));
             return Ok(());
@@ -157,9 +157,9 @@ impl Comparer {
             return self.settle_lost(of, suspects).await;
         }
         for _ in 0..LOOKS {
-            let first = documents::look(&self.sides, of, Secondary, suspects).await?;
+            let first = documents::compare(&self.sides, of, Secondary, suspects).await?;
             let different = first.different.into_iter().map(|one| (one.key, one.suspect));
-            let mut second = documents::look(&self.sides, of, Primary, different.collect()).await?;
+            let mut second = documents::compare(&self.sides, of, Primary, different.collect()).await?;
             if let Some(equal) = second.equal.first() {
                 self.on_secondary_only(&of.namespace, &self.document(of, &equal.id));
             }
@@ -177,7 +177,7 @@ impl Comparer {
     async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), WorkError> {
         suspects.retain(|key, _| self.lost.iter().any(|range| range.contains(key)));
         for _ in 0..LOOKS {
-            let seen = documents::look(&self.sides, of, Primary, suspects).await?;
+            let seen = documents::compare(&self.sides, of, Primary, suspects).await?;
             self.correct(of, seen.different).await?;
             suspects = seen.undecided;
         }
@@ -264,7 +264,7 @@ impl Comparer {
             if self.mode != Mode::Heal {
                 self.record_damage(namespace, &format!("{what}; {cure}")).await?;
             }
-            self.remark(format!("{namespace}: {what}; {cure}"));
+            self.warn(format!("{namespace}: {what}; {cure}"));
         }
         Ok(())
     }
@@ -278,12 +278,12 @@ impl Comparer {
     }
 
     fn on_secondary_only(&mut self, namespace: &Namespace, what: &str) {
-        self.remark(format!(
+        self.warn(format!(
             "{namespace}: {what} differed on a secondary only; the backup has what the primary has"
         ));
     }
 
-    pub fn remark(&mut self, text: String) {
+    pub fn warn(&mut self, text: String) {
         if self.progress.findings.len() < limits::CHECK_FINDINGS_KEPT {
             tracing::warn!("comparison with the source: {text}");
             self.progress.findings.push(text);
@@ -328,7 +328,7 @@ impl Comparer {
                 1 => String::new(),
                 _ => format!(", and {} more differ", count - 1),
             };
-            self.remark(format!("{namespace}: {what}{more}; repaired at {at}"));
+            self.warn(format!("{namespace}: {what}{more}; repaired at {at}"));
             if !self.unrepaired.contains(&namespace) {
                 clear_damage(&set, &object(&namespace)).await?;
             }

@@ -24,13 +24,15 @@ pub(super) struct Redefinition {
 }
 
 /// The collections that a member defines differently. They stay watched until the next look.
-pub(super) async fn look(
+pub(super) async fn compare(
     sides: &Sides,
     member: ComparedMember,
 ) -> Result<BTreeMap<CollectionUuid, Redefinition>, WorkError> {
     let watch = |head: &Head, repair: &Repair| {
         head.watch_definitions(repair);
-        let kept = head.collections().filter(|collection| collection.namespace().is_kept());
+        let kept = head
+            .collections()
+            .filter(|collection| collection.namespace().is_backed_up());
         (head.applied().ts, kept.map(definition).collect::<Definitions>())
     };
     let (at, known) = sides.head(watch).await?;

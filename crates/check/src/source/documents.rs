@@ -113,7 +113,7 @@ pub(super) struct Verdicts {
 }
 
 /// Reads suspects on both sides.
-pub(super) async fn look(
+pub(super) async fn compare(
     sides: &Sides,
     of: &Compared,
     member: ComparedMember,

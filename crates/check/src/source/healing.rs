@@ -113,7 +113,7 @@ impl Run {
             let (namespace, name) = (&of.namespace, self.set.id.deployment());
             if of.awaits_trim {
                 // The head evicts by the order of the documents, which copies do not have.
-                comparer.remark(format!(
+                comparer.warn(format!(
                     "{namespace}: the order of its lost documents cannot be read again; run `headwater deployment resync {name}`"
                 ));
                 continue;
@@ -131,7 +131,7 @@ impl Run {
             if is_settled {
                 comparer.sides.repair.replace(of.uuid, lost);
                 healed += comparer.lost.len() as u64;
-                comparer.remark(format!(
+                comparer.warn(format!(
                     "{namespace}: what the backup had lost was read from the source again"
                 ));
             }

@@ -190,7 +190,7 @@ fn next_uuid(uuid: CollectionUuid) -> Option<CollectionUuid> {
 /// Whether both sides can read a collection for a comparison.
 fn is_readable(collection: &Collection) -> bool {
     let name = collection.namespace();
-    !collection.is_partial() && name.is_kept() && !name.is_private_to_servers()
+    !collection.is_partial() && name.is_backed_up() && !name.is_private_to_servers()
 }
 
 /// Opens the first collection at or after a position; `None` if there is none. Views are compared with the definitions.

@@ -77,7 +77,7 @@ impl Head {
         // The buffers of a resharding in `config` are never restored.
         let partial = self
             .collections()
-            .filter(|one| one.is_partial && one.namespace.is_kept() && one.namespace.db != "config");
+            .filter(|one| one.is_partial && one.namespace.is_backed_up() && one.namespace.db != "config");
         partial.filter(|one| filter.includes(one.namespace()))
     }
 

@@ -139,7 +139,7 @@ impl<'a> Command<'a> {
     fn truncate_range(&self) -> Result<(), EntryProblem> {
         let namespace = self.name.str().and_then(Namespace::parse);
         let namespace = namespace.ok_or_else(|| self.bad_field("truncateRange"))?;
-        match namespace.is_kept() {
+        match namespace.is_backed_up() {
             true => Err(EntryProblem::DeletedByPlace(namespace)),
             false => Ok(()),
         }

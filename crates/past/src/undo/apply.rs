@@ -66,7 +66,7 @@ impl UndoPlan {
         match differs {
             true => other("collections"),
             false => {
-                out.remark(
+                out.warn(
                     "the user in --to-uri lacks permission to list any collection that shows whether this server is \
                      the source"
                         .to_owned(),
@@ -124,7 +124,7 @@ impl Action {
         let reply = live.target.try_run(db, &command).await;
         reply
             .map(drop)
-            .map_err(|error| live.refusal(&format!("the step \"{self}\""), &error))
+            .map_err(|error| live.error(&format!("the step \"{self}\""), &error))
     }
 
     /// The database and the command. Definitions are sent as a restore sends them.

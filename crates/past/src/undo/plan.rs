@@ -118,7 +118,7 @@ impl UndoPlan {
         out.send(PastLine::From(self.since.into())).await?;
         out.send(PastLine::To(self.until.into())).await?;
         for remark in self.catalog.remarks.iter().chain(&self.writes.remarks) {
-            out.remark(remark.clone()).await?;
+            out.warn(remark.clone()).await?;
         }
         let mut conflicts = self.conflicts.read();
         while let Some((_, row)) = conflicts.next().await? {

@@ -68,7 +68,7 @@ impl<'a> Session<'a> {
     /// Starts a session; nothing is written yet.
     pub async fn start(live: &'a LiveDatabase) -> Result<Session<'a>, RequestError> {
         let driver = async { live.target.client().await?.start_session().await }.await;
-        let driver = driver.map_err(|error| live.refusal("a session", &error))?;
+        let driver = driver.map_err(|error| live.error("a session", &error))?;
         let id = match driver.id().get("id") {
             Some(Bson::Binary(id)) => id.bytes[..].try_into().ok().map(u128::from_be_bytes),
             _ => None,
@@ -228,9 +228,9 @@ impl<'a> Session<'a> {
                 TransactionError::Rejected(message::plain(&error.to_string()), None)
             }
             _ if error.contains_label(TRANSIENT_TRANSACTION_ERROR) => {
-                TransactionError::Transient(self.live.refusal(what, error))
+                TransactionError::Transient(self.live.error(what, error))
             }
-            _ => TransactionError::Fatal(self.live.refusal(what, error)),
+            _ => TransactionError::Fatal(self.live.error(what, error)),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Load<'_> {
             let new: Vec<Bytes> = accounts.iter().filter(is_new).cloned().collect();
             if new.len() < accounts.len() {
                 let kept = accounts.len() - new.len();
-                self.ledger.add_remark(format!(
+                self.ledger.add_warning(format!(
                     "{kept} of the {}s already exist at the target and are not changed",
                     way.name
                 ));
@@ -109,7 +109,7 @@ impl Load<'_> {
         for some in accounts.chunks(1000) {
             let command = batch::insert(&passed_in, some).map_err(|e| SourceError::malformed(&item.to, e))?;
             let sent = self.target.run_raw(DATABASE, &command).await;
-            sent.map_err(|e| self.target.fault(&format!("documents of {}", passed_in.name), &e))?;
+            sent.map_err(|e| self.target.error(&format!("documents of {}", passed_in.name), &e))?;
         }
         let mut merge = doc! {
             "_mergeAuthzCollections": 1, "tempUsersCollection": "", "tempRolesCollection": "", "db": "", "drop": false,

@@ -171,7 +171,7 @@ impl Load<'_> {
         let command = doc! { "drop": &name.coll, "writeConcern": majority() };
         match self.target.try_run(&name.db, &command).await {
             Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
-                Err(self.target.fault(&format!("drop of {name}"), &e))
+                Err(self.target.error(&format!("drop of {name}"), &e))
             }
             _ => Ok(()),
         }
@@ -227,7 +227,7 @@ impl Load<'_> {
         ) {
             (Err(e), Some(command)) if error_code(&e) == Some(code::COLLATION_VERSION) => {
                 self.ledger
-                    .add_remark(format!("{name} gets the target's version of its collation: {e}"));
+                    .add_warning(format!("{name} gets the target's version of its collation: {e}"));
                 self.target.try_run(&name.db, &command).await.map_err(|e| fault(&e))
             }
             (result, _) => result.map_err(|e| fault(&e)),

@@ -132,7 +132,7 @@ impl Load<'_> {
         for document in batch.documents.iter().filter(is_changed) {
             if let Some(command) = batch::replace(to, document, false).map_err(unusable)? {
                 let run = self.target.run_raw(&name.db, &command).await;
-                let (reply, _) = run.map_err(|e| self.target.fault(&format!("update of {name}"), &e))?;
+                let (reply, _) = run.map_err(|e| self.target.error(&format!("update of {name}"), &e))?;
                 if let Some(detail) = first_write_error(&reply) {
                     return Err(LoadError::Refused {
                         what: format!("update of {name}"),
@@ -164,7 +164,7 @@ impl Load<'_> {
             Err(e) if is_unreadable(&e) && (ours || may_have_had_an_effect(&e)) => {
                 Ok((self.found(to, batch).await?, true))
             }
-            sent => sent.map_err(|e| self.target.fault(&format!("documents of {}", to.name), &e)),
+            sent => sent.map_err(|e| self.target.error(&format!("documents of {}", to.name), &e)),
         }
     }
 
@@ -181,7 +181,7 @@ impl Load<'_> {
     async fn found(&self, to: &DataCollection, batch: &Batch) -> Result<Document, LoadError> {
         let command = batch::count_there(to, &batch.documents).map_err(|e| SourceError::malformed(&to.name, e))?;
         let counted = self.target.run_raw(&to.name.db, &command).await;
-        let (reply, _) = counted.map_err(|e| self.target.fault(&format!("aggregate of {}", to.name), &e))?;
+        let (reply, _) = counted.map_err(|e| self.target.error(&format!("aggregate of {}", to.name), &e))?;
         let first = first_batch(&reply).next().and_then(|counted| counted.get("n")).cloned();
         Ok(doc! { "n": first.unwrap_or(Bson::Int32(0)) })
     }

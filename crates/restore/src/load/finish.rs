@@ -118,7 +118,7 @@ impl Load<'_> {
             index.contains_key("clustered") || index.get_str("name").is_ok_and(|name| name == "_id_")
         };
         for index in found.iter().filter(|index| !is_given_by_server(index)) {
-            self.ledger.add_remark(format!(
+            self.ledger.add_warning(format!(
                 "{} is not from the backup: another client created it",
                 index_of(index, to)
             ));
@@ -144,7 +144,7 @@ impl Load<'_> {
         let Differences { changed, added } = differences(&wanted, &found);
         self.report(&item.to.to_string(), &changed);
         if !added.is_empty() {
-            self.ledger.add_remark(format!(
+            self.ledger.add_warning(format!(
                 "{} has options that the backup lacks: {}",
                 item.to,
                 added.join(", ")

@@ -402,7 +402,7 @@ impl Load<'_> {
     fn definition_error(&self, what: &str, error: &mongodb::error::Error) -> LoadError {
         match self.settings.leaves_out {
             true => self.target.definition_error(what, error),
-            false => self.target.fault(what, error),
+            false => self.target.error(what, error),
         }
     }
 

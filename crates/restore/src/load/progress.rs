@@ -45,7 +45,7 @@ impl<'a> ProgressStore<'a> {
         self.report();
     }
 
-    pub fn add_remark(&self, remark: String) {
+    pub fn add_warning(&self, remark: String) {
         self.state.lock().remarks.push(remark);
     }
 

@@ -73,7 +73,7 @@ impl Load<'_> {
         let renamed = self.target.try_run("admin", &command).await;
         renamed
             .map(drop)
-            .map_err(|e| self.target.fault(&format!("the rename to {}", item.to), &e))
+            .map_err(|e| self.target.error(&format!("the rename to {}", item.to), &e))
     }
 
     /// Like [`Load::replace`], for a collection that is replaced together with the others of `group`, or not at all.

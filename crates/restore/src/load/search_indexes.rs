@@ -36,7 +36,7 @@ impl Endangered {
             for kind in ["view", "collection"] {
                 let list = doc! { "listCollections": 1, "nameOnly": true, "filter": { "type": kind } };
                 let listed = target.listed(db, &list).await;
-                let listed = listed.map_err(|e| target.fault("listCollections", &e))?;
+                let listed = listed.map_err(|e| target.error("listCollections", &e))?;
                 let names = listed
                     .iter()
                     .filter_map(|one| Some(Namespace::new(db, one.get_str("name").ok()?)));
@@ -88,7 +88,7 @@ async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadError
         Ok(rows) => return Ok(Listing::Rows(rows)),
         Err(error) => error,
     };
-    match (error_code(&error), target.fault("$listSearchIndexes", &error)) {
+    match (error_code(&error), target.error("$listSearchIndexes", &error)) {
         (Some(code), _) if code::NO_MONGOT.contains(&code) => Ok(Listing::NoMongot),
         (Some(code::COMMAND_FAILED), _) => Err(target.unfit(format!(
             "its mongot does not answer, so replacing {name} would lose the search indexes there; start mongot, or drop \
@@ -126,7 +126,7 @@ pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result
     let Err(error) = target.try_run(&index.on.db, &command).await else {
         return Ok(None);
     };
-    match (error_code(&error), target.fault("createSearchIndexes", &error)) {
+    match (error_code(&error), target.error("createSearchIndexes", &error)) {
         (Some(code::INDEX_EXISTS), _) => Ok(None),
         (Some(code), _) if code::NO_MONGOT.contains(&code) => Ok(Some("the target has no mongot".to_owned())),
         (_, LoadError::Refused { detail, .. }) => Ok(Some(detail)),

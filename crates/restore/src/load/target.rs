@@ -238,7 +238,7 @@ impl Target {
         match self.try_run(db, command).await {
             Ok(reply) => Ok(Some(reply)),
             Err(e) if error_code(&e).is_some() && !is_passing(&e) => Ok(None),
-            Err(e) => Err(self.fault(command.keys().next().map_or("", String::as_str), &e)),
+            Err(e) => Err(self.error(command.keys().next().map_or("", String::as_str), &e)),
         }
     }
 
@@ -272,7 +272,7 @@ impl Target {
         let listed = self
             .listed(db, &command)
             .await
-            .map_err(|e| self.fault("listCollections", &e))?;
+            .map_err(|e| self.error("listCollections", &e))?;
         Ok(listed.iter().map(ExistingItem::read).collect())
     }
 
@@ -312,20 +312,20 @@ impl Target {
         let listed = async { self.client().await?.database(db).list_collection_names().await }.await;
         listed
             .map(|names| names.into_iter().collect())
-            .map_err(|e| self.fault("listCollections", &e))
+            .map_err(|e| self.error("listCollections", &e))
     }
 
     /// The indexes of a collection, as they are stored.
     pub(super) async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadError> {
         let command = data.reading(doc! { "listIndexes": &data.name.coll });
         let listed = self.listed(&data.name.db, &command).await;
-        listed.map_err(|e| self.fault(&format!("listIndexes of {}", data.name), &e))
+        listed.map_err(|e| self.error(&format!("listIndexes of {}", data.name), &e))
     }
 
     /// Runs a command, and retries it after temporary errors. Any other error of the server is a fault.
     pub(crate) async fn run(&self, db: &str, command: &Document) -> Result<Document, LoadError> {
         let what = command.keys().next().cloned().unwrap_or_default();
-        self.try_run(db, command).await.map_err(|e| self.fault(&what, &e))
+        self.try_run(db, command).await.map_err(|e| self.error(&what, &e))
     }
 
     /// As [`Target::run`], but returns the error for the caller to judge.
@@ -376,14 +376,14 @@ impl Target {
             Some(code) => code::OF_DEFINITIONS.contains(&code),
             None => is_unreadable(error),
         };
-        match self.fault(what, error) {
+        match self.error(what, error) {
             LoadError::Refused { what, detail } if is_about_it => LoadError::Definition { what, detail },
             other => other,
         }
     }
 
     /// The error of a request, for users.
-    pub fn fault(&self, what: &str, error: &Error) -> LoadError {
+    pub fn error(&self, what: &str, error: &Error) -> LoadError {
         let detail = error.get_custom::<String>().cloned();
         let detail = detail.unwrap_or_else(|| message::plain(&error.to_string()));
         match error_code(error) {
@@ -576,7 +576,7 @@ mod tests {
     #[tokio::test]
     async fn a_majority_that_does_not_confirm_passes_like_a_target_that_is_away() {
         let target = Target::new("mongodb://ann:hidden@h1:1/", 1).await.unwrap();
-        let fault = target.fault("documents of a.b", &Error::custom(no_majority("waiting")));
+        let fault = target.error("documents of a.b", &Error::custom(no_majority("waiting")));
         assert!(matches!(fault, LoadError::Unreachable { .. }), "{fault}");
         let message = fault.to_string();
         assert!(

@@ -99,7 +99,7 @@ impl Backup {
 
     async fn part(&self, until: Ts, prepared: Prepared, extent: Extent) -> Result<PointInTimeData, MaterializeError> {
         let scratch: Arc<dyn Blocks> = Arc::new(MemoryBlocks::new());
-        let instant = Instant {
+        let instant = PointInTime {
             image: self.image.clone(),
             oplog: Some(&self.oplog),
             until,

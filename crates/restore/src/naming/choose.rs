@@ -265,7 +265,7 @@ fn offered(
 /// The kind of a stored collection; `None` if it is not restored.
 fn role(collection: &PointInTimeCollection) -> Option<Kind> {
     let Namespace { db, coll } = &collection.namespace;
-    if !collection.namespace.is_kept() || collection.namespace.is_internal() || collection.is_temporary() {
+    if !collection.namespace.is_backed_up() || collection.namespace.is_internal() || collection.is_temporary() {
         return None;
     }
     if is_time_series(&collection.options) {

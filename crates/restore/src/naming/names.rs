@@ -39,6 +39,6 @@ impl Namespaces {
             Namespaces::OfUsers => is_users(namespace),
             Namespaces::All => true,
         };
-        is_named && namespace.is_kept()
+        is_named && namespace.is_backed_up()
     }
 }

@@ -92,7 +92,7 @@ impl Plan {
     }
 
     /// Whether the image alone gives the instant, without any oplog.
-    pub fn is_whole_image(&self) -> bool {
+    pub fn needs_no_oplog(&self) -> bool {
         self.until == self.base.at.ts
     }
 }

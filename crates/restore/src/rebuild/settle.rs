@@ -25,7 +25,7 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadEr
         Ok(reply) => reply.get("operationTime").cloned(),
         // Early releases of 7.0 lack the parameter, and an older feature compatibility version switches it off.
         Err(e) if matches!(error_code(&e), Some(code::NO_SUCH_KEY | code::BAD_VALUE)) => return Ok(()),
-        Err(e) => return Err(new.config.fault("getClusterParameter", &e)),
+        Err(e) => return Err(new.config.error("getClusterParameter", &e)),
     };
     let row = doc! { "clusterParameterTime": now, "hasTwoOrMoreShards": true };
     let update = doc! { "q": { "_id": CARDINALITY }, "u": row, "upsert": true };
@@ -46,7 +46,7 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadEr
 pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Result<(), LoadError> {
     let find = doc! { "find": "collections", "projection": { "lastmodEpoch": 1, "timestamp": 1 }, "maxTimeMS": 0 };
     let rows = config.listed("config", &find).await;
-    for row in rows.map_err(|e| config.fault("find in config.collections", &e))? {
+    for row in rows.map_err(|e| config.error("find in config.collections", &e))? {
         let name = row.get_str("_id").ok().and_then(Namespace::parse);
         let Some(name) = name.filter(|name| name.db != "config") else {
             continue;
@@ -61,7 +61,7 @@ pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Resu
             if let Err(e) = reply
                 && error_code(&e) != Some(code::STALE_CONFIG)
             {
-                return Err(shard.fault(&format!("find in {name}"), &e));
+                return Err(shard.error(&format!("find in {name}"), &e));
             }
         }
     }

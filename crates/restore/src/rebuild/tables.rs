@@ -99,7 +99,7 @@ async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Resu
     let command =
         batch::insert(&DataCollection::ordinary(namespace.clone()), documents).map_err(|e| refused(e.to_string()))?;
     let sent = to.run_raw(&namespace.db, &command).await;
-    let (reply, _) = sent.map_err(|e| to.fault(&format!("documents of {namespace}"), &e))?;
+    let (reply, _) = sent.map_err(|e| to.error(&format!("documents of {namespace}"), &e))?;
     duplicates(&reply, true).map(drop).map_err(refused)
 }
 

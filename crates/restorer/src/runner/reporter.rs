@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::command::RestoreProgress;
-use headwater_cluster::restores::{end_time, kept_remarks};
+use headwater_cluster::restores::{end_time, stored_warnings};
 use headwater_cluster::{Command, Restore, RestoreState};
 use headwater_node::submit::submit;
 use headwater_protocol::error::RequestError;
@@ -15,7 +15,7 @@ use headwater_restore::skipping::Skipped;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::{cursors, kept_lists};
+use crate::{cursors, stored_lists};
 
 /// How often progress is reported between changes of stage.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -83,7 +83,7 @@ impl ProgressReporter {
         progress.ended_ms = end_time(&self.set.ctx.control.state(), self.set.ctx.host.clock.now_ms());
         let left_out = [self.lost(), loaded.left_out.clone()].concat();
         (progress.left_out, progress.remarks) =
-            kept_lists(self.set.ctx.control.state().level, &left_out, &loaded.remarks);
+            stored_lists(self.set.ctx.control.state().level, &left_out, &loaded.remarks);
         if state == RestoreState::Finished {
             progress.step = "finished".to_owned();
             progress.cursor_json.clear();
@@ -153,7 +153,7 @@ impl ProgressReporter {
 impl Observer for ProgressReporter {
     async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
         // The cursor may have passed a lost range, which no later attempt would meet.
-        let (lost, _) = kept_remarks(&self.lost(), &[]);
+        let (lost, _) = stored_warnings(&self.lost(), &[]);
         if self.lock().progress.left_out != lost {
             self.lock().progress.left_out = lost;
             self.submit().await.map_err(|refusal| refusal.message)?;

@@ -23,7 +23,7 @@ const REJECTION_SHOWN_FOR: Duration = Duration::from_secs(2 * REJECTED_DELETION_
 
 /// What keeps a store from taking backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StoreTrouble {
+pub enum StoreProblem {
     /// It has no space.
     Full,
     /// It does not answer, or only with this error.
@@ -44,16 +44,16 @@ pub struct StoreHealth {
 
 impl StoreHealth {
     /// The worst trouble, and for how long it has lasted.
-    pub fn trouble(&self) -> Option<(Duration, StoreTrouble)> {
+    pub fn problem(&self) -> Option<(Duration, StoreProblem)> {
         let failed = self.failed_sync.get();
-        let failed = failed.map(|(at, error)| (at.elapsed(), StoreTrouble::NotDurable(error.clone())));
+        let failed = failed.map(|(at, error)| (at.elapsed(), StoreProblem::NotDurable(error.clone())));
         let silent = || {
             self.answers
                 .lock()
                 .silence()
-                .map(|(span, error)| (span, StoreTrouble::Silent(error)))
+                .map(|(span, error)| (span, StoreProblem::Silent(error)))
         };
-        let full = || self.space.full_for().map(|span| (span, StoreTrouble::Full));
+        let full = || self.space.full_for().map(|span| (span, StoreProblem::Full));
         failed.or_else(full).or_else(silent)
     }
 

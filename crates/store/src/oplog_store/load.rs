@@ -260,7 +260,7 @@ impl OplogStore {
     }
 
     /// Fails if the oplog has a [broken end](Self::broken_end).
-    pub fn require_whole_end(&self) -> Result<(), StoreError> {
+    pub fn require_intact_end(&self) -> Result<(), StoreError> {
         match self.range().zip(self.broken_end()) {
             Some(((_, tip), detail)) => Err(self.broken(tip, detail)),
             None => Ok(()),

@@ -34,7 +34,7 @@ pub struct RepairPlan {
 
 impl RepairPlan {
     /// Whether nothing is lost.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.lost.is_empty()
     }
 }

@@ -246,7 +246,7 @@ async fn blocks_in_memory_or_intact_are_written_again_and_the_damaged_pack_is_de
                 .is_sound()
         );
         let plan = repository.blocks().plan_repair(&pack).await.unwrap();
-        assert_eq!((plan.in_memory.len(), plan.is_whole()), (in_memory, true), "{plan:?}");
+        assert_eq!((plan.in_memory.len(), plan.is_intact()), (in_memory, true), "{plan:?}");
         assert_eq!(repository.blocks().repair(&plan).await.unwrap().len(), 0);
         assert!(objects.contents().contains_key(&pack), "the pack is not condemned yet");
         let condemned = std::slice::from_ref(&pack);
@@ -285,7 +285,7 @@ async fn a_block_without_a_copy_stays_lost_until_it_is_put_again() {
     blocks.flush().await.unwrap();
     assert_eq!(blocks.get(lost[0]).await.unwrap(), wanted.blocks[&lost[0]]);
     let plan = blocks.plan_repair(&pack).await.unwrap();
-    assert!(plan.is_whole() && !plan.in_place.is_empty());
+    assert!(plan.is_intact() && !plan.in_place.is_empty());
     blocks.repair(&plan).await.unwrap();
     blocks.remove_condemned(&[pack]).await.unwrap();
     assert_eq!(faults(&objects).await, Vec::<String>::new());
@@ -369,7 +369,7 @@ async fn a_pack_that_a_groom_could_not_empty_is_repaired_from_its_memory() {
     assert_eq!(blocks.take_read_errors().len(), 1, "the check is notified");
     drop(live_bytes);
     let plan = blocks.plan_repair(&pack).await.unwrap();
-    assert!(plan.is_whole(), "{plan:?}");
+    assert!(plan.is_intact(), "{plan:?}");
     assert!(blocks.repair(&plan).await.unwrap().is_empty());
     blocks.remove_condemned(&[pack]).await.unwrap();
     let again = open(&objects, 3).await;

@@ -59,7 +59,7 @@ impl Open {
     ) -> Outcome {
         let (reserved, address) = listen(self.listen).await?;
         let source = Named::or_only(client, self.source.clone()).await?;
-        let at: At = snapshot_id::of_instant(client, &source.deployment, self.at.clone()).await?;
+        let at: At = snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?;
         let request = RestoreRequest {
             replica_set: source.member.clone(),
             include: self.ns.clone(),

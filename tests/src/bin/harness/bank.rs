@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use headwater_tests::bank::{self, Plan};
 
 pub async fn run(arguments: &[String]) -> Result<()> {
-    let [minutes, shards, every, instants, seed, kills] = arguments else {
+    let [minutes, shards, every, points_in_time, seed, kills] = arguments else {
         anyhow::bail!("MINUTES SHARDS SECONDS INSTANTS SEED KILLS; better: `cargo xtask bank --help`");
     };
     let plan = Plan {
@@ -14,7 +14,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
         shards: shards.parse().context("shards")?,
         kills: kills.parse().context("kills: true or false")?,
         every: Duration::from_secs(every.parse().context("seconds")?),
-        instants: instants.parse().context("instants")?,
+        points_in_time: points_in_time.parse().context("instants")?,
         seed: seed.parse().context("a seed")?,
     };
     let mut report = bank::run(plan).await?;

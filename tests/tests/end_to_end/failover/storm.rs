@@ -17,7 +17,7 @@ const FAULTS: usize = 12;
 
 async fn a_storm_is_weathered(seed: u64) -> Result<()> {
     let faults: usize = std::env::var("HEADWATER_FAULTS").map_or(Ok(FAULTS), |text| text.parse())?;
-    let instants = if faults > FAULTS { 10 } else { 2 };
+    let points_in_time = if faults > FAULTS { 10 } else { 2 };
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;
     let workload = Workload::start(&source, WorkloadSpec::seeded(seed).rate(60)).await?;
@@ -47,7 +47,8 @@ async fn a_storm_is_weathered(seed: u64) -> Result<()> {
     workload.reach(done + 100).await?;
     workload.stop().await?;
     trio.comes_back(&env, &source).await?;
-    trio.instants_come_back(&env, &source, &mut random, instants).await
+    trio.instants_come_back(&env, &source, &mut random, points_in_time)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -221,11 +221,11 @@ const KINDS: [&str; 9] = [
 async fn restorable(
     env: &TestEnvironment,
     headwater: &Headwater,
-    instants: &[(String, Shop)],
+    points_in_time: &[(String, Shop)],
     options: &[&str],
 ) -> Result<BTreeSet<(usize, (String, i32))>> {
     let mut restored = BTreeSet::new();
-    for (number, (at, shop)) in instants.iter().enumerate() {
+    for (number, (at, shop)) in points_in_time.iter().enumerate() {
         let (ended, found) = dumped(env, headwater, &[&["--at", at, "--skip-damaged"], options].concat()).await?;
         let is_right = match ended.code {
             0 => found == *shop,
@@ -260,9 +260,9 @@ async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> R
     let source = shop::source(&env).await?;
     let mut headwater = env.headwater()?;
     protect(&mut headwater, &source, &[]).await?;
-    let mut instants = Vec::new();
+    let mut points_in_time = Vec::new();
     for is_last in [false, false, true] {
-        instants.push((change(&headwater, &source).await?, held(&source).await?));
+        points_in_time.push((change(&headwater, &source).await?, held(&source).await?));
         if !is_last {
             headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
         }
@@ -300,12 +300,12 @@ async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> R
                 false => flip(object, |len| place % len)?,
             }
         }
-        restorable(&env, &headwater, &instants, &["--store", &store]).await?;
+        restorable(&env, &headwater, &points_in_time, &["--store", &store]).await?;
         headwater.start_daemon().await?;
-        let before = restorable(&env, &headwater, &instants, &[]).await?;
+        let before = restorable(&env, &headwater, &points_in_time, &[]).await?;
         let verified = headwater.run(["verify", "data", "default", "--full"]).await?;
         ensure!([0, 10].contains(&verified.code), "{verified:?}");
-        let after = restorable(&env, &headwater, &instants, &[]).await?;
+        let after = restorable(&env, &headwater, &points_in_time, &[]).await?;
         eprintln!(
             "seed {seed}: {} documents before the verification, {} after it",
             before.len(),

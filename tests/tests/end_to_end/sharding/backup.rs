@@ -172,7 +172,7 @@ async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move(
     let (business, cluster) = (Business::default(), Shared::new(cluster));
     let observe = async {
         let mut checkpoints = Vec::new();
-        let mut instants = Vec::new();
+        let mut points_in_time = Vec::new();
         let mut router = cluster.router().await?;
         for _ in 0..4 {
             let before = business.transfers();
@@ -197,15 +197,15 @@ async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move(
             checkpoints.push((id, sound(&mut router, bank, at).await?));
             for _ in 0..3 {
                 let at = router.level().await?;
-                instants.push(sound(&mut router, bank, at).await?);
+                points_in_time.push(sound(&mut router, bank, at).await?);
             }
         }
         business.close();
-        anyhow::Ok((checkpoints, instants))
+        anyhow::Ok((checkpoints, points_in_time))
     };
     let workers = futures::future::try_join_all((0..4).map(|seed| business.transfer(&cluster, bank, seed)));
     let moving = business.move_chunks(&cluster, bank, 5);
-    let ((checkpoints, instants), _, ()) = futures::future::try_join3(observe, workers, moving).await?;
+    let ((checkpoints, points_in_time), _, ()) = futures::future::try_join3(observe, workers, moving).await?;
     eprintln!("{} transfers, {} moves", business.transfers(), business.moves());
 
     until_stored(&headwater, cluster.router().await?.level().await?).await?;
@@ -219,10 +219,10 @@ async fn checkpoints_and_any_cluster_time_are_exact_while_money_and_chunks_move(
         )
         .await?;
     }
-    for (number, truth) in instants.iter().enumerate() {
+    for (number, truth) in points_in_time.iter().enumerate() {
         is_restored(truth, &headwater, &target, &instant(truth.at), &format!("i{number}")).await?;
     }
-    let last = instants.last().context("no instant")?;
+    let last = points_in_time.last().context("no instant")?;
     the_store_alone_gives_the_same(&env, &headwater, &instant(last.at)).await?;
     members_are_checked_by_hand(&headwater).await
 }

@@ -130,7 +130,7 @@ async fn whatever_is_restored_of_a_busy_cluster_is_exact_while_daemons_agents_an
         shards: 2,
         kills: true,
         every: Duration::from_secs(10),
-        instants: 6,
+        points_in_time: 6,
         seed: 11,
     };
     println!("{}", bank::run(plan).await?.text());

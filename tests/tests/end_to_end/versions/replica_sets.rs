@@ -37,7 +37,7 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
     ] {
         run(&client, "shop", command).await?;
     }
-    let mut instants = vec![(stored(&headwater, &source).await?, shown(&client, &NAMES).await?)];
+    let mut points_in_time = vec![(stored(&headwater, &source).await?, shown(&client, &NAMES).await?)];
     for (first, release) in [(100, "8.0"), (200, "8.3")] {
         source.member_mut(0).spec_mut().release = release.to_owned();
         source.restart_member(0).await?;
@@ -53,15 +53,15 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
         let orders = client.database("shop").collection::<Document>("orders");
         orders.insert_many((0..1200).map(|a| doc! { "a": a })).await?;
         orders.delete_many(doc! { "a": { "$gt": 20 } }).await?;
-        instants.push((stored(&headwater, &source).await?, shown(&client, &NAMES).await?));
+        points_in_time.push((stored(&headwater, &source).await?, shown(&client, &NAMES).await?));
         equals_source(&headwater).await?;
     }
     let newest = env.replica_set(single("8.3")).await?;
-    for (at, wanted) in &instants {
+    for (at, wanted) in &points_in_time {
         restore(&headwater, at, &newest.uri(), &[]).await?;
         assert_eq!(&shown(newest.client(), &NAMES).await?, wanted, "at {at}");
     }
-    let (oldest, (at, wanted)) = (env.replica_set(single("7.0")).await?, &instants[2]);
+    let (oldest, (at, wanted)) = (env.replica_set(single("7.0")).await?, &points_in_time[2]);
     let flags = ["--allow-older-target", "--ns-exclude", "shop.series"];
     let refused = try_restore(&headwater, at, &oldest.uri(), &flags[..1]).await?;
     ensure!(

@@ -174,7 +174,7 @@ fn a_transaction_belongs_to_the_cluster_time_at_which_it_commits_wherever_its_co
             transaction(3, gone),
         ),
     ];
-    let mut outlook = fixture.head.outlook(until);
+    let mut outlook = fixture.head.lookahead(until);
     assert_eq!(outlook.undecided_from(), Some(at(within).ts));
     for (entry, (left, from)) in later.iter().zip([(2, Some(beyond)), (1, Some(gone)), (0, None)]) {
         outlook.observe(entry).unwrap();

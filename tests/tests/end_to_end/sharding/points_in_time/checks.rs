@@ -57,7 +57,7 @@ impl Checks<'_> {
         for (at, kind) in self
             .truth
             .oplogs
-            .instants
+            .points_in_time
             .iter()
             .filter(|(at, _)| self.is_restorable(**at))
         {
@@ -129,7 +129,7 @@ impl Checks<'_> {
     }
 
     /// Compares instants of all kinds, and returns how many of each.
-    pub async fn instants(&self, rng: &mut StdRng) -> Result<BTreeMap<&'static str, usize>> {
+    pub async fn points_in_time(&self, rng: &mut StdRng) -> Result<BTreeMap<&'static str, usize>> {
         let chosen = [self.of_oplogs(rng), self.of_users(rng).await?].concat();
         let compared = stream::iter(&chosen)
             .map(|(at, kind)| async move { self.compare(at).await.with_context(|| format!("{kind} {at}")) });
@@ -184,7 +184,7 @@ impl Checks<'_> {
         let mut cases = self.truth.windows.iter().filter(|window| !window.is_preparation);
         let case = cases.find(|window| window.command.contains_key(command) && window.begin >= self.since);
         let case = case.with_context(|| format!("no {command}"))?;
-        let steps = self.truth.oplogs.instants.range(case.begin..case.end);
+        let steps = self.truth.oplogs.points_in_time.range(case.begin..case.end);
         let mut last_row = None;
         for (at, kind) in steps.rev().filter(|(_, kind)| KINDS[..2].contains(kind)) {
             if self.compare(&instant(*at)).await?.1.contains(&Side::Before) {

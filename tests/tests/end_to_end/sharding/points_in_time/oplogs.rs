@@ -26,7 +26,7 @@ pub struct Oplogs {
     /// When collections were created.
     pub creates: Vec<(Timestamp, String)>,
     /// Instants, each with its kind.
-    pub instants: BTreeMap<Timestamp, &'static str>,
+    pub points_in_time: BTreeMap<Timestamp, &'static str>,
 }
 
 impl Oplogs {
@@ -49,7 +49,7 @@ impl Oplogs {
         let transaction = format!("{:?} {:?}", entry.get("lsid"), entry.get("txnNumber"));
         let commit = body.get_timestamp("commitTimestamp").ok();
         if body.contains_key("prepare") || commit.is_some() {
-            self.instants
+            self.points_in_time
                 .extend([at].into_iter().chain(commit).map(|at| (at, "transaction")));
         }
         open.entry(transaction.clone()).or_default().push(entry);
@@ -98,7 +98,7 @@ impl Oplogs {
             _ => "other entry",
         };
         // A transaction of the config servers changes rows and chunks together.
-        let known = self.instants.entry(at).or_insert(kind);
+        let known = self.points_in_time.entry(at).or_insert(kind);
         if kind == "row" || *known == "other entry" {
             *known = kind;
         }

@@ -122,7 +122,7 @@ impl Run {
             since,
             gaps,
         };
-        let counts = checks.instants(&mut rng).await?;
+        let counts = checks.points_in_time(&mut rng).await?;
         headwater.json(&["deployment", "stop", "shop"]).await?;
         drop(cluster);
         checks

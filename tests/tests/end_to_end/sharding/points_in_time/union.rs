@@ -149,8 +149,8 @@ async fn a_rename_that_waits_is_whole_and_a_part_that_vanishes_is_an_error() -> 
             .stderr
             .split_once("nearest complete points in time are")
             .with_context(|| format!("{ended:?}"))?;
-        let instants = nearest.split(['(', ')']).skip(1).step_by(2);
-        for (at, wanted) in instants.zip([&[("d.plain", 3), ("d.target", 100)][..], &[("d.plain", 3)]]) {
+        let points_in_time = nearest.split(['(', ')']).skip(1).step_by(2);
+        for (at, wanted) in points_in_time.zip([&[("d.plain", 3), ("d.target", 100)][..], &[("d.plain", 3)]]) {
             let (_, data) = restored(&env, &headwater, "shop", at).await?;
             ensure!(counts(&data) == wanted, "{at}: {:?}", counts(&data));
         }
@@ -189,7 +189,7 @@ async fn a_time_series_has_all_its_buckets_at_every_step_of_its_drop() -> Result
     stored(&headwater, &mut router).await?;
 
     let mut found = Vec::new();
-    let steps = Oplogs::read(&cluster).await?.instants;
+    let steps = Oplogs::read(&cluster).await?.points_in_time;
     for (at, _) in steps.range(begin..).filter(|(_, kind)| **kind != "other entry") {
         let folder = env.new_folder("dump")?;
         let restore = [

@@ -39,7 +39,7 @@ struct Seen {
 
 /// What this node has seen of the others.
 #[derive(Debug, Default)]
-pub struct Sightings {
+pub struct Heartbeats {
     nodes: BTreeMap<NodeId, Seen>,
     beat: Option<Instant>,
     /// When the last pause of this process began and ended.
@@ -50,7 +50,7 @@ pub struct Sightings {
 /// process was paused, so the others are not blamed for the silence.
 const STOOD_STILL_MS: u64 = 1_000;
 
-impl Sightings {
+impl Heartbeats {
     /// Records that this process runs, and which nodes there are. After a pause it cannot know whether they were silent
     /// meanwhile. A new node counts as having answered now.
     pub fn on_tick(&mut self, nodes: impl Iterator<Item = NodeId>) {
@@ -228,10 +228,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_counts_only_if_a_majority_sees_it_now() {
-        let (mut sights, [own, other, lost]) = (Sightings::default(), [1, 2, 3].map(NodeId));
+        let (mut sights, [own, other, lost]) = (Heartbeats::default(), [1, 2, 3].map(NodeId));
         let among =
-            |sights: &Sightings, voters: u64| sights.refused_majority(lost, own, &(1..=voters).map(NodeId).collect());
-        let answer = async |sights: &mut Sightings, node: NodeId, json: &str| {
+            |sights: &Heartbeats, voters: u64| sights.refused_majority(lost, own, &(1..=voters).map(NodeId).collect());
+        let answer = async |sights: &mut Heartbeats, node: NodeId, json: &str| {
             tokio::time::advance(Duration::from_millis(250)).await;
             sights.ping_answered(node, &pong(json), 2000);
         };
@@ -261,8 +261,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silence_grows_and_a_pause_ends_steadiness() {
-        let (mut sights, node) = (Sightings::default(), NodeId(1));
-        let health = |sights: &Sightings| {
+        let (mut sights, node) = (Heartbeats::default(), NodeId(1));
+        let health = |sights: &Heartbeats| {
             let health = sights.of(node);
             (health.silent_ms, health.steady_ms, health.leaving)
         };
@@ -285,7 +285,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_process_that_stood_still_does_not_blame_the_others() {
-        let (mut sights, node) = (Sightings::default(), NodeId(1));
+        let (mut sights, node) = (Heartbeats::default(), NodeId(1));
         sights.on_tick([node].into_iter());
         assert_eq!(sights.of(node).silent_ms, 0);
         for _ in 0..12 {

@@ -59,7 +59,7 @@ pub(super) async fn check_new_cluster(
         return Err(RequestError::new(RequestErrorKind::Conflict, why));
     }
     let (filter, mut all) = (catalog.config.filter(), catalog.collections.iter());
-    match all.find(|(name, one)| one.definition.is_partial && name.is_kept() && filter.includes(name)) {
+    match all.find(|(name, one)| one.definition.is_partial && name.is_backed_up() && filter.includes(name)) {
         Some((name, _)) => Err(refused(format!("the new cluster would lack {name}: {UNCOPIED}"))),
         None => Ok(()),
     }

@@ -1,7 +1,7 @@
 //! Asks the agent how far a majority has confirmed the source's oplog. In memory only.
 
 use headwater_model::{Epoch, Ts};
-use headwater_protocol::agent::{LookOrder, Looked, PollRequest};
+use headwater_protocol::agent::{PollRequest, ProbeOrder, ProbeResult};
 use parking_lot::Mutex;
 
 /// A report of an agent counts as a look if the source had answered within this time before it.
@@ -9,20 +9,20 @@ const FRESH_MS: u64 = 1000;
 
 /// The open question to the agent, and its last answer.
 #[derive(Debug, Default)]
-pub struct Looks(Mutex<Inner>);
+pub struct Probes(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    asked: LookOrder,
+    asked: ProbeOrder,
     /// The number of the last order that a reply has carried.
     handed_out: u64,
-    answered: Looked,
+    answered: ProbeResult,
 }
 
-impl Looks {
+impl Probes {
     /// The numbers begin with the epoch, so that an answer to a former owner matches no order of this one.
-    pub fn of(epoch: Epoch) -> Looks {
-        let looks = Looks::default();
+    pub fn of(epoch: Epoch) -> Probes {
+        let looks = Probes::default();
         let mut inner = looks.0.lock();
         (inner.asked.number, inner.answered.number) = (epoch.0 << 32, epoch.0 << 32);
         drop(inner);
@@ -32,7 +32,7 @@ impl Looks {
     /// Orders a look, and returns its number.
     pub fn ask(&self, at_least: Ts) -> u64 {
         let asked = &mut self.0.lock().asked;
-        *asked = LookOrder {
+        *asked = ProbeOrder {
             number: asked.number + 1,
             at_least: asked.at_least.max(at_least),
         };
@@ -40,15 +40,15 @@ impl Looks {
     }
 
     /// The answer to this order or to a later one.
-    pub fn answer(&self, number: u64) -> Option<Looked> {
+    pub fn answer(&self, number: u64) -> Option<ProbeResult> {
         Some(self.0.lock().answered).filter(|answered| answered.number >= number)
     }
 
     /// Takes the answer in a report, and returns the order for the reply to it.
-    pub fn exchange(&self, report: &PollRequest) -> Option<LookOrder> {
+    pub fn exchange(&self, report: &PollRequest) -> Option<ProbeOrder> {
         let mut inner = self.0.lock();
         // An agent before release 0.3.0 reads the position before each report, and so after the last reply.
-        let looked = report.looked.unwrap_or(Looked {
+        let looked = report.looked.unwrap_or(ProbeResult {
             number: inner.handed_out,
             confirmed: report
                 .source_last
@@ -70,7 +70,7 @@ mod tests {
 
     use super::*;
 
-    fn report(at: u64, looked: Option<Looked>) -> PollRequest {
+    fn report(at: u64, looked: Option<ProbeResult>) -> PollRequest {
         let source_last = Optime::new(Ts(at), 1);
         let report =
             serde_json::json!({ "agent": "a", "incarnation": 1, "source_last": source_last, "looked": looked });
@@ -79,10 +79,10 @@ mod tests {
 
     #[test]
     fn only_what_was_read_after_the_question_answers_it() {
-        let looks = Looks::of(Epoch(3));
+        let looks = Probes::of(Epoch(3));
         let number = looks.ask(Ts::ZERO);
         let looked = |number| {
-            Some(Looked {
+            Some(ProbeResult {
                 number,
                 confirmed: Some(Ts(7)),
             })
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn an_older_agent_answers_by_its_second_report() {
-        let looks = Looks::of(Epoch(3));
+        let looks = Probes::of(Epoch(3));
         let number = looks.ask(Ts::ZERO);
         looks.exchange(&report(5, None));
         assert_eq!(looks.answer(number), None);

@@ -25,7 +25,7 @@ pub(crate) enum Subject {
 }
 
 /// A failure that no success has followed.
-struct Trouble {
+struct OpenFailure {
     since: Instant,
     /// Only a finished step ends it, since the work gets as far as its cause every time.
     is_blocked: bool,
@@ -33,7 +33,7 @@ struct Trouble {
     restarts: usize,
 }
 
-struct Standing {
+struct SlotState {
     state: ActorState,
     /// Since when the actor has had this state.
     since: Instant,
@@ -41,13 +41,13 @@ struct Standing {
     heard: Instant,
     restarts: u64,
     last_error: Option<(i64, String)>,
-    trouble: Option<Trouble>,
+    trouble: Option<OpenFailure>,
     /// Since when it has made no progress, if it was ended for that. Only progress clears this, and no restart.
     stalled: Option<Instant>,
 }
 
 /// The place of one actor.
-pub struct Place {
+pub struct ActorSlot {
     pub(super) name: &'static str,
     pub(super) subject: Subject,
     pub(super) host: Host,
@@ -55,21 +55,27 @@ pub struct Place {
     /// Every place of the tree has one reference, so their count is the number of actors.
     of_node: Arc<Metrics>,
     pub(super) role: Role,
-    standing: Mutex<Standing>,
+    status: Mutex<SlotState>,
     /// Why the last step failed, until the actor has ended.
     pub(super) fault: Mutex<Option<WorkError>>,
-    children: Mutex<Vec<Weak<Place>>>,
+    children: Mutex<Vec<Weak<ActorSlot>>>,
 }
 
-impl Place {
+impl ActorSlot {
     /// The place of the root.
-    pub(crate) fn new(host: &Host, metrics: &Metrics, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
-        Place::in_tree(host, Arc::new(metrics.clone()), name, role, subject)
+    pub(crate) fn new(
+        host: &Host,
+        metrics: &Metrics,
+        name: &'static str,
+        role: Role,
+        subject: Subject,
+    ) -> Arc<ActorSlot> {
+        ActorSlot::in_tree(host, Arc::new(metrics.clone()), name, role, subject)
     }
 
-    fn in_tree(host: &Host, metrics: Arc<Metrics>, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
+    fn in_tree(host: &Host, metrics: Arc<Metrics>, name: &'static str, role: Role, subject: Subject) -> Arc<ActorSlot> {
         let now = Instant::now();
-        let standing = Standing {
+        let status = SlotState {
             state: ActorState::Starting,
             since: now,
             heard: now,
@@ -78,22 +84,22 @@ impl Place {
             trouble: None,
             stalled: None,
         };
-        Arc::new(Place {
+        Arc::new(ActorSlot {
             name,
             subject,
             host: host.clone(),
             metrics: metrics.of_actor(name),
             of_node: metrics,
             role,
-            standing: Mutex::new(standing),
+            status: Mutex::new(status),
             fault: Mutex::default(),
             children: Mutex::default(),
         })
     }
 
     /// A new place below this one. It leaves the tree when it is dropped.
-    pub(super) fn add_child(&self, name: &'static str, role: Role, subject: Subject) -> Arc<Place> {
-        let child = Place::in_tree(&self.host, self.of_node.clone(), name, role, subject);
+    pub(super) fn add_child(&self, name: &'static str, role: Role, subject: Subject) -> Arc<ActorSlot> {
+        let child = ActorSlot::in_tree(&self.host, self.of_node.clone(), name, role, subject);
         let mut children = self.children.lock();
         children.retain(|child| child.strong_count() > 0);
         children.push(Arc::downgrade(&child));
@@ -106,23 +112,23 @@ impl Place {
     }
 
     pub(super) fn enter(&self, state: ActorState) {
-        let (mut standing, now) = (self.standing.lock(), Instant::now());
-        if standing.state == ActorState::Restarting {
-            standing.restarts += 1;
+        let (mut status, now) = (self.status.lock(), Instant::now());
+        if status.state == ActorState::Restarting {
+            status.restarts += 1;
             self.metrics.restarts.inc();
         }
-        (standing.state, standing.since, standing.heard) = (state, now, now);
+        (status.state, status.since, status.heard) = (state, now, now);
     }
 
     /// Records that its thread still runs the actor.
     pub(super) fn beat(&self) {
-        self.standing.lock().heard = Instant::now();
+        self.status.lock().heard = Instant::now();
     }
 
     /// Records that the actor has made no progress for so long.
     pub(super) fn stalled(&self, span: Duration) {
         let now = Instant::now();
-        self.standing
+        self.status
             .lock()
             .stalled
             .get_or_insert(now.checked_sub(span).unwrap_or(now));
@@ -131,13 +137,11 @@ impl Place {
     /// Records a failure, with the fault if it ends the actor. Returns whether it is another one than the present trouble.
     pub(super) fn failed(&self, error: &str, fault: Option<&WorkError>) -> bool {
         self.metrics.failures.inc();
-        let mut standing = self.standing.lock();
-        let before = standing.trouble.take();
-        let former = standing
-            .last_error
-            .replace((self.host.clock.now_ms(), error.to_owned()));
-        standing.stalled.take_if(|_| fault.is_none());
-        standing.trouble = Some(Trouble {
+        let mut status = self.status.lock();
+        let before = status.trouble.take();
+        let former = status.last_error.replace((self.host.clock.now_ms(), error.to_owned()));
+        status.stalled.take_if(|_| fault.is_none());
+        status.trouble = Some(OpenFailure {
             since: before.as_ref().map_or_else(Instant::now, |trouble| trouble.since),
             is_blocked: matches!(fault, Some(WorkError::Blocked(_))),
             restarts: fault.map_or(0, |_| 1 + before.as_ref().map_or(0, |trouble| trouble.restarts)),
@@ -147,47 +151,47 @@ impl Place {
 
     /// Ends the trouble, because the work is finished.
     pub(super) fn succeeded(&self) {
-        let mut standing = self.standing.lock();
-        (standing.trouble, standing.stalled) = (None, None);
+        let mut status = self.status.lock();
+        (status.trouble, status.stalled) = (None, None);
     }
 
     /// Ends the trouble, because unfinished work has achieved something.
     pub(super) fn progressed(&self) {
-        let mut standing = self.standing.lock();
-        standing.stalled = None;
-        standing.trouble.take_if(|trouble| !trouble.is_blocked);
+        let mut status = self.status.lock();
+        status.stalled = None;
+        status.trouble.take_if(|trouble| !trouble.is_blocked);
     }
 
     /// Whether the actor has failed, and not succeeded since.
-    pub(crate) fn has_trouble(&self) -> bool {
-        self.standing.lock().trouble.is_some()
+    pub(crate) fn is_failing(&self) -> bool {
+        self.status.lock().trouble.is_some()
     }
 
     /// For how long the actor has been fenced.
     pub(crate) fn fenced_for(&self) -> Option<Duration> {
-        let standing = self.standing.lock();
-        (standing.state == ActorState::Fenced).then(|| standing.since.elapsed())
+        let status = self.status.lock();
+        (status.state == ActorState::Fenced).then(|| status.since.elapsed())
     }
 
     /// Since when the actor has been stalled, why, and whether a new process would help.
-    fn stall(&self, standing: &Standing) -> Option<(Instant, String, bool)> {
+    fn stall(&self, status: &SlotState) -> Option<(Instant, String, bool)> {
         let lasted = |since: Instant| readable::seconds(since.elapsed().as_secs());
-        if standing.state != ActorState::Fenced && standing.heard.elapsed() > SILENCE_MAX {
-            let text = format!("its thread has been stuck for {}", lasted(standing.heard));
-            return Some((standing.heard, text, true));
+        if status.state != ActorState::Fenced && status.heard.elapsed() > SILENCE_MAX {
+            let text = format!("its thread has been stuck for {}", lasted(status.heard));
+            return Some((status.heard, text, true));
         }
-        standing.stalled.map(|since| {
+        status.stalled.map(|since| {
             let text = format!("it has made no progress for {}", lasted(since));
             (since, text, self.role == Role::Vital)
         })
     }
 
     /// What keeps the actor from working, with its name, and since when.
-    pub(crate) fn trouble(&self) -> Option<(Instant, String)> {
-        let standing = self.standing.lock();
-        let failure = standing.trouble.as_ref().zip(standing.last_error.as_ref());
+    pub(crate) fn problem(&self) -> Option<(Instant, String)> {
+        let status = self.status.lock();
+        let failure = status.trouble.as_ref().zip(status.last_error.as_ref());
         let failure = failure.map(|(trouble, (_, error))| (trouble.since, error.clone()));
-        let stall = self.stall(&standing).map(|(since, text, _)| (since, text));
+        let stall = self.stall(&status).map(|(since, text, _)| (since, text));
         let (since, text) = failure.into_iter().chain(stall).min_by_key(|(since, _)| *since)?;
         Some((since, format!("{}: {text}", self.name)))
     }
@@ -199,25 +203,25 @@ impl Place {
             .into_iter()
             .filter(|child| matches!(child.subject, Subject::Node));
         let mut all: BTreeMap<_, _> = of_node.flat_map(|child| child.failing_auxiliaries()).collect();
-        let standing = self.standing.lock();
-        let restarts = standing.trouble.as_ref().map_or(0, |trouble| trouble.restarts);
+        let status = self.status.lock();
+        let restarts = status.trouble.as_ref().map_or(0, |trouble| trouble.restarts);
         if self.role == Role::Auxiliary
-            && (restarts >= FAILURES_MAX || standing.stalled.is_some())
-            && let Some((_, error)) = &standing.last_error
+            && (restarts >= FAILURES_MAX || status.stalled.is_some())
+            && let Some((_, error)) = &status.last_error
         {
             all.insert(self.name.to_owned(), redact::text(error));
         }
         all
     }
 
-    fn children(&self) -> Vec<Arc<Place>> {
+    fn children(&self) -> Vec<Arc<ActorSlot>> {
         self.children.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Fails if an actor at or below this place is stalled in a way that a new process would end. A store that does not
     /// answer is no such reason.
     pub fn check_live(&self) -> Result<(), String> {
-        if let Some((_, why, true)) = self.stall(&self.standing.lock()) {
+        if let Some((_, why, true)) = self.stall(&self.status.lock()) {
             return Err(format!("the actor \"{}\" is stalled: {why}", self.name));
         }
         self.children().iter().try_for_each(|child| child.check_live())
@@ -239,12 +243,12 @@ impl Place {
         if only.zip(deployment.as_ref()).is_some_and(|(only, own)| only != own) {
             return;
         }
-        let standing = self.standing.lock();
-        let (state, error) = match (self.stall(&standing), standing.state) {
+        let status = self.status.lock();
+        let (state, error) = match (self.stall(&status), status.state) {
             (Some((_, why, _)), _) => (ActorState::Stalled, Some((self.host.clock.now_ms(), why))),
-            (None, state @ (ActorState::Restarting | ActorState::Fenced)) => (state, standing.last_error.clone()),
-            (None, _) if standing.trouble.is_some() => (ActorState::Failing, standing.last_error.clone()),
-            (None, state) => (state, standing.last_error.clone()),
+            (None, state @ (ActorState::Restarting | ActorState::Fenced)) => (state, status.last_error.clone()),
+            (None, _) if status.trouble.is_some() => (ActorState::Failing, status.last_error.clone()),
+            (None, state) => (state, status.last_error.clone()),
         };
         views.push(ActorView {
             name: self.name.to_owned(),
@@ -252,11 +256,11 @@ impl Place {
             deployment,
             replica_set,
             state,
-            restarts: standing.restarts,
+            restarts: status.restarts,
             last_error_at: error.as_ref().map(|(ms, _)| rfc3339(*ms)),
             last_error: error.map(|(_, text)| redact::text(&text)),
         });
-        drop(standing);
+        drop(status);
         self.children()
             .iter()
             .for_each(|child| child.add_views(depth + 1, only, views));

@@ -18,24 +18,24 @@ use super::{Runner, Supervised};
 const OFFER_EVERY: Duration = Duration::from_millis(50);
 
 /// The way to an actor. Cheap to clone.
-pub(crate) struct Link<A: Supervised> {
+pub(crate) struct ActorRef<A: Supervised> {
     address: Arc<Mutex<Option<Addr<Runner<A>>>>>,
     lanes: Arc<dyn Lanes>,
 }
 
-impl<A: Supervised> Clone for Link<A> {
+impl<A: Supervised> Clone for ActorRef<A> {
     fn clone(&self) -> Self {
-        Link {
+        ActorRef {
             address: self.address.clone(),
             lanes: self.lanes.clone(),
         }
     }
 }
 
-impl<A: Supervised> Link<A> {
+impl<A: Supervised> ActorRef<A> {
     /// A link to an actor that does not run yet.
     pub fn new(host: &Host) -> Self {
-        Link {
+        ActorRef {
             address: Arc::default(),
             lanes: host.lanes.clone(),
         }

@@ -17,7 +17,7 @@ pub struct BackupPosition {
 
 impl ReplicaSetContext {
     /// How far the backup is, and whether it goes on.
-    pub async fn standing(&self) -> Result<BackupPosition, RequestError> {
+    pub async fn progress(&self) -> Result<BackupPosition, RequestError> {
         let (_, record) = self.record()?;
         Ok(BackupPosition {
             tip: self.tip(record.incarnation).await?,

@@ -1,6 +1,6 @@
 //! The request of a restore, as the control state stores it.
 
-use headwater_cluster::restores::kept_remarks;
+use headwater_cluster::restores::stored_warnings;
 use headwater_cluster::{Level, Restore};
 use headwater_model::limits;
 use headwater_protocol::admin::{RestorePlanView, RestoreRequest};
@@ -84,11 +84,11 @@ fn few(list: &[String]) -> Vec<String> {
 }
 
 /// What an ended restore has left out, and its remarks, as the control state stores them.
-pub fn kept_lists(level: Level, left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
+pub fn stored_lists(level: Level, left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
     match level < Level::SECOND {
         // Nodes of the first release have no field for what was left out, so it is added to the remarks.
-        true => kept_remarks(&[], &[left_out, remarks].concat()),
-        false => kept_remarks(left_out, remarks),
+        true => stored_warnings(&[], &[left_out, remarks].concat()),
+        false => stored_warnings(left_out, remarks),
     }
 }
 
