@@ -113,9 +113,10 @@ fn in_words(span: &str) -> Option<u64> {
 fn with_spaces() -> impl FnMut(char) -> Vec<char> {
     let mut after_digit = false;
     move |c| {
-        let parts = match after_digit && c.is_alphabetic() {
-            true => vec![' ', c],
-            false => vec![c],
+        let parts = if after_digit && c.is_alphabetic() {
+            vec![' ', c]
+        } else {
+            vec![c]
         };
         after_digit = c.is_ascii_digit();
         parts

@@ -83,9 +83,10 @@ pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, CodecError> {
         Ok(bytes) => bytes,
         Err(_) => format_2::write(value).map_err(failed)?,
     };
-    match bytes.len() <= limits::CONTROL_STATE_MAX_BYTES {
-        true => Ok(bytes),
-        false => Err(failed(format!("{} bytes are too many", bytes.len()))),
+    if bytes.len() <= limits::CONTROL_STATE_MAX_BYTES {
+        Ok(bytes)
+    } else {
+        Err(failed(format!("{} bytes are too many", bytes.len())))
     }
 }
 

@@ -106,9 +106,10 @@ impl Control {
     }
 
     fn check_level(&self, command: &Command) -> Result<(), ControlError> {
-        match levels::allows(&self.state(), command) {
-            true => Ok(()),
-            false => Err(ControlError::TooNew(command.level())),
+        if levels::allows(&self.state(), command) {
+            Ok(())
+        } else {
+            Err(ControlError::TooNew(command.level()))
         }
     }
 

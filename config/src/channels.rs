@@ -155,9 +155,12 @@ fn pager_duty(lookup: &Lookup<'_>) -> Result<Option<PagerDuty>, SettingsError> {
 
 fn email(lookup: &Lookup<'_>) -> Result<Option<Email>, SettingsError> {
     let to = lookup.get(keys::ALERTS_EMAIL, Vec::new(), addresses)?;
-    let is_used = |is_set: bool| match is_set && to.is_empty() {
-        true => Err("it is only used for alerts.email, which is not set".to_owned()),
-        false => Ok(()),
+    let is_used = |is_set: bool| {
+        if is_set && to.is_empty() {
+            Err("it is only used for alerts.email, which is not set".to_owned())
+        } else {
+            Ok(())
+        }
     };
     let from = lookup.get(keys::ALERTS_EMAIL_FROM, None, |text| {
         let from = (!text.is_empty()).then(|| address(text)).transpose()?;
@@ -234,11 +237,12 @@ fn address(text: &str) -> Result<String, String> {
         let is_whole = |part: &str| !part.is_empty() && part.chars().all(is_free);
         is_whole(user) && is_whole(domain) && text.len() <= ADDRESS_MOST
     });
-    match fits {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+    if fits {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "{text:?} is not an e-mail address; use, for example, backup@example.com"
-        )),
+        ))
     }
 }
 
@@ -246,11 +250,12 @@ fn address(text: &str) -> Result<String, String> {
 fn addresses(text: &str) -> Result<Vec<String>, String> {
     let parts = text.split([',', ';', ' ', '\t', '\n']).filter(|part| !part.is_empty());
     let found = parts.map(address).collect::<Result<Vec<_>, _>>()?;
-    match found.len() > RECIPIENTS_MOST {
-        true => Err(format!(
+    if found.len() > RECIPIENTS_MOST {
+        Err(format!(
             "there are more than {RECIPIENTS_MOST} addresses, which mail servers reject: use a mailing list"
-        )),
-        false => Ok(found),
+        ))
+    } else {
+        Ok(found)
     }
 }
 
@@ -324,12 +329,13 @@ fn proxy(text: &str) -> Result<Option<Secret>, String> {
         .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0));
     let is_whole =
         !rest.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '?' | '#')) && rest.matches('@').count() < 2;
-    match matches!(scheme.as_str(), "http" | "https") && has_port && is_whole {
-        true => Ok(Some(Secret(format!("{scheme}://{rest}")))),
-        false => Err(
-            "write http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with % and two hexadecimal digits for / ? # @ : % in the password"
-                .to_owned(),
-        ),
+    if matches!(scheme.as_str(), "http" | "https") && has_port && is_whole {
+        Ok(Some(Secret(format!("{scheme}://{rest}"))))
+    } else {
+        Err(
+        "write http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with % and two hexadecimal digits for / ? # @ : % in the password"
+            .to_owned(),
+    )
     }
 }
 

@@ -32,9 +32,10 @@ pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>
         let last = path.rsplit('.').next().unwrap_or(&path);
         let line = value.as_ref().map_or_else(|| line_of(text, last), |value| value.line);
         let Some(key) = Key::named(&path) else {
-            let meant = match path.contains('.') {
-                true => nearest(&path, KEYS.iter().map(|key| key.path)),
-                false => nearest(&path, KEYS.iter().map(Key::section)),
+            let meant = if path.contains('.') {
+                nearest(&path, KEYS.iter().map(|key| key.path))
+            } else {
+                nearest(&path, KEYS.iter().map(Key::section))
             };
             return Err(unknown(format!("{name}:{line}"), &path, meant));
         };
@@ -137,9 +138,10 @@ impl<'de> Visitor<'de> for Section<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         while let Some(name) = entries.next_key::<String>()? {
-            let path = match self.path.is_empty() {
-                true => name,
-                false => format!("{}.{name}", self.path),
+            let path = if self.path.is_empty() {
+                name
+            } else {
+                format!("{}.{name}", self.path)
             };
             let below = format!("{path}.");
             if KEYS.iter().any(|key| key.path.starts_with(&below)) {

@@ -392,9 +392,10 @@ fn peers(text: &str) -> Result<Vec<String>, String> {
             let fits = bare.rsplit_once(':').is_some_and(|(host, port)| {
                 !host.is_empty() && !host.contains(['/', '@', ' ']) && port.parse::<u16>().is_ok_and(|port| port > 0)
             });
-            match fits {
-                true => Ok(bare.to_owned()),
-                false => Err(format!("{part:?} is not HOST:PORT; use, for example, backup1:7480")),
+            if fits {
+                Ok(bare.to_owned())
+            } else {
+                Err(format!("{part:?} is not HOST:PORT; use, for example, backup1:7480"))
             }
         })
         .collect()

@@ -188,9 +188,10 @@ impl Found {
             Some(year) => Date::new(year, month, day).ok(),
             None => {
                 let this_year = Date::new(today.year(), month, day).ok()?;
-                match this_year <= today {
-                    true => Some(this_year),
-                    false => Date::new(today.year() - 1, month, day).ok(),
+                if this_year <= today {
+                    Some(this_year)
+                } else {
+                    Date::new(today.year() - 1, month, day).ok()
                 }
             }
         }
@@ -366,11 +367,12 @@ fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
         return Ok(Offset::from_seconds(seconds).ok().map(TimeZone::fixed));
     }
     let name = word.trim_matches(['[', ']', '(', ')']);
-    match name.contains('/') {
-        true => TimeZone::get(name)
+    if name.contains('/') {
+        TimeZone::get(name)
             .map(Some)
-            .map_err(|_| format!("there is no time zone {name:?}")),
-        false => Ok(None),
+            .map_err(|_| format!("there is no time zone {name:?}"))
+    } else {
+        Ok(None)
     }
 }
 

@@ -206,13 +206,14 @@ fn log(entries: &[AuditView]) -> String {
 }
 
 fn scope(deployments: &[DeploymentName]) -> String {
-    match deployments.is_empty() {
-        true => "all".to_owned(),
-        false => deployments
+    if deployments.is_empty() {
+        "all".to_owned()
+    } else {
+        deployments
             .iter()
             .map(ToString::to_string)
             .collect::<Vec<_>>()
-            .join(","),
+            .join(",")
     }
 }
 

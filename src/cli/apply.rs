@@ -51,9 +51,10 @@ pub struct Apply {
 impl Apply {
     /// Runs the command.
     pub async fn run(self, global: Global) -> Outcome {
-        match self.watch {
-            true => watch::run(&self, &global).await,
-            false => self.apply(&global.client()?, &self.read()?, global.output).await,
+        if self.watch {
+            watch::run(&self, &global).await
+        } else {
+            self.apply(&global.client()?, &self.read()?, global.output).await
         }
     }
 
@@ -145,9 +146,10 @@ async fn send(client: &Client, entry: &mut Entry) -> Outcome {
         match request {
             Request::Add(body) => {
                 let view: DeploymentView = client.post(DEPLOYMENTS, body).await?;
-                let view = match body.filter.is_some() && deployment::awaits_names(&view) {
-                    true => deployment::until_reached(client, view).await,
-                    false => view,
+                let view = if body.filter.is_some() && deployment::awaits_names(&view) {
+                    deployment::until_reached(client, view).await
+                } else {
+                    view
                 };
                 entry.notes.extend(view.remarks.iter().chain(&view.unreached).cloned());
                 last = Some(view);

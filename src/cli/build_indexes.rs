@@ -57,12 +57,15 @@ impl BuildIndexes {
             0 => "",
             _ => " mongot fills the search indexes in the background.",
         };
-        format.print(&json!({ "left_out": left_out }), |_| match left_out.is_empty() {
-            true => format!("All indexes of the backup are built.{of_search}"),
-            false => left_out
-                .iter()
-                .map(|line| format!("left out: {}\n", printable(line)))
-                .collect(),
+        format.print(&json!({ "left_out": left_out }), |_| {
+            if left_out.is_empty() {
+                format!("All indexes of the backup are built.{of_search}")
+            } else {
+                left_out
+                    .iter()
+                    .map(|line| format!("left out: {}\n", printable(line)))
+                    .collect()
+            }
         })?;
         match left_out.len() {
             0 => Ok(()),

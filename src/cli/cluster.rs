@@ -231,12 +231,13 @@ fn waiting(view: &ClusterView, upgrade: &UpgradeView) -> String {
             silent[0].id
         ));
     }
-    match cures.is_empty() {
-        true => format!("Every node runs {version} or newer; its new features are being enabled."),
-        false => format!(
+    if cures.is_empty() {
+        format!("Every node runs {version} or newer; its new features are being enabled.")
+    } else {
+        format!(
             "The new features of {version} stay disabled until every node runs it: {}.",
             cures.join("; ")
-        ),
+        )
     }
 }
 

@@ -41,9 +41,12 @@ fn without_help(mut command: Command) -> Command {
 }
 
 fn hide_help(command: Command) -> Command {
-    let command = command.mut_args(|argument| match argument.get_id() == "help" {
-        true => argument.hide(true),
-        false => argument,
+    let command = command.mut_args(|argument| {
+        if argument.get_id() == "help" {
+            argument.hide(true)
+        } else {
+            argument
+        }
     });
     command.mut_subcommands(hide_help)
 }

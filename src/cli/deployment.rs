@@ -249,9 +249,10 @@ impl Deployment {
                 }
                 confirm::on_terminal(&about, name.as_str(), yes)?;
                 let begun: DeploymentView = client.post_empty(&format!("{}/resync", one(&name))).await?;
-                match wait {
-                    true => show(&copied(client, begun).await?, format),
-                    false => show(&begun, format),
+                if wait {
+                    show(&copied(client, begun).await?, format)
+                } else {
+                    show(&begun, format)
                 }
             }
             Deployment::Remove { name, dry_run, yes } => {

@@ -53,9 +53,10 @@ impl Groom {
             Groom::Run { name, dry_run, no_wait } => {
                 let name = deployment_name::or_only(client, name).await?;
                 let asked: Vec<GroomView> = client.post(&place(&name), &GroomRequest { dry_run }).await?;
-                let ended = match no_wait {
-                    true => asked,
-                    false => ended(client, &name, &place(&name), asked).await?,
+                let ended = if no_wait {
+                    asked
+                } else {
+                    ended(client, &name, &place(&name), asked).await?
                 };
                 format.print(&ended, |views| text(views))?;
                 let failed = ended.iter().filter(|_| !no_wait).find_map(|view| {
@@ -105,9 +106,10 @@ fn text(views: &[GroomView]) -> String {
 
 /// When the next groom is due. Unknown until the owner has decided for the first time.
 fn next(view: &GroomView) -> String {
-    match view.decision.is_empty() {
-        true => "not decided yet".to_owned(),
-        false => view.decision.clone(),
+    if view.decision.is_empty() {
+        "not decided yet".to_owned()
+    } else {
+        view.decision.clone()
     }
 }
 

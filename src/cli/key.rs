@@ -189,16 +189,18 @@ fn done(rotated: &[Rotated]) -> String {
     let line = |one: &Rotated| {
         let master = &one.now.encryption.master_key;
         let place = one.in_trash.map_or("", |_| " in the trash");
-        match one.now.changed {
-            true => format!("{}{place} is encrypted with master key {master} now.", one.deployment),
-            false => format!(
+        if one.now.changed {
+            format!("{}{place} is encrypted with master key {master} now.", one.deployment)
+        } else {
+            format!(
                 "{}{place} was encrypted with master key {master} already.",
                 one.deployment
-            ),
+            )
         }
     };
-    match rotated.is_empty() {
-        true => "No deployment is encrypted.".to_owned(),
-        false => rotated.iter().map(line).collect::<Vec<_>>().join("\n"),
+    if rotated.is_empty() {
+        "No deployment is encrypted.".to_owned()
+    } else {
+        rotated.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 }

@@ -112,9 +112,10 @@ fn list(views: &[RestoreView]) -> String {
         .map(|view| {
             vec![
                 view.id.to_string(),
-                match view.plan.members.is_empty() {
-                    true => view.plan.replica_set.to_string(),
-                    false => view.plan.replica_set.deployment().to_string(),
+                if view.plan.members.is_empty() {
+                    view.plan.replica_set.to_string()
+                } else {
+                    view.plan.replica_set.deployment().to_string()
                 },
                 restore_point::wall_clock(i64::from(view.plan.at.t) * 1000),
                 view.plan.to.clone(),

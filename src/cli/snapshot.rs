@@ -328,9 +328,10 @@ pub fn retention_reason(view: &SnapshotView) -> String {
 
 /// The name by which a snapshot is restored: that of the cluster, or of the one member that it has.
 fn restored_as(view: &SnapshotView) -> String {
-    match view.is_of_member {
-        true => view.replica_set.to_string(),
-        false => view.replica_set.deployment().to_string(),
+    if view.is_of_member {
+        view.replica_set.to_string()
+    } else {
+        view.replica_set.deployment().to_string()
     }
 }
 

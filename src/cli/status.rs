@@ -35,9 +35,10 @@ impl Status {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let status: StatusView = client.get("/api/v1/status").await?;
         format.print(&status, text)?;
-        match self.check {
-            true => expect_no_alerts(&status, self.unacknowledged),
-            false => Ok(()),
+        if self.check {
+            expect_no_alerts(&status, self.unacknowledged)
+        } else {
+            Ok(())
         }
     }
 }
@@ -97,9 +98,10 @@ fn text(status: &StatusView) -> String {
 
 /// A line that names the filter of a deployment, if it has one.
 pub fn filter_line(name: &DeploymentName, filter: &NamespaceFilter) -> String {
-    match filter.is_empty() {
-        true => String::new(),
-        false => format!("\n{name}: its filter keeps {filter}"),
+    if filter.is_empty() {
+        String::new()
+    } else {
+        format!("\n{name}: its filter keeps {filter}")
     }
 }
 
@@ -182,12 +184,13 @@ fn copy_text(copy: &CopyView) -> String {
                 format!("restorable to {}, {snapshots}{}", time(to), since.unwrap_or_default())
             },
         );
-        let lacking = match set.lacking.is_empty() {
-            true => String::new(),
-            false => format!(
+        let lacking = if set.lacking.is_empty() {
+            String::new()
+        } else {
+            format!(
                 "; it lacks the kept or held {}",
                 some_of(&set.lacking, set.lacking.len())
-            ),
+            )
         };
         format!("\ncopy {}: {}: {reach}{lacking}", copy.name, set.name)
     });
@@ -226,9 +229,10 @@ pub fn versions(sets: &[ReplicaSetStatus]) -> String {
     let lines = sets.iter().filter_map(|set| {
         let name = set.name.deployment();
         let (version, mark) = (set.server_version.as_ref()?, set.version_support.as_ref()?);
-        let advice = match mark == Support::Tested.text() {
-            true => String::new(),
-            false => format!("; `headwater verify source {name} --full` compares the backup with it"),
+        let advice = if mark == Support::Tested.text() {
+            String::new()
+        } else {
+            format!("; `headwater verify source {name} --full` compares the backup with it")
         };
         Some(format!("\nversion: {name}: MongoDB {version}, {mark}{advice}"))
     });

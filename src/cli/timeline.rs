@@ -77,9 +77,10 @@ fn text(timeline: &TimelineView) -> String {
     let has_several_incarnations = timeline.ranges.iter().any(|range| range.incarnation.0 > 1);
     let row = |range: &TimelineRange| {
         let length = range.range.to.t.saturating_sub(range.range.from.t);
-        let set = match has_several_incarnations {
-            true => format!("{}, incarnation {}", range.replica_set, range.incarnation),
-            false => range.replica_set.to_string(),
+        let set = if has_several_incarnations {
+            format!("{}, incarnation {}", range.replica_set, range.incarnation)
+        } else {
+            range.replica_set.to_string()
         };
         let set = if range.damaged { format!("{set} (damaged)") } else { set };
         vec![

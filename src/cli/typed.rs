@@ -10,9 +10,12 @@ use headwater_model::written;
 
 /// Ignores empty environment variables of flags: `HEADWATER_KEY_FILE=` in a file with variables means that there is none.
 pub fn without_empty_variables(command: Command) -> Command {
-    let command = command.mut_args(|argument| match argument.get_env().is_some_and(is_set_to_nothing) {
-        true => argument.env(None::<&'static str>),
-        false => argument,
+    let command = command.mut_args(|argument| {
+        if argument.get_env().is_some_and(is_set_to_nothing) {
+            argument.env(None::<&'static str>)
+        } else {
+            argument
+        }
     });
     command.mut_subcommands(without_empty_variables)
 }
@@ -39,9 +42,10 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
         let path = typed
             .to_str()
             .map_or_else(|| PathBuf::from(&typed), |text| written::value(text).into());
-        match path.as_os_str().is_empty() {
-            true => Err("the path is empty"),
-            false => Ok(path),
+        if path.as_os_str().is_empty() {
+            Err("the path is empty")
+        } else {
+            Ok(path)
         }
     })
 }

@@ -116,12 +116,13 @@ impl Names {
         let hosts = redact::hosts(&uri);
         let typed = rpassword::prompt_password(format!("Password of the MongoDB user {user} at {hosts}: "));
         let typed = typed.map_err(|e| CommandError::new(Exit::Failed, format!("cannot read the password: {e}")))?;
-        match typed.is_empty() {
-            true => Err(CommandError::new(
+        if typed.is_empty() {
+            Err(CommandError::new(
                 Exit::Interrupted,
                 "no password was entered; nothing was done",
-            )),
-            false => Ok(headwater_mongo::with_password(&uri, &typed)),
+            ))
+        } else {
+            Ok(headwater_mongo::with_password(&uri, &typed))
         }
     }
 
@@ -141,14 +142,13 @@ impl Names {
 pub fn from_file(path: &Path) -> Outcome<String> {
     let text = text_of(path, "read the connection string from")?;
     let uri = written::value(&text);
-    match uri.starts_with("mongodb") && !uri.contains('\n') {
-        true => Ok(uri.to_owned()),
+    if uri.starts_with("mongodb") && !uri.contains('\n') {
+        Ok(uri.to_owned())
+    } else {
         // The error does not quote the file, which may hold a secret.
-        false => {
-            let message = format!("{} does not contain a connection string", path.display());
-            Err(CommandError::new(Exit::Usage, message)
-                .help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
-        }
+
+        let message = format!("{} does not contain a connection string", path.display());
+        Err(CommandError::new(Exit::Usage, message).help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
     }
 }
 
@@ -190,21 +190,21 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
             targets.extend(found);
         }
     }
-    match targets.is_empty() {
-        true => {
-            let message = format!("{} does not contain connection strings", path.display());
-            Err(CommandError::new(Exit::Usage, message).help(HELP))
-        }
-        false => Ok(targets),
+    if targets.is_empty() {
+        let message = format!("{} does not contain connection strings", path.display());
+        Err(CommandError::new(Exit::Usage, message).help(HELP))
+    } else {
+        Ok(targets)
     }
 }
 
 /// Reads a small file; `-` is standard input. `action` is for the error.
 fn text_of(path: &Path, action: &str) -> Outcome<String> {
     let mut bytes = Vec::new();
-    match path.as_os_str() == "-" {
-        true => std::io::stdin().lock().take(FILE_MAX_BYTES).read_to_end(&mut bytes),
-        false => std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes)),
+    if path.as_os_str() == "-" {
+        std::io::stdin().lock().take(FILE_MAX_BYTES).read_to_end(&mut bytes)
+    } else {
+        std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes))
     }
     .and_then(|_| written::text(&bytes).map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e)))
     .map_err(|e| file_error(action, path, &e))

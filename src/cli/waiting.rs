@@ -45,9 +45,10 @@ impl Waiting {
     /// The line to print now, if one is due. Only then the service is asked for the `reason`, which may be unknown.
     pub async fn line(&mut self, reason: impl Future<Output = Option<String>>) -> Option<String> {
         let now = Instant::now();
-        match now < self.due {
-            true => None,
-            false => self.next_line(now, reason.await),
+        if now < self.due {
+            None
+        } else {
+            self.next_line(now, reason.await)
         }
     }
 
@@ -78,9 +79,10 @@ impl Waiting {
 
 /// The time until the next line is due.
 fn interval(is_terminal: bool) -> Duration {
-    match is_terminal {
-        true => ON_TERMINAL_AFTER,
-        false => IN_SCRIPTS_EVERY,
+    if is_terminal {
+        ON_TERMINAL_AFTER
+    } else {
+        IN_SCRIPTS_EVERY
     }
 }
 

@@ -15,11 +15,10 @@ const DAY_S: i64 = 86_400;
 pub fn diagnose(subject: &str, settings: &Settings, now_s: i64) -> Vec<Diagnosis> {
     let found = |text: &str| Diagnosis::new("certificate", subject, text);
     let Some(tls) = &settings.tls else {
-        return vec![match settings.listen.ip().is_loopback() {
-            true => found("none is needed, since only this machine reaches the daemon"),
-            false => {
-                found("keys and data cross the network unencrypted").warning("set net.tls.certFile and net.tls.keyFile")
-            }
+        return vec![if settings.listen.ip().is_loopback() {
+            found("none is needed, since only this machine reaches the daemon")
+        } else {
+            found("keys and data cross the network unencrypted").warning("set net.tls.certFile and net.tls.keyFile")
         }];
     };
     if let Err(error) = TlsAcceptor::open(&tls.cert, &tls.key) {
@@ -69,8 +68,9 @@ fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
 }
 
 fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
-    Ok(match reader.lookahead_tag()? == TAG_UTCTIME {
-        true => reader.read_utctime()?.datetime().unix_timestamp(),
-        false => reader.read_generalized_time()?.datetime().unix_timestamp(),
+    Ok(if reader.lookahead_tag()? == TAG_UTCTIME {
+        reader.read_utctime()?.datetime().unix_timestamp()
+    } else {
+        reader.read_generalized_time()?.datetime().unix_timestamp()
     })
 }

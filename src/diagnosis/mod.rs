@@ -116,15 +116,12 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
 fn of_channels(subject: &str, settings: &Settings) -> Diagnosis {
     let to = &settings.channels;
     let found = |text| Diagnosis::new("notifications", subject, text);
-    match to.webhook.is_some()
-        || to.slack.is_some()
-        || to.teams.is_some()
-        || to.pager_duty.is_some()
-        || to.email.is_some()
+    if to.webhook.is_some() || to.slack.is_some() || to.teams.is_some() || to.pager_duty.is_some() || to.email.is_some()
     {
-        true => found("a channel is set; `headwater alerts test` sends a message to it"),
-        false => found("no channel is set, so nobody is notified of alerts")
-            .warning("set one in the section `alerts`, unless Prometheus watches this daemon"),
+        found("a channel is set; `headwater alerts test` sends a message to it")
+    } else {
+        found("no channel is set, so nobody is notified of alerts")
+            .warning("set one in the section `alerts`, unless Prometheus watches this daemon")
     }
 }
 

@@ -95,9 +95,10 @@ pub fn redacted(line: &str) -> String {
     let line = line.split(' ').map(without_login).collect::<Vec<_>>().join(" ");
     let runs = line.split_inclusive(|c: char| !c.is_ascii_hexdigit()).map(|run| {
         let end = run.trim_start_matches(|c: char| c.is_ascii_hexdigit());
-        match run.len() - end.len() >= KEY_DIGITS {
-            true => format!("***{end}"),
-            false => run.to_owned(),
+        if run.len() - end.len() >= KEY_DIGITS {
+            format!("***{end}")
+        } else {
+            run.to_owned()
         }
     });
     runs.collect()

@@ -117,9 +117,10 @@ async fn round_trip(objects: &dyn Objects, host: &Host) -> Result<(), StoreError
     objects.put_new(&key, content.clone()).await?;
     let (read, listed) = (objects.get(&key).await, objects.list(&key).await);
     let deleted = objects.delete(&key).await;
-    match read? == content && listed?.len() == 1 {
-        true => deleted,
-        false => Err(StoreError::refused(&key, "it does not return what was just written")),
+    if read? == content && listed?.len() == 1 {
+        deleted
+    } else {
+        Err(StoreError::refused(&key, "it does not return what was just written"))
     }
 }
 
@@ -138,11 +139,10 @@ pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
             output::bytes(total)
         );
         let found = Diagnosis::new("space", subject, text);
-        match free < total / 100 * settings.alert_free_space_percent {
-            true => {
-                found.warning("add space, or reduce retention: `headwater schedule set`, then `headwater groom run`")
-            }
-            false => found,
+        if free < total / 100 * settings.alert_free_space_percent {
+            found.warning("add space, or reduce retention: `headwater schedule set`, then `headwater groom run`")
+        } else {
+            found
         }
     });
     judged.collect()

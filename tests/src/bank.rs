@@ -99,9 +99,10 @@ pub async fn run(plan: Plan) -> Result<Report> {
         seen
     };
     let kills = async {
-        match plan.kills {
-            true => kills::kill(&business, &mut trio, &cluster, plan.shards, plan.seed).await,
-            false => Ok(Kills::new()),
+        if plan.kills {
+            kills::kill(&business, &mut trio, &cluster, plan.shards, plan.seed).await
+        } else {
+            Ok(Kills::new())
         }
     };
     let points_in_time =

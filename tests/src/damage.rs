@@ -11,9 +11,10 @@ pub fn objects(headwater: &Headwater, part: &str) -> Result<Vec<PathBuf>> {
     fn walk(folder: &Path, found: &mut Vec<(u64, PathBuf)>) -> Result<()> {
         for entry in std::fs::read_dir(folder)? {
             let entry = entry?;
-            match entry.file_type()?.is_dir() {
-                true => walk(&entry.path(), found)?,
-                false => found.push((entry.metadata()?.len(), entry.path())),
+            if entry.file_type()?.is_dir() {
+                walk(&entry.path(), found)?
+            } else {
+                found.push((entry.metadata()?.len(), entry.path()))
             }
         }
         Ok(())

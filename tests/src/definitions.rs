@@ -208,9 +208,10 @@ fn name(rng: &mut StdRng) -> String {
         "x_",
     ];
     let name = names.choose(rng).copied().unwrap_or("plain");
-    match rng.gen_bool(0.1) {
-        true => name.repeat(150 / name.len()),
-        false => name.to_owned(),
+    if rng.gen_bool(0.1) {
+        name.repeat(150 / name.len())
+    } else {
+        name.to_owned()
     }
 }
 

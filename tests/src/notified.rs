@@ -176,9 +176,10 @@ fn answer(service: &str, head: &str, message: &Value) -> (u16, String) {
         }
         "pagerduty" => {
             let faults = pager_duty_faults(message);
-            let answer = match faults.is_empty() {
-                true => json!({ "status": "success", "message": "Event processed", "dedup_key": message["dedup_key"] }),
-                false => json!({ "status": "invalid event", "message": "Event object is invalid", "errors": faults }),
+            let answer = if faults.is_empty() {
+                json!({ "status": "success", "message": "Event processed", "dedup_key": message["dedup_key"] })
+            } else {
+                json!({ "status": "invalid event", "message": "Event object is invalid", "errors": faults })
             };
             (if faults.is_empty() { 202 } else { 400 }, answer.to_string())
         }

@@ -78,16 +78,19 @@ impl Peers {
     pub fn health(&self) -> BTreeMap<NodeId, NodeHealth> {
         let (ctx, seen) = (&self.member.ctx, self.heartbeats());
         let voters = ctx.control.voters();
-        let of = |id: NodeId| match id == ctx.node {
-            true => NodeHealth {
-                silent_ms: 0,
-                leaving: self.member.is_leaving(),
-                ..seen.of(id)
-            },
-            false => NodeHealth {
-                refusing: seen.refused_majority(id, ctx.node, &voters).is_some(),
-                ..seen.of(id)
-            },
+        let of = |id: NodeId| {
+            if id == ctx.node {
+                NodeHealth {
+                    silent_ms: 0,
+                    leaving: self.member.is_leaving(),
+                    ..seen.of(id)
+                }
+            } else {
+                NodeHealth {
+                    refusing: seen.refused_majority(id, ctx.node, &voters).is_some(),
+                    ..seen.of(id)
+                }
+            }
         };
         ctx.control.state().nodes.keys().map(|id| (*id, of(*id))).collect()
     }

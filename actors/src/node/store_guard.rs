@@ -103,10 +103,7 @@ impl StoreGuard {
                     history::agrees(ctx, history::RECENT).await?;
                 }
             }
-            Some(owner) => ctx.host.exit.exit(ExitReason::Fenced(match ownership::cluster_of(&owner) == own {
-                true => format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store"),
-                false => format!("the store was recovered for another cluster, {owner}: cluster {own} has ended, and this daemon stops"),
-            })),
+            Some(owner) => ctx.host.exit.exit(ExitReason::Fenced(if ownership::cluster_of(&owner) == own { format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store") } else { format!("the store was recovered for another cluster, {owner}: cluster {own} has ended, and this daemon stops") })),
             None => match ownership::reclaim(ctx.objects.as_ref(), own).await? {
                 ClusterTraces::Of(owner) if owner == own => {
                     emptied.send_replace(None);

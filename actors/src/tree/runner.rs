@@ -122,9 +122,10 @@ impl<A: Supervised> Runner<A> {
     }
 
     fn wake_after(&mut self, pause: Duration, ctx: &mut Context<Self>) {
-        match pause.is_zero() {
-            true => self.wake(ctx),
-            false => self.timer = Some(ctx.run_later(pause, Self::wake)),
+        if pause.is_zero() {
+            self.wake(ctx)
+        } else {
+            self.timer = Some(ctx.run_later(pause, Self::wake))
         }
     }
 

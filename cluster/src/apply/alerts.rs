@@ -87,9 +87,10 @@ pub(crate) fn mark_reached(state: &mut State, id: &str, begun_ms: i64, end: bool
 }
 
 fn episode(alert: &mut Alert, begun_ms: i64) -> Option<&mut Alert> {
-    match alert.begun_ms == begun_ms {
-        true => Some(alert),
-        false => alert.earlier.iter_mut().find(|earlier| earlier.begun_ms == begun_ms),
+    if alert.begun_ms == begun_ms {
+        Some(alert)
+    } else {
+        alert.earlier.iter_mut().find(|earlier| earlier.begun_ms == begun_ms)
     }
 }
 

@@ -59,9 +59,10 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         outcome: Outcome::Open,
         attempt: 0,
         waits_for: None,
-        quiet: match stops_balancer {
-            true => BalancerState::Wanted,
-            false => BalancerState::Unneeded,
+        quiet: if stops_balancer {
+            BalancerState::Wanted
+        } else {
+            BalancerState::Unneeded
         },
         doubt: None,
     };

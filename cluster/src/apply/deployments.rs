@@ -105,12 +105,11 @@ pub(super) fn check_room(state: &State) -> Result<(), Response> {
 }
 
 fn check_uri(uri: &str) -> Result<(), Response> {
-    match uri.is_empty() || uri.len() > limits::URI_MAX_BYTES {
-        true => {
-            let message = format!("a connection string must have 1 to {} bytes", limits::URI_MAX_BYTES);
-            Err(Response::refused(RejectionKind::Limit, message))
-        }
-        false => Ok(()),
+    if uri.is_empty() || uri.len() > limits::URI_MAX_BYTES {
+        let message = format!("a connection string must have 1 to {} bytes", limits::URI_MAX_BYTES);
+        Err(Response::refused(RejectionKind::Limit, message))
+    } else {
+        Ok(())
     }
 }
 

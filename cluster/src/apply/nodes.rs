@@ -101,8 +101,9 @@ fn find(state: &mut State, node: NodeId) -> Result<&mut NodeRecord, Response> {
 }
 
 fn check_address(address: &str) -> Result<(), Response> {
-    match address.len() <= limits::URI_MAX_BYTES && !address.contains(char::is_whitespace) {
-        true => Ok(()),
-        false => Err(Response::refused(RejectionKind::Limit, "an address must be HOST:PORT")),
+    if address.len() <= limits::URI_MAX_BYTES && !address.contains(char::is_whitespace) {
+        Ok(())
+    } else {
+        Err(Response::refused(RejectionKind::Limit, "an address must be HOST:PORT"))
     }
 }

@@ -115,9 +115,10 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
 pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &RestoreProgress) -> Answer {
     let restore = find(state, id)?;
     if restore.state != RestoreState::Running {
-        return match restore.state == progress.state {
-            true => Ok(Response::Done),
-            false => Err(already_ended(id)),
+        return if restore.state == progress.state {
+            Ok(Response::Done)
+        } else {
+            Err(already_ended(id))
         };
     }
     if progress.cursor_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
@@ -145,9 +146,10 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     restore.left_out = shorten_all(&progress.left_out);
     restore.ended_ms = progress.ended_ms;
     // A restore that cannot be resumed needs no cursor.
-    let cursor = match progress.state == RestoreState::Running || can_resume {
-        true => progress.cursor_json.as_str(),
-        false => "",
+    let cursor = if progress.state == RestoreState::Running || can_resume {
+        progress.cursor_json.as_str()
+    } else {
+        ""
     };
     cursor.clone_into(&mut restore.cursor_json);
     if can_resume {

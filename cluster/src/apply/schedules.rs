@@ -43,9 +43,10 @@ pub(crate) fn set(
     // A change of the retention alone must not move the timetable.
     if (old.interval_s, &old.reference) != (interval_s, reference) {
         // All daemons must compute the same state, including those that know only the former rule.
-        let changed = match level >= Level::SECOND {
-            true => Timetable::corrected(old, interval_s, reference.clone(), now_ms),
-            false => Timetable::changed(Some(old), interval_s, reference.clone(), now_ms),
+        let changed = if level >= Level::SECOND {
+            Timetable::corrected(old, interval_s, reference.clone(), now_ms)
+        } else {
+            Timetable::changed(Some(old), interval_s, reference.clone(), now_ms)
         };
         schedule.timetable = changed.map_err(refusal)?;
     }

@@ -120,12 +120,13 @@ fn expired_or_impossible(
         without(|part| part.noop.is_none()),
         without(|part| part.image.is_none()),
     );
-    let late = match noops.is_empty() {
-        false => format!("the oplog of {} has no entry for the checkpoint", noops.join(", ")),
-        true => format!(
+    let late = if !noops.is_empty() {
+        format!("the oplog of {} has no entry for the checkpoint", noops.join(", "))
+    } else {
+        format!(
             "the head of {} has not reached the time of the checkpoint",
             images.join(", ")
-        ),
+        )
     };
     Some(format!(
         "{late} after {} s: see `headwater status` for its agent and its lag",

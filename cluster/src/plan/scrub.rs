@@ -64,9 +64,10 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, rhythm: ScrubSchedule, 
             until_ms: day_begins_ms + DAY_MS,
         };
     }
-    let due_bytes = match day >= days {
-        true => packs_bytes,
-        false => (u128::from(packs_bytes) * day as u128).div_ceil(days as u128) as u64,
+    let due_bytes = if day >= days {
+        packs_bytes
+    } else {
+        (u128::from(packs_bytes) * day as u128).div_ceil(days as u128) as u64
     };
     ScrubStep::Read {
         bytes: due_bytes.saturating_sub(cycle.bytes),

@@ -81,9 +81,10 @@ impl Catalog {
         let same = |(new, old): (&CatalogEntry, &CatalogEntry)| {
             new == old || without_head_image(new).is_some_and(|new| Some(new) == without_head_image(old))
         };
-        match self.pieces.len() == older.pieces.len() && self.pieces.iter().zip(&older.pieces).all(same) {
-            true => Change::RecoveryImages,
-            false => Change::Much,
+        if self.pieces.len() == older.pieces.len() && self.pieces.iter().zip(&older.pieces).all(same) {
+            Change::RecoveryImages
+        } else {
+            Change::Much
         }
     }
 }

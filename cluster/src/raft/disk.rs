@@ -210,12 +210,13 @@ pub(crate) fn piece_key(generation: u64, piece: u64) -> Vec<u8> {
 
 fn entry((key, framed): Pair) -> Result<EntryRecord, DiskError> {
     let record: EntryRecord = codec::decode(codec::unframe(EntryRecord::WHAT, &key, &framed)?)?;
-    match log_key(record.id.index) == key {
-        true => Ok(record),
-        false => Err(DiskError::Wrong(format!(
+    if log_key(record.id.index) == key {
+        Ok(record)
+    } else {
+        Err(DiskError::Wrong(format!(
             "log entry {} is stored under another index",
             record.id.index
-        ))),
+        )))
     }
 }
 

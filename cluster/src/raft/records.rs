@@ -105,9 +105,10 @@ impl From<&Vote> for VoteRecord {
 
 impl From<VoteRecord> for Vote {
     fn from(vote: VoteRecord) -> Self {
-        match vote.committed {
-            true => Vote::new_committed(vote.term, vote.node),
-            false => Vote::new(vote.term, vote.node),
+        if vote.committed {
+            Vote::new_committed(vote.term, vote.node)
+        } else {
+            Vote::new(vote.term, vote.node)
         }
     }
 }

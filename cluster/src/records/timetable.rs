@@ -77,9 +77,10 @@ pub enum TimetableError {
 
 /// Checks the seconds between two snapshots.
 pub(crate) fn check_interval(seconds: u64) -> Result<(), TimetableError> {
-    match (INTERVAL_MIN_S..=INTERVAL_MAX_S).contains(&seconds) {
-        true => Ok(()),
-        false => Err(TimetableError::Interval(seconds)),
+    if (INTERVAL_MIN_S..=INTERVAL_MAX_S).contains(&seconds) {
+        Ok(())
+    } else {
+        Err(TimetableError::Interval(seconds))
     }
 }
 

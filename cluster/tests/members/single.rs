@@ -244,9 +244,10 @@ impl Kv for Stalling {
     }
 
     fn flush(&self) -> BoxFuture<'static, Result<(), KvError>> {
-        match self.stalled.load(Ordering::SeqCst) {
-            true => std::future::pending().boxed(),
-            false => self.kv.flush(),
+        if self.stalled.load(Ordering::SeqCst) {
+            std::future::pending().boxed()
+        } else {
+            self.kv.flush()
         }
     }
 }

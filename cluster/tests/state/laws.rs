@@ -59,9 +59,10 @@ fn every_kind_of_command_succeeds_somewhere_and_is_refused_somewhere() {
         samples::begun(),
     ] {
         for (name, command) in every_kind() {
-            match apply(&mut state.clone(), &command).is_refused() {
-                true => refused.insert(name),
-                false => succeeded.insert(name),
+            if apply(&mut state.clone(), &command).is_refused() {
+                refused.insert(name)
+            } else {
+                succeeded.insert(name)
             };
         }
     }
@@ -213,9 +214,10 @@ pub fn any(rng: &mut StdRng) -> Command {
             name,
             uri: ["mongodb://a", "mongodb://b"][rng.gen_range(0..2)].to_owned(),
             stored_as: BTreeMap::new(),
-            ending: match rng.gen_bool(0.3) {
-                true => [(set, incarnation)].into(),
-                false => BTreeMap::new(),
+            ending: if rng.gen_bool(0.3) {
+                [(set, incarnation)].into()
+            } else {
+                BTreeMap::new()
             },
         },
         3 => Command::SetSnapshotInterval {
@@ -281,15 +283,16 @@ pub fn any(rng: &mut StdRng) -> Command {
         },
         17 => Command::CreateRestore {
             token: rng.gen_range(0..50),
-            uses: match rng.gen_bool(0.5) {
-                true => BTreeMap::from([(
+            uses: if rng.gen_bool(0.5) {
+                BTreeMap::from([(
                     set.clone(),
                     PinnedImage {
                         image,
                         until: at(seconds).ts,
                     },
-                )]),
-                false => BTreeMap::new(),
+                )])
+            } else {
+                BTreeMap::new()
             },
             set,
             request_json: "{}".to_owned(),
@@ -308,10 +311,13 @@ pub fn any(rng: &mut StdRng) -> Command {
             epoch,
             progress: any_progress(rng),
         },
-        _ => match rng.gen_bool(0.5) {
-            true => samples::add_key(["ab", "cd"][rng.gen_range(0..2)]),
-            false => Command::RemoveKey { id: "ab".to_owned() },
-        },
+        _ => {
+            if rng.gen_bool(0.5) {
+                samples::add_key(["ab", "cd"][rng.gen_range(0..2)])
+            } else {
+                Command::RemoveKey { id: "ab".to_owned() }
+            }
+        }
     }
 }
 

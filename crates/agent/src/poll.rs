@@ -64,9 +64,10 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         let is_batched = std::mem::take(&mut has_idled)
             && request.fault.is_none()
             && capacity::batches_polls(ctx.service.streams(), ctx.settings.poll_every);
-        let reply = match is_batched {
-            true => ctx.service.poll_in_batch(&ctx.set, request).left_future(),
-            false => ctx.service.poll(&ctx.set, request).right_future(),
+        let reply = if is_batched {
+            ctx.service.poll_in_batch(&ctx.set, request).left_future()
+        } else {
+            ctx.service.poll(&ctx.set, request).right_future()
         };
         let Ok(reply) = tokio::time::timeout(STALE_AFTER, reply).await else {
             continue;
@@ -83,9 +84,10 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             ctx.status.hurry();
         }
         let is_idle = ctx.status.is_idle();
-        let pause = match is_idle {
-            true => capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms()),
-            false => ctx.settings.poll_every,
+        let pause = if is_idle {
+            capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms())
+        } else {
+            ctx.settings.poll_every
         };
         comparisons.follow(reply.compare);
         for request in reply.fetch {

@@ -76,9 +76,10 @@ pub(crate) async fn record(ctx: &StreamContext) {
     };
     let Ok(Ok((node, hello))) = asked else { return };
     let (now_ms, is_direct) = (ctx.host.clock.now_ms(), ctx.source.is_direct());
-    let hearsay = match is_direct && !hello.primary {
-        true => Hearsay::ask(&node).await,
-        false => None,
+    let hearsay = if is_direct && !hello.primary {
+        Hearsay::ask(&node).await
+    } else {
+        None
     };
     ctx.status.change(|state| {
         state.source_ahead_ms = hello

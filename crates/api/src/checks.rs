@@ -163,9 +163,10 @@ impl Verification {
             Some(set) => {
                 let id = ReplicaSetId::new(name.clone(), set);
                 let id = id.map_err(RequestError::invalid)?;
-                match self.ctx.control.state().replica_sets.contains_key(&id) {
-                    true => Ok(id),
-                    false => Err(not_found("replica set", id)),
+                if self.ctx.control.state().replica_sets.contains_key(&id) {
+                    Ok(id)
+                } else {
+                    Err(not_found("replica set", id))
                 }
             }
         }
@@ -196,9 +197,10 @@ fn scrub(
 
 fn describe_scrub(cycle: Option<&state::ScrubCycle>, stored: u64, rhythm: scrub::ScrubSchedule, now_ms: i64) -> String {
     let so_far = cycle.map_or_else(String::new, |cycle| {
-        let read = match cycle.whole {
-            true => "everything".to_owned(),
-            false => format!("{} of {}", bytes(cycle.bytes), bytes(stored.max(cycle.bytes))),
+        let read = if cycle.whole {
+            "everything".to_owned()
+        } else {
+            format!("{} of {}", bytes(cycle.bytes), bytes(stored.max(cycle.bytes)))
         };
         format!("; {read} read since {}", rfc3339(cycle.begun_ms))
     });

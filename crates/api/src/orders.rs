@@ -33,9 +33,10 @@ impl Orders {
         let own = || self.leased.values().filter(is_own);
         let digest = Some(digest(Vec::from_iter(own().map(|one| one.digest))));
         OrdersReply {
-            deployments: match digest == request.known {
-                true => Vec::new(),
-                false => own().map(|one| one.order.clone()).collect(),
+            deployments: if digest == request.known {
+                Vec::new()
+            } else {
+                own().map(|one| one.order.clone()).collect()
             },
             trials: Vec::new(),
             digest,

@@ -52,9 +52,10 @@ impl Router {
         question: PeerRequest,
         patience: Duration,
     ) -> Result<T, RequestError> {
-        match id == self.ctx.node {
-            true => self.call_self(question, Bytes::new()).await,
-            false => rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await,
+        if id == self.ctx.node {
+            self.call_self(question, Bytes::new()).await
+        } else {
+            rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await
         }
     }
 
@@ -105,9 +106,10 @@ impl Router {
         question: PeerRequest,
         patience: Duration,
     ) -> Result<T, RequestError> {
-        match self.ctx.control.is_leader() {
-            true => self.call_self(question, Bytes::new()).await,
-            false => self.call_remote_leader(question, patience).await,
+        if self.ctx.control.is_leader() {
+            self.call_self(question, Bytes::new()).await
+        } else {
+            self.call_remote_leader(question, patience).await
         }
     }
 

@@ -152,15 +152,18 @@ impl Source<'_> {
     }
 
     fn decide(&self, tried: Option<SourceTried>, new_source: bool) -> Result<Decision, RequestError> {
-        let untried = |why: String| match self.is_same_place && !new_source {
-            // With the same hosts the new string is accepted untried. The agent then finds out whether the backup can
-            // go on, as after every lost connection.
-            true => Ok(Decision {
-                stored_as: self.known.stored_as.clone(),
-                untried: Some(why),
-                ..Decision::default()
-            }),
-            false => Err(self.refused(&why)),
+        let untried = |why: String| {
+            if self.is_same_place && !new_source {
+                // With the same hosts the new string is accepted untried. The agent then finds out whether the backup can
+                // go on, as after every lost connection.
+                Ok(Decision {
+                    stored_as: self.known.stored_as.clone(),
+                    untried: Some(why),
+                    ..Decision::default()
+                })
+            } else {
+                Err(self.refused(&why))
+            }
         };
         let Some(tried) = tried else {
             let why =

@@ -273,13 +273,12 @@ impl StatusViews {
         state: &State,
         id: &ReplicaSetId,
     ) -> Result<(ReplicaSetStatus, bool), RequestError> {
-        let answer = match self.router.is_local(id) {
-            true => self.local_status(id).await,
-            false => {
-                self.router
-                    .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
-                    .await
-            }
+        let answer = if self.router.is_local(id) {
+            self.local_status(id).await
+        } else {
+            self.router
+                .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
+                .await
         };
         match answer {
             Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => {

@@ -21,9 +21,10 @@ pub fn split(section: &Bytes) -> Option<(usize, Bytes)> {
 /// The raw bytes; `None` if the section is damaged.
 pub fn decompress(section: &Bytes) -> Option<Bytes> {
     let (len, body) = split(section)?;
-    let raw = match body.len() < len {
-        true => zstandard::decompress(&body, len).ok()?.into(),
-        false => body,
+    let raw = if body.len() < len {
+        zstandard::decompress(&body, len).ok()?.into()
+    } else {
+        body
     };
     (raw.len() == len).then_some(raw)
 }

@@ -19,9 +19,10 @@ pub fn pack(raw: &[u8]) -> Bytes {
 
 /// Gives unused memory back. Shrinking a buffer by much would leave a hole after each block, and make the allocator slow.
 fn fitted(out: Vec<u8>) -> Bytes {
-    match out.len() < out.capacity() / 2 {
-        true => Bytes::copy_from_slice(&out),
-        false => out.into_boxed_slice().into(),
+    if out.len() < out.capacity() / 2 {
+        Bytes::copy_from_slice(&out)
+    } else {
+        out.into_boxed_slice().into()
     }
 }
 

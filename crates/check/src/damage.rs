@@ -256,9 +256,12 @@ async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Res
 
 /// The first ranges, as text. Findings and alerts are not encrypted, so they have no `_id` of a deployment that is.
 fn listed(ranges: Vec<LostRange>, is_encrypted: bool) -> Vec<String> {
-    let line = |range: LostRange| match is_encrypted {
-        true => format!("{}: some documents", range.namespace),
-        false => range.to_string(),
+    let line = |range: LostRange| {
+        if is_encrypted {
+            format!("{}: some documents", range.namespace)
+        } else {
+            range.to_string()
+        }
     };
     let mut lines: Vec<String> = ranges.into_iter().map(line).collect();
     lines.dedup();

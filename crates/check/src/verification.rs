@@ -60,27 +60,27 @@ impl Run {
             at,
             ways: format!("{} and {}", describe_plan(&ways.near), describe_plan(&ways.far)),
             // A daemon of an older release could not read them.
-            bases: match self.set.ctx.control.state().level >= Level::SECOND {
-                true => vec![base(&ways.near), base(&ways.far)],
-                false => Vec::new(),
+            bases: if self.set.ctx.control.state().level >= Level::SECOND {
+                vec![base(&ways.near), base(&ways.far)]
+            } else {
+                Vec::new()
             },
             agree: differing.is_empty(),
             documents: comparison.documents,
             bytes: comparison.bytes,
         });
-        match differing.is_empty() {
-            true => self.sound(OBJECT).await,
-            false => {
-                let detail = format!(
-                    "two independent restores of {at} produce different data: {}",
-                    differing.join("; ")
-                );
-                self.find(Finding {
-                    kind: DamageKind::RestoreVerification,
-                    ..Finding::blocks(OBJECT, &detail)
-                })
-                .await
-            }
+        if differing.is_empty() {
+            self.sound(OBJECT).await
+        } else {
+            let detail = format!(
+                "two independent restores of {at} produce different data: {}",
+                differing.join("; ")
+            );
+            self.find(Finding {
+                kind: DamageKind::RestoreVerification,
+                ..Finding::blocks(OBJECT, &detail)
+            })
+            .await
         }
     }
 }
@@ -111,9 +111,10 @@ fn describe_plan(plan: &Plan) -> String {
         Some(id) => format!("snapshot {id}"),
         None => "the head's recovery image".to_owned(),
     };
-    match plan.needs_no_oplog() {
-        true => base,
-        false => format!("{base} with the oplog from {} on", plan.base.at.ts),
+    if plan.needs_no_oplog() {
+        base
+    } else {
+        format!("{base} with the oplog from {} on", plan.base.at.ts)
     }
 }
 
@@ -152,9 +153,10 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
                         .differing
                         .push(format!("{} is defined differently", one.namespace()));
                 }
-                let digest = match one.layers() == other.layers() || one.is_partial() || other.is_partial() {
-                    true => continue,
-                    false => near.head().digest(uuid).await.map_err(damaged)?,
+                let digest = if one.layers() == other.layers() || one.is_partial() || other.is_partial() {
+                    continue;
+                } else {
+                    near.head().digest(uuid).await.map_err(damaged)?
                 };
                 let again = far.head().digest(uuid).await.map_err(damaged)?;
                 compared.documents += digest.documents;
@@ -175,9 +177,10 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
 }
 
 fn differing(one: &Digest, other: &Digest) -> String {
-    match one.documents == other.documents {
-        true => format!("{} documents, some of which differ", one.documents),
-        false => format!("{} documents where the other has {}", one.documents, other.documents),
+    if one.documents == other.documents {
+        format!("{} documents, some of which differ", one.documents)
+    } else {
+        format!("{} documents where the other has {}", one.documents, other.documents)
     }
 }
 

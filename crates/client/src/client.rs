@@ -51,9 +51,10 @@ impl Client {
         let secured = access.services.iter().any(|url| ca_certificates::is_secured(url));
         let unusable = |e: reqwest::Error| {
             let failure = CommandError::new(Exit::Failed, format!("the HTTP client cannot start: {}", innermost(&e)));
-            match secured {
-                true => failure.help("pass the CA certificate of the backup server with --ca-file"),
-                false => failure,
+            if secured {
+                failure.help("pass the CA certificate of the backup server with --ca-file")
+            } else {
+                failure
             }
         };
         let builder = reqwest::Client::builder();

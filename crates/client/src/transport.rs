@@ -92,9 +92,12 @@ impl Inner {
             request = request.header(name, said);
         }
         let sent = request.body(body).send().await;
-        let sent = sent.map_err(|error| match is_refused(&error) {
-            true => TransportError::Refused(peer),
-            false => failed(innermost(&error)),
+        let sent = sent.map_err(|error| {
+            if is_refused(&error) {
+                TransportError::Refused(peer)
+            } else {
+                failed(innermost(&error))
+            }
         })?;
         let status = sent.status();
         let seal = sent.headers().get(internal::SEAL).and_then(|seal| seal.to_str().ok());

@@ -125,11 +125,12 @@ impl CopyCatalog {
     /// Fails with [`StoreError::Fenced`] or [`StoreError::Refused`] if the copy has another writer, or was emptied.
     async fn check_claim(&self, cluster: &str) -> Result<(), StoreError> {
         self.fence.check().await?;
-        match ownership::owner(self.objects.as_ref()).await? == Some(ownership::copy_of(cluster)) {
-            true => Ok(()),
-            false => Err(rejected(
+        if ownership::owner(self.objects.as_ref()).await? == Some(ownership::copy_of(cluster)) {
+            Ok(())
+        } else {
+            Err(rejected(
                 "the claim on the copy is gone, or another cluster has taken it over",
-            )),
+            ))
         }
     }
 

@@ -99,9 +99,10 @@ impl Job {
         let (tuning, state, now_ms) = (&self.ctx.tuning, &self.published.state, self.ctx.now_ms());
         let day_after = |at_ms: i64| (at_ms / DAY_MS + 1) as u64;
         let days = day_after(reach.maintained_ms.unwrap_or(now_ms))..day_after(now_ms);
-        let share = match check.as_ref().is_some_and(|check| check.full) {
-            true => Share::all(),
-            false => Share::of_days(days, tuning.scrub_schedule.cycle_days),
+        let share = if check.as_ref().is_some_and(|check| check.full) {
+            Share::all()
+        } else {
+            Share::of_days(days, tuning.scrub_schedule.cycle_days)
         };
         let images: Vec<_> = self.published.images(&set).cloned().collect();
         let work = async {

@@ -69,9 +69,10 @@ pub struct Copier {
 impl Copier {
     /// What the leader needs a worker for: each copy, or `None` if it has none although the cluster has.
     pub fn needed(ctx: &NodeContext) -> Vec<Option<CopyTarget>> {
-        match ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
-            true => vec![None],
-            false => ctx.tuning.copies.iter().cloned().map(Some).collect(),
+        if ctx.tuning.copies.is_empty() && !ctx.control.state().copies.is_empty() {
+            vec![None]
+        } else {
+            ctx.tuning.copies.iter().cloned().map(Some).collect()
         }
     }
 
@@ -153,9 +154,10 @@ impl Copier {
         if problem != known {
             record_all(&self.ctx, vec![CopyCommand::SetProblem { copy, problem }]).await?;
         }
-        let mut pause = match why.is_none() && self.writer.as_ref().is_some_and(Writer::has_backlog) {
-            true => Duration::ZERO,
-            false => PAUSE.min(target.interval),
+        let mut pause = if why.is_none() && self.writer.as_ref().is_some_and(Writer::has_backlog) {
+            Duration::ZERO
+        } else {
+            PAUSE.min(target.interval)
         };
         if !matches!(self.job, MaybeDone::Gone) {
             tokio::time::timeout(std::mem::take(&mut pause), &mut self.job)

@@ -205,10 +205,7 @@ impl Writer {
             }
             tidied("what a copy no longer needs", deleted);
         }
-        match is_free {
-            true => self.next_job(&first).await,
-            false => Ok(None),
-        }
+        if is_free { self.next_job(&first).await } else { Ok(None) }
     }
 
     /// Updates the records of the deployments that are due, and returns their replica sets. Those of a deployment are due
@@ -304,9 +301,10 @@ impl Writer {
         let copy = unfenced(ctx, &self.catalog.objects, &contents.state, set).await?;
         let oplogs = Oplogs::open(&copy, &contents.state, newest).await?;
         let source = unfenced(ctx, &ctx.objects, &contents.state, set).await?;
-        let transfer = match first.state.replica_sets.contains_key(set) {
-            true => oplogs.transfer(&source, &images, ctx.tuning.merge).await?,
-            false => Transfer::Complete,
+        let transfer = if first.state.replica_sets.contains_key(set) {
+            oplogs.transfer(&source, &images, ctx.tuning.merge).await?
+        } else {
+            Transfer::Complete
         };
         Ok((oplogs, transfer))
     }

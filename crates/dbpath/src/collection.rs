@@ -192,9 +192,10 @@ impl<'a> Collection<'a> {
     }
 
     fn require_ascending(&self, before: &[u8], key: &[u8]) -> Result<()> {
-        match before < key {
-            true => Ok(()),
-            false => Err(self.unwritable("it is clustered, and its documents are not in the order of _id".to_owned())),
+        if before < key {
+            Ok(())
+        } else {
+            Err(self.unwritable("it is clustered, and its documents are not in the order of _id".to_owned()))
         }
     }
 

@@ -34,9 +34,10 @@ impl Watch {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        match self.is_cancelled.load(Relaxed) {
-            true => Err(Error::Cancelled),
-            false => Ok(()),
+        if self.is_cancelled.load(Relaxed) {
+            Err(Error::Cancelled)
+        } else {
+            Ok(())
         }
     }
 }

@@ -71,9 +71,10 @@ pub fn write(
         written.push(one);
         frame = next;
     }
-    match frame == Frame::End && unused.is_empty() {
-        true => Ok(written),
-        false => Err(UNEXPECTED),
+    if frame == Frame::End && unused.is_empty() {
+        Ok(written)
+    } else {
+        Err(UNEXPECTED)
     }
 }
 

@@ -284,9 +284,10 @@ impl Collection {
     /// What it holds, if that is known without reading a document. It is exact whenever the collection is settled, so an error
     /// of the running count does not last.
     pub(crate) fn amount(&self) -> Option<Amount> {
-        match self.is_settled() {
-            true => Some(Amount::of_bottom(&self.layers, self.capped)),
-            false => self.running,
+        if self.is_settled() {
+            Some(Amount::of_bottom(&self.layers, self.capped))
+        } else {
+            self.running
         }
     }
 

@@ -37,9 +37,10 @@ impl Live {
     /// Counts a document that was inserted (`true`) or deleted.
     pub(crate) fn count(&mut self, collection: &mut Collection, is_insert: bool) {
         let before = documents_of(collection);
-        collection.documents = match is_insert {
-            true => collection.documents.saturating_add(1),
-            false => collection.documents.saturating_sub(1),
+        collection.documents = if is_insert {
+            collection.documents.saturating_add(1)
+        } else {
+            collection.documents.saturating_sub(1)
         };
         if collection.is_live {
             self.documents = (self.documents + documents_of(collection)).saturating_sub(before);
@@ -75,9 +76,10 @@ impl Live {
 
 /// The documents that count: none of a capped collection, where the server removes documents by itself.
 fn documents_of(collection: &Collection) -> u64 {
-    match collection.is_capped() {
-        true => 0,
-        false => collection.documents,
+    if collection.is_capped() {
+        0
+    } else {
+        collection.documents
     }
 }
 

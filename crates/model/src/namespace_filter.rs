@@ -112,13 +112,15 @@ fn is_transient(coll: &str) -> bool {
 impl fmt::Display for NamespaceFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let listed = |patterns: &[Pattern]| Vec::from_iter(patterns.iter().map(Pattern::text)).join(", ");
-        match self.include.is_empty() {
-            true => f.write_str("everything")?,
-            false => write!(f, "only {}", listed(&self.include))?,
+        if self.include.is_empty() {
+            f.write_str("everything")?
+        } else {
+            write!(f, "only {}", listed(&self.include))?
         }
-        match self.exclude.is_empty() {
-            true => Ok(()),
-            false => write!(f, " except {}", listed(&self.exclude)),
+        if self.exclude.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " except {}", listed(&self.exclude))
         }
     }
 }

@@ -385,16 +385,18 @@ fn is_name(text: &str) -> bool {
 
 fn prefix(path: &str) -> Result<String, String> {
     let prefix = path.trim_matches('/');
-    match prefix.is_empty() || prefix.split('/').all(is_name) {
-        true => Ok(prefix.to_owned()),
-        false => Err("the prefix may contain only A-Z a-z 0-9 . _ - and / as a separator".to_owned()),
+    if prefix.is_empty() || prefix.split('/').all(is_name) {
+        Ok(prefix.to_owned())
+    } else {
+        Err("the prefix may contain only A-Z a-z 0-9 . _ - and / as a separator".to_owned())
     }
 }
 
 fn endpoint(value: &str) -> Result<String, String> {
-    match value.starts_with("http://") || value.starts_with("https://") {
-        true => Ok(value.trim_end_matches('/').to_owned()),
-        false => Err("the endpoint must begin with http:// or https://".to_owned()),
+    if value.starts_with("http://") || value.starts_with("https://") {
+        Ok(value.trim_end_matches('/').to_owned())
+    } else {
+        Err("the endpoint must begin with http:// or https://".to_owned())
     }
 }
 
@@ -415,9 +417,10 @@ fn proxy(value: String) -> Result<String, String> {
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b':' | b'[' | b']'));
     let is_port = port.is_none_or(|port| port.parse::<u16>().is_ok());
     let is_written = !authority.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '?' | '#'));
-    match is_host && is_port && is_written {
-        true => Ok(value),
-        false => Err(FORM.to_owned()),
+    if is_host && is_port && is_written {
+        Ok(value)
+    } else {
+        Err(FORM.to_owned())
     }
 }
 

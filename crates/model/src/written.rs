@@ -39,9 +39,10 @@ pub fn text(bytes: &[u8]) -> Result<String, NotText> {
     if let Some((before, _)) = text.split_once('\0') {
         return Err(NotText::Binary(line_after(before)));
     }
-    Ok(match text.contains('\r') {
-        true => text.replace("\r\n", "\n").replace('\r', "\n"),
-        false => text,
+    Ok(if text.contains('\r') {
+        text.replace("\r\n", "\n").replace('\r', "\n")
+    } else {
+        text
     })
 }
 

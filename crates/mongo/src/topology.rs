@@ -74,9 +74,10 @@ fn states(servers: &[Server<'_>]) -> String {
             (None, _) => "starting or recovering".to_owned(),
         };
         let is_silent = server.error.is_some() || server.kind == "Unknown";
-        let state = match is_silent {
-            true => ("no answer from ", state),
-            false => ("", state),
+        let state = if is_silent {
+            ("no answer from ", state)
+        } else {
+            ("", state)
         };
         match groups.iter_mut().find(|(known, _)| *known == state) {
             Some((_, addresses)) => addresses.push(server.address),

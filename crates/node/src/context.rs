@@ -75,9 +75,10 @@ impl NodeContext {
 
     /// Fails if there is no such deployment.
     pub fn known(&self, name: &DeploymentName) -> Result<(), RequestError> {
-        match self.control.state().deployments.contains_key(name) {
-            true => Ok(()),
-            false => Err(not_found("deployment", name)),
+        if self.control.state().deployments.contains_key(name) {
+            Ok(())
+        } else {
+            Err(not_found("deployment", name))
         }
     }
 

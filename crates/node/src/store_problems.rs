@@ -30,9 +30,10 @@ pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
 fn described(trouble: StoreProblem, level: Level) -> (BackupState, String) {
     const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues automatically";
     // A daemon of an earlier release cannot read the newer state in the answer of another one.
-    let unreachable = match level >= Level::THIRD {
-        true => BackupState::StoreUnreachable,
-        false => BackupState::Behind,
+    let unreachable = if level >= Level::THIRD {
+        BackupState::StoreUnreachable
+    } else {
+        BackupState::Behind
     };
     match trouble {
         StoreProblem::Full => (

@@ -120,9 +120,10 @@ fn server(
             Encryption::Offered => Tls::Opportunistic(tls),
         });
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-    let server = match is_name(own_name) {
-        true => server.hello_name(ClientId::Domain(own_name.to_owned())),
-        false => server,
+    let server = if is_name(own_name) {
+        server.hello_name(ClientId::Domain(own_name.to_owned()))
+    } else {
+        server
     };
     Ok(match &smtp.login {
         Some((user, password)) => server.credentials(Credentials::new(user.clone(), password.reveal().to_owned())),

@@ -119,9 +119,10 @@ impl Endpoint {
             let mut answer = request.body(json).send().await.map_err(|error| {
                 let is_on_the_way = has_proxy && error.is_connect();
                 let reason = with_advice(&innermost(&error.without_url()));
-                match is_on_the_way {
-                    true => format!("through the proxy in alerts.webhookProxy: {reason}"),
-                    false => reason,
+                if is_on_the_way {
+                    format!("through the proxy in alerts.webhookProxy: {reason}")
+                } else {
+                    reason
                 }
             })?;
             let status = answer.status();

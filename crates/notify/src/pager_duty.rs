@@ -119,13 +119,15 @@ fn why(answer: &Answer) -> String {
         .filter(|reason| !reason.is_empty())
         .collect();
     let reasons = reasons.join(", ");
-    let error = match reasons.is_empty() {
-        true => format!("it answered {}", answer.status),
-        false => format!("it answered {}, {reasons}", answer.status),
+    let error = if reasons.is_empty() {
+        format!("it answered {}", answer.status)
+    } else {
+        format!("it answered {}, {reasons}", answer.status)
     };
-    match answer.status == 403 || reasons.contains("routing_key") {
-        true => format!("{error}: copy the integration key of an \"Events API V2\" integration to alerts.pagerDutyKey"),
-        false => error,
+    if answer.status == 403 || reasons.contains("routing_key") {
+        format!("{error}: copy the integration key of an \"Events API V2\" integration to alerts.pagerDutyKey")
+    } else {
+        error
     }
 }
 

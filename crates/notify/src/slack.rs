@@ -48,9 +48,10 @@ fn escaped(text: &str) -> String {
         length < TEXT_MOST
     });
     let fitting = fitting.count();
-    let short = match fitting < text.chars().count() {
-        true => truncated(text, fitting + 1),
-        false => text.to_owned(),
+    let short = if fitting < text.chars().count() {
+        truncated(text, fitting + 1)
+    } else {
+        text.to_owned()
     };
     short.chars().map(escape).collect()
 }

@@ -101,9 +101,10 @@ impl Interpreter {
         for entry in &open_entries {
             let read = Entry::read(entry).map_err(|fault| interpreter.unreadable(entry, fault))?;
             // A commit is among them only if it was applied early.
-            match read.command().is_ok_and(|command| command.name == b"commitTransaction") {
-                true => interpreter.open.record_early(entry, &read),
-                false => _ = interpreter.remember(entry)?,
+            if read.command().is_ok_and(|command| command.name == b"commitTransaction") {
+                interpreter.open.record_early(entry, &read);
+            } else {
+                interpreter.remember(entry)?;
             }
         }
         // The open entries may come from an older release.
@@ -161,9 +162,12 @@ impl Interpreter {
     pub fn remember(&mut self, entry: &Bytes) -> Result<Optime, EntryError> {
         let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
         if read.op == Op::Command {
-            let recorded = transactions::is_part_of_chain(&read).and_then(|is_part| match is_part {
-                true => Ok(self.open.record(entry, &read)?),
-                false => Ok(()),
+            let recorded = transactions::is_part_of_chain(&read).and_then(|is_part| {
+                if is_part {
+                    Ok(self.open.record(entry, &read)?)
+                } else {
+                    Ok(())
+                }
             });
             recorded.map_err(|what| self.fault(read.position, what))?;
         }

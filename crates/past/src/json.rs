@@ -87,9 +87,10 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
             let (mut out, value) = (String::new(), contrasted(field, others.get(field.name)));
             json::text(&mut out, &String::from_utf8_lossy(field.name));
             out.push(':');
-            match value.ends_with('…') || value.starts_with('…') {
-                true => json::text(&mut out, value.trim_start_matches('"')),
-                false => out.push_str(&value),
+            if value.ends_with('…') || value.starts_with('…') {
+                json::text(&mut out, value.trim_start_matches('"'))
+            } else {
+                out.push_str(&value)
             }
             out
         });

@@ -111,9 +111,10 @@ impl Rows<'_> {
     pub async fn peek(&mut self) -> Result<Option<&Bytes>, RequestError> {
         while let Some(run) = self.behind.pop() {
             tokio::task::coop::consume_budget().await;
-            let key = match run < self.runs.len() {
-                true => self.part(run).await?,
-                false => self.in_memory.as_slice().first().map(|(key, _)| key.clone()),
+            let key = if run < self.runs.len() {
+                self.part(run).await?
+            } else {
+                self.in_memory.as_slice().first().map(|(key, _)| key.clone())
             };
             self.next.extend(key.map(|key| (key, run)));
         }
@@ -127,9 +128,10 @@ impl Rows<'_> {
             return Ok(None);
         };
         self.behind.push(run);
-        Ok(match run < self.runs.len() {
-            true => self.part(run).await?.map(|value| (key, value)),
-            false => self.in_memory.next().cloned(),
+        Ok(if run < self.runs.len() {
+            self.part(run).await?.map(|value| (key, value))
+        } else {
+            self.in_memory.next().cloned()
         })
     }
 

@@ -115,17 +115,14 @@ pub async fn join(
             }
             // The token is durable before it is used, so that a request repeated after a crash gets the same node number.
             identity.save(kv).await?;
-            let node = match identity.founder {
-                true => {
-                    identity.cluster = format!("{:016x}", host.entropy.number());
-                    FIRST
-                }
-                false => {
-                    let joined = wait_for_admission(options, identity.token, transport, addresses, objects).await;
-                    addresses.know(joined.nodes.into_iter().map(|(id, address)| (id.0, address)));
-                    identity.cluster = joined.cluster;
-                    joined.node
-                }
+            let node = if identity.founder {
+                identity.cluster = format!("{:016x}", host.entropy.number());
+                FIRST
+            } else {
+                let joined = wait_for_admission(options, identity.token, transport, addresses, objects).await;
+                addresses.know(joined.nodes.into_iter().map(|(id, address)| (id.0, address)));
+                identity.cluster = joined.cluster;
+                joined.node
             };
             identity.node = Some(node);
             identity.save(kv).await?;
@@ -135,9 +132,10 @@ pub async fn join(
             node
         }
     };
-    let voters = match identity.founder {
-        true => BTreeMap::from([(FIRST, options.address.clone())]),
-        false => BTreeMap::new(),
+    let voters = if identity.founder {
+        BTreeMap::from([(FIRST, options.address.clone())])
+    } else {
+        BTreeMap::new()
     };
     Ok(NodeIdentity { identity, node, voters })
 }

@@ -76,9 +76,10 @@ pub fn role(state: &State, set: &ReplicaSetId, report: &AgentReport) -> Option<S
         Role::ConfigServers => "config servers".to_owned(),
         Role::Shard(shard) => format!("shard {shard}"),
     };
-    Some(match member.removed {
-        true => format!("{role}, no longer in the cluster; its snapshots stay"),
-        false => role,
+    Some(if member.removed {
+        format!("{role}, no longer in the cluster; its snapshots stay")
+    } else {
+        role
     })
 }
 

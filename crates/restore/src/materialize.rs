@@ -294,9 +294,10 @@ pub async fn materialize(
     flush_memtable(&mut head, &blocks).await?;
     let (mut collections, mut known_indexes) = (Vec::new(), BTreeMap::new());
     for collection in head.collections() {
-        let count = match is_counted {
-            true => head.count(collection.uuid()).await?,
-            false => Count::default(),
+        let count = if is_counted {
+            head.count(collection.uuid()).await?
+        } else {
+            Count::default()
         };
         let mut one = described(collection, count)?;
         // Where there are thousands of collections, most have the same indexes.

@@ -123,9 +123,10 @@ impl Source for Skipping {
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let rows = self.source.rows(uuid, after).await?;
-        Ok(match self.unneeded.contains(&uuid) {
-            true => rows,
-            false => Box::new(SkippingRows { rows, of: self }),
+        Ok(if self.unneeded.contains(&uuid) {
+            rows
+        } else {
+            Box::new(SkippingRows { rows, of: self })
         })
     }
 }

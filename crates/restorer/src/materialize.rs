@@ -41,9 +41,10 @@ pub async fn materialize_from(
     let state = set.ctx.control.state();
     // The image of a checkpoint was written after all of its transactions were decided.
     let is_decided = plan.needs_no_oplog() && is_of_checkpoint(&state, &set.id, &plan.base);
-    let prepared = match checkpoints::has_shared_checkpoints(&state, &set.id) && !is_decided {
-        true => Prepared::AtCommitTime,
-        false => Prepared::AtEntry,
+    let prepared = if checkpoints::has_shared_checkpoints(&state, &set.id) && !is_decided {
+        Prepared::AtCommitTime
+    } else {
+        Prepared::AtEntry
     };
     // The time of a checkpoint is later than the last entry in its image.
     let (oplog, until) = match plan.needs_no_oplog() {
@@ -73,9 +74,10 @@ pub async fn materialize_from(
 /// several shards changes those.
 pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
     let image = image(set, &plan.base).await?;
-    let (oplog, until) = match plan.needs_no_oplog() {
-        true => (None, image.applied.ts),
-        false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
+    let (oplog, until) = if plan.needs_no_oplog() {
+        (None, image.applied.ts)
+    } else {
+        (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until)
     };
     let instant = PointInTime {
         image,

@@ -67,9 +67,10 @@ fn is_still_growing(state: &State, set: &ReplicaSetId, record: &ReplicaSet, inca
 }
 
 fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool) -> String {
-    let (stored, later) = match goes_on {
-        true => ("so far", ", or try again in a moment"),
-        false => ("of this incarnation, which has ended", ""),
+    let (stored, later) = if goes_on {
+        ("so far", ", or try again in a moment")
+    } else {
+        ("of this incarnation, which has ended", "")
     };
     let transactions = match count {
         1 => "1 transaction over several shards was prepared by".to_owned(),

@@ -151,9 +151,10 @@ impl Opener for Outliner<'_> {
                 self.progress
                     .members
                     .store(routing.shards().len() + 1, Ordering::Relaxed);
-                let source = match cluster::is_other_member(self.request, shard, routing) {
-                    true => Arc::new(cluster::definitions(set, plan).await?),
-                    false => self.outline(set, plan, shard).await?,
+                let source = if cluster::is_other_member(self.request, shard, routing) {
+                    Arc::new(cluster::definitions(set, plan).await?)
+                } else {
+                    self.outline(set, plan, shard).await?
                 };
                 self.progress.read.fetch_add(1, Ordering::Relaxed);
                 (shard, source)

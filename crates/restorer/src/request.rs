@@ -21,9 +21,10 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {
         .map_err(RequestError::invalid)?
         // A new cluster gets its settings with its routing tables.
         .with_settings(request.with_settings || request.to.new_cluster().is_some());
-    Ok(match request.all_users {
-        true => selection.with_accounts(Accounts::All),
-        false => selection,
+    Ok(if request.all_users {
+        selection.with_accounts(Accounts::All)
+    } else {
+        selection
     })
 }
 
@@ -64,9 +65,10 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
     if request.to == Destination::Archive {
         chosen = expressible(chosen);
     }
-    Ok(match request.no_expiry {
-        true => without_expiry(chosen),
-        false => chosen,
+    Ok(if request.no_expiry {
+        without_expiry(chosen)
+    } else {
+        chosen
     })
 }
 

@@ -85,10 +85,11 @@ fn few(list: &[String]) -> Vec<String> {
 
 /// What an ended restore has left out, and its remarks, as the control state stores them.
 pub fn stored_lists(level: Level, left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
-    match level < Level::SECOND {
+    if level < Level::SECOND {
         // Nodes of the first release have no field for what was left out, so it is added to the remarks.
-        true => stored_warnings(&[], &[left_out, remarks].concat()),
-        false => stored_warnings(left_out, remarks),
+        stored_warnings(&[], &[left_out, remarks].concat())
+    } else {
+        stored_warnings(left_out, remarks)
     }
 }
 

@@ -22,9 +22,10 @@ pub enum Subject {
 impl Subject {
     /// The subject of a stored restore, which belongs to `anchor`.
     pub async fn of_restore(anchor: &Arc<ReplicaSetContext>, is_cluster: bool) -> Result<Subject, RequestError> {
-        match is_cluster {
-            true => Members::open(anchor).await.map(Subject::Cluster),
-            false => Ok(Subject::Set(anchor.clone())),
+        if is_cluster {
+            Members::open(anchor).await.map(Subject::Cluster)
+        } else {
+            Ok(Subject::Set(anchor.clone()))
         }
     }
 

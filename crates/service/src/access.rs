@@ -37,9 +37,10 @@ pub(crate) struct Authorized {
 impl Authorized {
     /// Refuses a request for a deployment that the key is not for. Needed where the path does not name the deployment.
     pub(crate) fn require(&self, deployment: &DeploymentName) -> Result<(), ApiError> {
-        match self.caller.covers(deployment) {
-            true => Ok(()),
-            false => Err(ApiError::other_scope(deployment.as_str())),
+        if self.caller.covers(deployment) {
+            Ok(())
+        } else {
+            Err(ApiError::other_scope(deployment.as_str()))
         }
     }
 

@@ -60,9 +60,10 @@ impl Default for FrameBudget {
 impl FrameBudget {
     /// Waits until a frame for this path may be processed.
     async fn place(&self, path: &str) -> Result<FramePlace, AcquireError> {
-        let of_documents = match path.ends_with("/oplog") {
-            true => None,
-            false => Some(self.documents.clone().acquire_owned().await?),
+        let of_documents = if path.ends_with("/oplog") {
+            None
+        } else {
+            Some(self.documents.clone().acquire_owned().await?)
         };
         Ok((of_documents, self.all.clone().acquire_owned().await?))
     }

@@ -63,9 +63,10 @@ impl BodyBudget {
         if length <= SHORT_MAX_BYTES {
             return Ok(None);
         }
-        let budget = match self.is_verified(from) {
-            true => &self.nodes,
-            false => &self.unauthenticated,
+        let budget = if self.is_verified(from) {
+            &self.nodes
+        } else {
+            &self.unauthenticated
         };
         let permit = budget.clone().acquire_many_owned(mib(length) as u32).await;
         permit.map(Some).map_err(|_| ApiError::not_wired())

@@ -146,9 +146,10 @@ fn guarded(right: Permission, action: &'static str, respond: Respond) -> Box<dyn
             let respond = respond.clone();
             async move {
                 let request = access::authorize(http, right, action)?;
-                let mut entry = match is_audited {
-                    true => Some(audit::begin(request.clone(), right, action).await?),
-                    false => None,
+                let mut entry = if is_audited {
+                    Some(audit::begin(request.clone(), right, action).await?)
+                } else {
+                    None
                 };
                 let answer = respond(request, payload, &mut entry).await;
                 if let Some(entry) = entry {

@@ -37,13 +37,14 @@ pub(crate) fn reject_in_json(value: &Value, path: &str) -> Result<(), RequestErr
     match value {
         Value::String(text) if !is_exempt && redact::has_secret(text) => Err(misplaced(&format!("body{path}"))),
         Value::Array(items) => items.iter().try_for_each(|item| reject_in_json(item, path)),
-        Value::Object(fields) => fields
-            .iter()
-            .try_for_each(|(name, field)| match redact::has_secret(name) {
-                true => Err(misplaced("the name of a field")),
+        Value::Object(fields) => fields.iter().try_for_each(|(name, field)| {
+            if redact::has_secret(name) {
+                Err(misplaced("the name of a field"))
+            } else {
                 // Long names are truncated, or each field below one would copy it.
-                false => reject_in_json(field, &format!("{path:.100}/{name:.100}")),
-            }),
+                reject_in_json(field, &format!("{path:.100}/{name:.100}"))
+            }
+        }),
         _ => Ok(()),
     }
 }

@@ -63,9 +63,10 @@ pub async fn list_from(objects: &dyn Objects, cluster: &str, number: u64) -> Res
     let key_of = |number| format!("{FOLDER}{cluster}-{number:016x}");
     let listed = list_recent(objects, FOLDER, (number, key_of), KEPT).await?;
     let found = Vec::from_iter(listed.iter().filter_map(|object| Marker::parse(&object.key)));
-    match found.len() == KEPT && found.iter().any(|marker| marker.cluster != cluster) {
-        true => list(objects).await,
-        false => Ok(found),
+    if found.len() == KEPT && found.iter().any(|marker| marker.cluster != cluster) {
+        list(objects).await
+    } else {
+        Ok(found)
     }
 }
 

@@ -79,9 +79,10 @@ pub async fn traces(objects: &dyn Objects) -> Result<ClusterTraces, StoreError> 
             Err(error) => return Err(error),
         }
     }
-    match objects.list_part(REPLICA_SETS, Part::WithoutSlices).await?.is_empty() {
-        true => Ok(ClusterTraces::None),
-        false => Ok(ClusterTraces::Unknown),
+    if objects.list_part(REPLICA_SETS, Part::WithoutSlices).await?.is_empty() {
+        Ok(ClusterTraces::None)
+    } else {
+        Ok(ClusterTraces::Unknown)
     }
 }
 

@@ -189,9 +189,10 @@ impl Move {
         // If the old store of blocks still holds another part, it is claimed last. While it is claimed as moved, the move is
         // unfinished.
         let stays = self.to.has(&self.from.places.blocks);
-        match self.expired && !stays && claimed.as_ref() == Some(&self.cluster) {
-            true => Err(self.is_there(&self.to.places.blocks.to_string())),
-            false => Ok(()),
+        if self.expired && !stays && claimed.as_ref() == Some(&self.cluster) {
+            Err(self.is_there(&self.to.places.blocks.to_string()))
+        } else {
+            Ok(())
         }
     }
 

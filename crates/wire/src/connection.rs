@@ -29,9 +29,10 @@ pub async fn serve(server: &Server, stream: TcpStream, address: SocketAddr) -> i
 async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, mut peer: Peer) -> io::Result<()> {
     let (mut stream, memory) = (BufReader::new(stream), &server.remote.memory);
     loop {
-        let (silence, most) = match peer.may_read {
-            true => (Duration::MAX, limits::OPEN_MESSAGE_MAX_BYTES),
-            false => (DEADLINE, limits::OPEN_HANDSHAKE_MAX_BYTES),
+        let (silence, most) = if peer.may_read {
+            (Duration::MAX, limits::OPEN_MESSAGE_MAX_BYTES)
+        } else {
+            (DEADLINE, limits::OPEN_HANDSHAKE_MAX_BYTES)
         };
         let mut header = Header([0; HEADER_BYTES]);
         timeout(silence, stream.read_exact(&mut header.0)).await??;

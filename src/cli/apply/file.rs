@@ -97,9 +97,12 @@ struct Filter {
 
 impl Filter {
     fn parse(&self) -> Result<NamespaceFilter, String> {
-        let pattern = |text: &str| match text.contains("://") {
-            true => Err("a connection string is not a pattern".to_owned()),
-            false => Pattern::new(text).map_err(|fault| fault.to_string()),
+        let pattern = |text: &str| {
+            if text.contains("://") {
+                Err("a connection string is not a pattern".to_owned())
+            } else {
+                Pattern::new(text).map_err(|fault| fault.to_string())
+            }
         };
         let patterns =
             |key, all: &[Scalar]| Result::from_iter(all.iter().filter_map(|one| one.get(key, pattern).transpose()));
@@ -161,9 +164,12 @@ fn one_of(
     part: Part,
     fetch: Fetch<'_>,
 ) -> Result<Option<String>, String> {
-    let from = |name: &str, origin: Origin<'_>| match name.contains("://") || name.starts_with('$') {
-        true => Err("write only the name of the file or variable that holds the value".to_owned()),
-        false => fetch(origin, part),
+    let from = |name: &str, origin: Origin<'_>| {
+        if name.contains("://") || name.starts_with('$') {
+            Err("write only the name of the file or variable that holds the value".to_owned())
+        } else {
+            fetch(origin, part)
+        }
     };
     let given = [
         inline,

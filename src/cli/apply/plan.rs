@@ -68,19 +68,20 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
     let known = current.map(|current| &current.deployment);
     let shown = redact::uri(&wanted.uri);
     let is_moved = known.is_some_and(|known| known.uri != shown || new_source);
-    let mut requests = vec![match is_moved {
-        true => Request::Source(ChangeSource {
+    let mut requests = vec![if is_moved {
+        Request::Source(ChangeSource {
             uri: wanted.uri.clone(),
             new_source,
-        }),
-        false => Request::Add(AddDeployment {
+        })
+    } else {
+        Request::Add(AddDeployment {
             name: wanted.name.clone(),
             uri: wanted.uri.clone(),
             snapshot_interval_seconds: after.interval_seconds.filter(|_| known.is_none()),
             encrypt: wanted.encrypt,
             filter: wanted.filter.clone().filter(|_| known.is_none()),
             stop_balancer: known.is_none() && after.stop_balancer == Some(true),
-        }),
+        })
     }];
     if before != after {
         requests.push(Request::Schedule(schedule_request(&wanted.schedule, &before, &after)));

@@ -166,9 +166,10 @@ fn masked(uri: &str) -> String {
         .filter_map(|option| option.split_once('='))
         .map(|(name, value)| {
             let lower = name.to_lowercase();
-            match lower.ends_with("password") || lower == "authmechanismproperties" {
-                true => format!("{name}=***"),
-                false => format!("{name}={}", without_login(value)),
+            if lower.ends_with("password") || lower == "authmechanismproperties" {
+                format!("{name}=***")
+            } else {
+                format!("{name}={}", without_login(value))
             }
         });
     let shown = format!(
@@ -263,9 +264,10 @@ fn deployment_row(deployment: &DeploymentReport) -> Vec<String> {
 fn set_row(set: &SetReport) -> Vec<String> {
     let dash = || "-".to_owned();
     let (from, to) = set.oplog.clone().unwrap_or_else(|| (dash(), dash()));
-    let state = match set.needs_initial_sync {
-        true => "needs a new initial sync",
-        false => set.phase.text(),
+    let state = if set.needs_initial_sync {
+        "needs a new initial sync"
+    } else {
+        set.phase.text()
     };
     vec![
         set.set.to_string(),

@@ -118,9 +118,10 @@ fn write(folder: &Path, files: &[(String, String)]) -> Outcome {
 }
 
 fn shown(exported: &Exported, folder: &Path) -> String {
-    let opened = match exported.deployments.is_empty() {
-        true => "no deployment yet".to_owned(),
-        false => exported.deployments.join(", "),
+    let opened = if exported.deployments.is_empty() {
+        "no deployment yet".to_owned()
+    } else {
+        exported.deployments.join(", ")
     };
     format!(
         "{} {}: {}.\nThese settings and keys open the store, which has {opened}.\n\nNot in the kit:\n- {}\n\n\

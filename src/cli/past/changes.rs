@@ -92,15 +92,16 @@ impl Changes {
         result["bursts"] = json!(bursts);
         result["incidents"] = json!(incidents);
         format.print(&result, |_| {
-            let (rows, hidden) = match is_folded && request.find_incidents {
-                true => folded(&bursts, &incidents),
-                false => (
+            let (rows, hidden) = if is_folded && request.find_incidents {
+                folded(&bursts, &incidents)
+            } else {
+                (
                     bursts
                         .iter()
                         .map(|burst| (burst.clone(), note(burst, &incidents)))
                         .collect(),
                     0,
-                ),
+                )
             };
             let mut shown = text(&rows).trim_end().to_owned();
             shown.extend((hidden > 0).then(|| format!("\n… and {hidden} more; --all lists every burst")));

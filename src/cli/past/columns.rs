@@ -79,9 +79,12 @@ pub fn csv(cells: &[String]) -> String {
     let needs_quotes = |cell: &str| {
         cell.contains([',', '"', '\n', '\r']) || cell.starts_with(char::is_whitespace) || cell == r"\." || cells == [""]
     };
-    let quoted = cells.iter().map(|cell| match needs_quotes(cell) {
-        true => format!("\"{}\"", cell.replace('"', "\"\"")),
-        false => cell.clone(),
+    let quoted = cells.iter().map(|cell| {
+        if needs_quotes(cell) {
+            format!("\"{}\"", cell.replace('"', "\"\""))
+        } else {
+            cell.clone()
+        }
     });
     quoted.collect::<Vec<_>>().join(",")
 }

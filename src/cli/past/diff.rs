@@ -64,9 +64,10 @@ enum Second {
 }
 
 fn second(text: &str) -> Result<Second, String> {
-    match text.trim().eq_ignore_ascii_case("source") {
-        true => Ok(Second::Source),
-        false => point_in_time(text).map(Second::PointInTime),
+    if text.trim().eq_ignore_ascii_case("source") {
+        Ok(Second::Source)
+    } else {
+        point_in_time(text).map(Second::PointInTime)
     }
 }
 

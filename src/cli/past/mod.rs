@@ -59,9 +59,10 @@ pub(super) async fn resolved(client: &Client, source: &Named, at: Option<At>) ->
 pub(super) fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
-        match c.is_control() {
-            true => shown.push_str(&format!("\\u{:04x}", u32::from(c))),
-            false => shown.push(c),
+        if c.is_control() {
+            shown.push_str(&format!("\\u{:04x}", u32::from(c)))
+        } else {
+            shown.push(c)
         }
     }
     shown
@@ -69,9 +70,10 @@ pub(super) fn printable(text: &str) -> String {
 
 /// Text as one argument of a command that users paste into a shell.
 pub(super) fn quoted(text: &str) -> String {
-    match text.chars().all(|c| c.is_alphanumeric() || "._-/,:".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", printable(text).replace('\'', r"'\''")),
+    if text.chars().all(|c| c.is_alphanumeric() || "._-/,:".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", printable(text).replace('\'', r"'\''"))
     }
 }
 

@@ -96,12 +96,13 @@ fn hosts(list: &str) -> impl Iterator<Item = String> {
         .split([',', ' ', '\n'])
         .map(written::value)
         .filter(|host| !host.is_empty());
-    hosts
-        .map(str::to_lowercase)
-        .map(|host| match host.contains(':') && !host.ends_with(']') {
-            true => host,
-            false => host + ":27017",
-        })
+    hosts.map(str::to_lowercase).map(|host| {
+        if host.contains(':') && !host.ends_with(']') {
+            host
+        } else {
+            host + ":27017"
+        }
+    })
 }
 
 impl Dbpath {

@@ -45,9 +45,10 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
             Ok(view) => {
                 failed = 0;
                 if view.state == RestoreState::Running && view.error != held_up_by {
-                    let cancel = match client.is_of_own_process {
-                        true => "retrying until this command is interrupted".to_owned(),
-                        false => format!("retrying until `headwater restores cancel {id}`"),
+                    let cancel = if client.is_of_own_process {
+                        "retrying until this command is interrupted".to_owned()
+                    } else {
+                        format!("retrying until `headwater restores cancel {id}`")
                     };
                     if let Some(why) = &view.error {
                         progress.say(&format!("held up: {why} ({cancel})"));
@@ -105,9 +106,10 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
                 view.id
             );
             // An interrupted archive cannot be resumed, so the advice would be wrong.
-            Some(Err(match ["archive", "dbpath"].contains(&view.plan.to.as_str()) {
-                true => failure,
-                false => failure.help(help),
+            Some(Err(if ["archive", "dbpath"].contains(&view.plan.to.as_str()) {
+                failure
+            } else {
+                failure.help(help)
             }))
         }
     }

@@ -112,9 +112,10 @@ impl Directories {
         let help = "free some space or choose another disk; --skip-space-check tries anyway";
         // The files that are erased make room, and the first attempt has checked the space.
         let is_repeated = |path: &PathBuf| Claim::check(path, Unfinished::Erase).is_ok_and(|files| !files.is_empty());
-        match self.checks_space && !self.paths.values().any(is_repeated) {
-            true => check_space(&self.root, plan).map_err(|failure| failure.help(help)),
-            false => Ok(()),
+        if self.checks_space && !self.paths.values().any(is_repeated) {
+            check_space(&self.root, plan).map_err(|failure| failure.help(help))
+        } else {
+            Ok(())
         }
     }
 

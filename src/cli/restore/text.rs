@@ -18,9 +18,10 @@ const LINES_SHOWN: usize = 20;
 impl Restore {
     /// Which namespaces are restored, as text.
     pub(super) fn chosen(&self) -> String {
-        let mut text = match self.ns_include.is_empty() {
-            true => "everything".to_owned(),
-            false => self.ns_include.join(", "),
+        let mut text = if self.ns_include.is_empty() {
+            "everything".to_owned()
+        } else {
+            self.ns_include.join(", ")
         };
         if !self.ns_exclude.is_empty() {
             text.push_str(&format!(" without {}", self.ns_exclude.join(", ")));
@@ -196,9 +197,10 @@ fn namespaces_text(plan: &RestorePlanView) -> String {
             vec![
                 ns.from.clone(),
                 ns.to.clone(),
-                match ns.is_estimate {
-                    true => format!("about {}", ns.documents),
-                    false => ns.documents.to_string(),
+                if ns.is_estimate {
+                    format!("about {}", ns.documents)
+                } else {
+                    ns.documents.to_string()
                 },
                 bytes(ns.bytes),
             ]

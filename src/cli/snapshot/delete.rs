@@ -66,9 +66,10 @@ impl Delete {
         );
         if self.dry_run {
             let needs_force = losses::is_last_sound(&timeline.snapshots, &id);
-            let warning = match needs_force && !self.force {
-                true => "\nIt is the last restorable point of the deployment: deleting it needs --force.",
-                false => "",
+            let warning = if needs_force && !self.force {
+                "\nIt is the last restorable point of the deployment: deleting it needs --force."
+            } else {
+                ""
             };
             let would = json!({ "snapshots": [id], "no_longer_restorable": lost, "needs_force": needs_force });
             return preview::print(format, would, &(about + warning));

@@ -133,12 +133,13 @@ impl CopyStore {
         };
         format.print(&report, |report| {
             let amount = format!("{} objects, {} MB", report.objects, report.bytes / 1_000_000);
-            match report.done {
-                true => format!(
+            if report.done {
+                format!(
                     "{amount} copied to {}\nnext: `headwater cluster recover` with that store",
                     self.to
-                ),
-                false => format!("{amount} to be copied to {}", self.to),
+                )
+            } else {
+                format!("{amount} to be copied to {}", self.to)
             }
         })
     }

@@ -64,9 +64,10 @@ The default store is the directory `store` in `node.dir`.
 fn markdown(text: &str) -> String {
     let words = text.split(' ').map(|word| {
         let (bare, punctuation) = word.split_at(word.trim_end_matches([',', ';', '}', ']']).len());
-        match bare.contains("://") {
-            true => format!("`{bare}`{punctuation}"),
-            false => word.to_owned(),
+        if bare.contains("://") {
+            format!("`{bare}`{punctuation}")
+        } else {
+            word.to_owned()
         }
     });
     words.collect::<Vec<_>>().join(" ")

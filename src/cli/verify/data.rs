@@ -137,9 +137,10 @@ impl Stored {
 /// Starts the same check for every member of the deployment, and waits for them if `wait` is set.
 async fn start(client: &Client, format: Format, name: &Named, request: &CheckRequest, wait: bool) -> Outcome {
     let mut asked = Vec::new();
-    let members = match request.source {
-        true => name.present_members(client).await?,
-        false => name.members(client).await?,
+    let members = if request.source {
+        name.present_members(client).await?
+    } else {
+        name.members(client).await?
     };
     for member in members {
         let request = CheckRequest {
@@ -191,10 +192,7 @@ fn kind(view: &CheckView) -> &'static str {
 pub async fn finish(client: &Client, format: Format, asked: Vec<CheckView>, wait: bool) -> Outcome {
     let mut views = Vec::new();
     for view in asked {
-        views.push(match wait {
-            true => ended(client, view).await?,
-            false => view,
-        });
+        views.push(if wait { ended(client, view).await? } else { view });
     }
     print_all(format, &views, text)?;
     let damaged = views.iter().find(|view| view.state == CheckState::Damaged);
@@ -287,13 +285,14 @@ fn verified(view: &CheckView) -> String {
 }
 
 fn rate(view: &CheckView) -> String {
-    match view.seconds > 0.0 {
-        true => format!(
+    if view.seconds > 0.0 {
+        format!(
             "{} at {}/s",
             bytes(view.bytes),
             bytes((view.bytes as f64 / view.seconds) as u64)
-        ),
-        false => bytes(view.bytes),
+        )
+    } else {
+        bytes(view.bytes)
     }
 }
 
@@ -369,9 +368,10 @@ fn damage_text(damage: &[DamageView]) -> String {
         if damage.head {
             concerned.push("the head".to_owned());
         }
-        let concerned = match concerned.is_empty() {
-            true => "no snapshot".to_owned(),
-            false => concerned.join(", "),
+        let concerned = if concerned.is_empty() {
+            "no snapshot".to_owned()
+        } else {
+            concerned.join(", ")
         };
         let ranges: String = damage.ranges.iter().map(|range| format!("  lost: {range}\n")).collect();
         format!(

@@ -160,9 +160,12 @@ fn found(ns: &str, sharded: bool, routing: &Routing, restored: &Restored) -> Res
     );
     for (shard, _) in restored.names().filter(|(_, name)| *name == ns) {
         let collection = restored.collection(shard, ns)?;
-        let counts = |k: i64| match sharded {
-            true => routing.owns(ns, shard, k),
-            false => shard == primary,
+        let counts = |k: i64| {
+            if sharded {
+                routing.owns(ns, shard, k)
+            } else {
+                shard == primary
+            }
         };
         let mut holds_some = false;
         for document in &collection.documents {

@@ -87,9 +87,10 @@ pub fn draw(random: &mut StdRng) -> Vec<Step> {
             restoring: upgraded == restoring_upgrade,
         }]);
         let is_mixed = upgraded + 1 < DAEMONS;
-        stages.push(match is_mixed {
-            true => mixed(random, upgraded + 1 == restoring_moves),
-            false => vec![Step::Snapshot, Step::RecordInstant],
+        stages.push(if is_mixed {
+            mixed(random, upgraded + 1 == restoring_moves)
+        } else {
+            vec![Step::Snapshot, Step::RecordInstant]
         });
     }
     for own_moment in [Step::UpgradeAgent, Step::UpgradeCommands] {

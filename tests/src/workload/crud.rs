@@ -159,9 +159,10 @@ impl Writer {
         let namespace = format!("{}.{}", self.database().name(), self.collection_name());
         let (by, number) = ("applyOps", self.rng.gen_range(0..9));
         // Up to 6.0 operators are logged as they are, and from 8.0 on as a delta. 7.0 takes only deltas.
-        let update = match self.server == ServerVersion(7, 0) {
-            true => doc! { "$v": 2, "diff": { "i": { "a": number, "by": by } } },
-            false => doc! { "$set": { "by": by, "o.p": number } },
+        let update = if self.server == ServerVersion(7, 0) {
+            doc! { "$v": 2, "diff": { "i": { "a": number, "by": by } } }
+        } else {
+            doc! { "$set": { "by": by, "o.p": number } }
         };
         let operations = vec![
             doc! { "op": "i", "ns": &namespace, "o": { "_id": self.rng.gen_range(2000..2020), "by": by } },

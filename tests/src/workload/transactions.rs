@@ -14,9 +14,10 @@ use super::documents::{document, id, modifiers};
 impl Writer {
     pub(super) async fn transaction(&mut self, commits: bool) -> Result<()> {
         let mut session = self.open_transaction().await?;
-        match commits {
-            true => Ok(session.commit_transaction().await?),
-            false => Ok(session.abort_transaction().await?),
+        if commits {
+            Ok(session.commit_transaction().await?)
+        } else {
+            Ok(session.abort_transaction().await?)
         }
     }
 
@@ -75,9 +76,10 @@ impl Writer {
         };
         tokio::time::sleep(Duration::from_millis(self.rng.gen_range(0..200))).await;
         // The driver does not support prepared transactions, so the decision is sent as a command.
-        let command = match commits {
-            true => doc! { "commitTransaction": 1, "commitTimestamp": time },
-            false => doc! { "abortTransaction": 1 },
+        let command = if commits {
+            doc! { "commitTransaction": 1, "commitTimestamp": time }
+        } else {
+            doc! { "abortTransaction": 1 }
         };
         admin.run_command(command).session(session).await?;
         Ok(())

@@ -30,9 +30,10 @@ async fn insert_secrets(source: &ReplicaSet, from: i32) -> Result<()> {
 fn files(root: &Path, at: &Path, found: &mut BTreeMap<PathBuf, Vec<u8>>) -> Result<()> {
     for entry in std::fs::read_dir(at)? {
         let path = entry?.path();
-        match path.is_dir() {
-            true => files(root, &path, found)?,
-            false => _ = found.insert(path.strip_prefix(root)?.to_owned(), std::fs::read(&path)?),
+        if path.is_dir() {
+            files(root, &path, found)?;
+        } else {
+            found.insert(path.strip_prefix(root)?.to_owned(), std::fs::read(&path)?);
         }
     }
     Ok(())

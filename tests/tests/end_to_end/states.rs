@@ -111,9 +111,12 @@ async fn a_backup_that_does_not_keep_up_is_behind() -> Result<()> {
     headwater.start_daemon().await?;
     let is_stuck = Arc::new(AtomicBool::new(false));
     let stuck = is_stuck.clone();
-    let decide = move |request: &Request| match request.target.ends_with("/oplog") && stuck.load(Ordering::Relaxed) {
-        true => Mishap::Answered(503, "SlowDown"),
-        false => Mishap::None,
+    let decide = move |request: &Request| {
+        if request.target.ends_with("/oplog") && stuck.load(Ordering::Relaxed) {
+            Mishap::Answered(503, "SlowDown")
+        } else {
+            Mishap::None
+        }
     };
     let front = HttpFront::before(headwater.port(), decide).await?;
     headwater

@@ -134,9 +134,10 @@ impl<'de> de::Deserializer<'de> for &mut Maker {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
-        match self.is_bare() {
-            true => visitor.visit_none(),
-            false => visitor.visit_some(self),
+        if self.is_bare() {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(self)
         }
     }
 

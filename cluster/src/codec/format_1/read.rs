@@ -73,10 +73,13 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
             Shape::I16 => visitor.visit_i16(self.take()?),
             Shape::I64 => visitor.visit_i64(self.take()?),
             Shape::Str | Shape::ReplicaSetId => visitor.visit_borrowed_str(self.text()?),
-            Shape::Option(inner) => match self.take()? {
-                false => visitor.visit_none(),
-                true => visitor.visit_some(self.next(inner)),
-            },
+            Shape::Option(inner) => {
+                if !self.take()? {
+                    visitor.visit_none()
+                } else {
+                    visitor.visit_some(self.next(inner))
+                }
+            }
             Shape::List(element) => {
                 let left = self.length()?;
                 let shapes = std::iter::repeat_n(*element, left);

@@ -135,9 +135,10 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         lasts_ms >= i64::try_from(limits.of(problem).saturating_mul(1000)).unwrap_or(i64::MAX)
     };
     for (name, deployment) in &state.deployments {
-        let problems = match deployment.active {
-            true => inputs.unreached.get(name).cloned().unwrap_or_default(),
-            false => vec![stopped(state, name)],
+        let problems = if deployment.active {
+            inputs.unreached.get(name).cloned().unwrap_or_default()
+        } else {
+            vec![stopped(state, name)]
         };
         let due = problems.iter().filter(is_due);
         found.extend(due.map(|problem| problem.about(name)));

@@ -59,9 +59,10 @@ pub async fn choose(
         if bounds.is_empty() {
             return Ok(Method::Natural);
         }
-        let planned = match ctx.sends_stretches && size.average_bytes() < LARGE_DOCUMENT_BYTES {
-            true => stretches(node, found, &ids, &bounds).await,
-            false => None,
+        let planned = if ctx.sends_stretches && size.average_bytes() < LARGE_DOCUMENT_BYTES {
+            stretches(node, found, &ids, &bounds).await
+        } else {
+            None
         };
         return Ok(planned.map_or(Method::Ranges(bounds), Method::Stretches));
     }

@@ -159,9 +159,10 @@ impl Sealer {
                 resume: Document::new(),
                 last: false,
             },
-            form: match job.as_leaves {
-                true => Form::Leaves(Box::new(packer())),
-                false => Form::Plain(Gatherer::new(settings.slice_bytes)),
+            form: if job.as_leaves {
+                Form::Leaves(Box::new(packer()))
+            } else {
+                Form::Plain(Gatherer::new(settings.slice_bytes))
             },
         }
     }

@@ -307,12 +307,13 @@ fn method(resume: &Document) -> Result<Method, SourceError> {
 
 fn place(part: &Part, resume: &Document) -> Result<ScanPosition, SourceError> {
     let value = |name| resume.get(name).map(read).transpose();
-    Ok(match part.is_natural() {
-        false => ScanPosition::Range(value("after")?),
-        true => ScanPosition::Natural(value("token")?.and_then(|token| {
+    Ok(if !part.is_natural() {
+        ScanPosition::Range(value("after")?)
+    } else {
+        ScanPosition::Natural(value("token")?.and_then(|token| {
             let process = resume.get_str("process").ok()?.to_owned();
             Some(ResumeToken { token, process })
-        })),
+        }))
     })
 }
 

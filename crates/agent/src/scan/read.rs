@@ -287,9 +287,10 @@ impl Reader {
 
     /// The id of the server process, if resume tokens are used.
     async fn process(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        match self.job.tokens && self.job.part.is_natural() {
-            true => Ok(node.hello().await?.process),
-            false => Ok(None),
+        if self.job.tokens && self.job.part.is_natural() {
+            Ok(node.hello().await?.process)
+        } else {
+            Ok(None)
         }
     }
 
@@ -324,9 +325,10 @@ impl Reader {
                 if self.job.tokens {
                     command.append(cstr!("$_requestResumeToken"), true);
                     if let ScanPosition::Natural(Some(token)) = place {
-                        let option = match self.has_start_at {
-                            true => cstr!("$_startAt"),
-                            false => cstr!("$_resumeAfter"),
+                        let option = if self.has_start_at {
+                            cstr!("$_startAt")
+                        } else {
+                            cstr!("$_resumeAfter")
                         };
                         command.append(option, token.token.clone());
                     }

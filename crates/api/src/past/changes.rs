@@ -67,9 +67,10 @@ impl Reading {
             out,
         };
         let history = [Ts::new(since.seconds().saturating_sub(HISTORY_SECONDS), 0), end];
-        let counted = match request.find_incidents {
-            true => async { self.count(&search, &self.window_of(history).await?).await }.await,
-            false => self.count(&search, &window).await,
+        let counted = if request.find_incidents {
+            async { self.count(&search, &self.window_of(history).await?).await }.await
+        } else {
+            self.count(&search, &window).await
         };
         let (mut bursts, incidents) = match counted {
             Err(refusal) if request.find_incidents && refusal.kind != RequestErrorKind::Conflict => {

@@ -75,9 +75,10 @@ impl Reading {
         let names = Namespaces::One(name.clone());
         let dataset = self.open_of(at, &names, Some(keys)).await?;
         // Before 5.0, only all inserts into a capped collection show which documents it has lost.
-        match dataset.is_capped(name) {
-            true => self.open(at, &names).await,
-            false => Ok(dataset),
+        if dataset.is_capped(name) {
+            self.open(at, &names).await
+        } else {
+            Ok(dataset)
         }
     }
 

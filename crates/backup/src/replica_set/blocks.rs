@@ -149,9 +149,12 @@ mod tests {
     async fn a_batch_that_fails_is_read_again_and_damage_in_one_is_reported() {
         let (objects, root) = written().await;
         let (store, failing) = (open(&objects).await, objects.calls() + 30);
-        objects.set_hook(move |call| match call.number == failing {
-            true => Fault::Before(StoreError::unavailable(call.key, "for a moment")),
-            false => Fault::Succeed,
+        objects.set_hook(move |call| {
+            if call.number == failing {
+                Fault::Before(StoreError::unavailable(call.key, "for a moment"))
+            } else {
+                Fault::Succeed
+            }
         });
         assert_eq!(scan(store, &root, |_| false).await.unwrap(), RECORDS);
         assert!(objects.calls() > failing);

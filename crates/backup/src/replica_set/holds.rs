@@ -21,9 +21,10 @@ impl ReplicaSetContext {
             at,
             window_hours: 0,
             cause,
-            reason: match is_one_of_several {
-                true => format!("{}: {reason}", self.id.set()),
-                false => reason.to_owned(),
+            reason: if is_one_of_several {
+                format!("{}: {reason}", self.id.set())
+            } else {
+                reason.to_owned()
             },
             placed_ms: self.ctx.host.clock.now_ms(),
             released_ms: None,

@@ -149,17 +149,19 @@ impl SecondCopies {
 
     /// The blocks of the first store, with the copies behind them.
     pub fn behind_blocks(self: &Arc<Self>, first: Arc<PackStore>) -> Arc<dyn Blocks> {
-        match self.exist() {
-            true => Arc::new(CopiedBlocks(first, self.clone())),
-            false => first,
+        if self.exist() {
+            Arc::new(CopiedBlocks(first, self.clone()))
+        } else {
+            first
         }
     }
 
     /// An oplog of the first store, with the copies behind it.
     pub fn behind_oplog(self: &Arc<Self>, first: OplogStore, incarnation: Incarnation) -> Arc<OplogStore> {
-        Arc::new(match self.exist() {
-            true => first.with_others(Arc::new(CopiedOplog(incarnation, self.clone()))),
-            false => first,
+        Arc::new(if self.exist() {
+            first.with_others(Arc::new(CopiedOplog(incarnation, self.clone())))
+        } else {
+            first
         })
     }
 

@@ -511,9 +511,10 @@ impl Work for OplogApplyActor {
         let ready: Vec<_> = self.images.extract_if(.., is_ready).collect();
         for (request, _) in ready {
             let (_, record) = self.set.record()?;
-            let image = match request.is_snapshot {
-                true => self.head.snapshot_image(record.consistent_from).await?,
-                false => self.head.image(record.consistent_from).await?,
+            let image = if request.is_snapshot {
+                self.head.snapshot_image(record.consistent_from).await?
+            } else {
+                self.head.image(record.consistent_from).await?
             };
             // If the receiver has stopped waiting, a groom removes the image.
             let _ = request.answer.send(image);

@@ -230,9 +230,10 @@ impl RetentionActor {
             .map(|image| image.at)
             .max();
         let tip = range.map(|(_, tip)| tip).or(last_image).unwrap_or(Optime::ZERO);
-        match retention::is_over(state, &self.set.id, incarnation, tip, self.set.ctx.now_ms()) {
-            true => self.release_oplog(record, incarnation, tip).await,
-            false => Ok(false),
+        if retention::is_over(state, &self.set.id, incarnation, tip, self.set.ctx.now_ms()) {
+            self.release_oplog(record, incarnation, tip).await
+        } else {
+            Ok(false)
         }
     }
 

@@ -221,12 +221,13 @@ impl Comparer {
     /// Records differences, of which `what` is the first. Returns whether the caller shall correct them.
     async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, WorkError> {
         if self.mode == Mode::Report || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
-            let cure = match self.mode == Mode::Report {
-                true => format!(
+            let cure = if self.mode == Mode::Report {
+                format!(
                     "`headwater verify source {} --full` repairs it",
                     self.sides.set.id.deployment()
-                ),
-                false => self.resync(),
+                )
+            } else {
+                self.resync()
             };
             self.leave(namespace, what, count, &cure).await?;
             return Ok(false);

@@ -40,9 +40,10 @@ impl KeyString {
             }
             kind::DOUBLE => {
                 let double = f64::from_le_bytes(fixed(value)?);
-                match double == 0.0 && double.is_sign_negative() {
-                    true => self.bits(0b11000, 5),
-                    false => self.bits(0b10, 2),
+                if double == 0.0 && double.is_sign_negative() {
+                    self.bits(0b11000, 5)
+                } else {
+                    self.bits(0b10, 2)
                 }
                 self.double(double < 0.0, double.abs(), 0);
             }

@@ -41,9 +41,10 @@ impl Doubts {
         }
         let document = (uuid, key.clone());
         if at <= *self.fetched_until.get(&document).unwrap_or(&scanned_until) {
-            match self.found.len() < limits::DOUBTFUL_DOCUMENTS_MAX {
-                true => _ = self.found.insert(document),
-                false => self.has_overflowed |= !self.found.contains(&document),
+            if self.found.len() < limits::DOUBTFUL_DOCUMENTS_MAX {
+                self.found.insert(document);
+            } else {
+                self.has_overflowed |= !self.found.contains(&document);
             }
         }
     }

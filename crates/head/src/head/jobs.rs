@@ -103,12 +103,13 @@ impl Head {
             return Vec::new();
         };
         // Another job may have merged layers below these. Where equal layers repeat, either place gives the same documents.
-        let found = match has_bottom {
-            true => collection.layers.starts_with(&before).then_some(0),
-            false => collection
+        let found = if has_bottom {
+            collection.layers.starts_with(&before).then_some(0)
+        } else {
+            collection
                 .layers
                 .windows(before.len())
-                .rposition(|layers| layers == before),
+                .rposition(|layers| layers == before)
         };
         let Some(at) = found.filter(|at| has_bottom || *at > 0) else {
             return Vec::new();

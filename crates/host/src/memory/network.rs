@@ -61,12 +61,13 @@ impl MemoryNetwork {
     }
 
     fn carries(&self, from: u64, to: u64) -> Result<(), TransportError> {
-        match self.links().interrupted.contains(&(from, to)) {
-            true => Err(TransportError::Unreachable {
+        if self.links().interrupted.contains(&(from, to)) {
+            Err(TransportError::Unreachable {
                 peer: to,
                 reason: format!("the link from {from} is interrupted"),
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

@@ -142,9 +142,10 @@ fn count(tree: &sled::Tree) -> sled::Result<Option<WriteChecksum>> {
     let mut recorded = Some(WriteChecksum::default());
     for pair in tree.iter() {
         let (key, value) = pair?;
-        match &key[..] == write_checksum::KEY {
-            true => recorded = WriteChecksum::read(&value),
-            false => found.add(&key, &value),
+        if &key[..] == write_checksum::KEY {
+            recorded = WriteChecksum::read(&value)
+        } else {
+            found.add(&key, &value)
         }
     }
     Ok(recorded.filter(|recorded| recorded.sum == found.sum))

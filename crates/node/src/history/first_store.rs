@@ -63,9 +63,10 @@ impl FirstStoreHistory {
             return Ok(precedes_catalog && agrees(ctx, RECENT).await?);
         }
         let is_reclaimed = state.history.is_reclaimed(&StoreName::First);
-        let is_due = match is_disputed(&state) {
-            true => is_reclaimed || self.examined.is_none_or(|at| at.elapsed() >= RECENT),
-            false => precedes_catalog || self.marking.is_due(objects).await?,
+        let is_due = if is_disputed(&state) {
+            is_reclaimed || self.examined.is_none_or(|at| at.elapsed() >= RECENT)
+        } else {
+            precedes_catalog || self.marking.is_due(objects).await?
         };
         // The store guard handles a store without this cluster's claim. Nothing is written where no volume is mounted.
         if !is_due || ownership::owner(objects).await?.as_ref() != Some(&state.cluster) {

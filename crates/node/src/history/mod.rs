@@ -46,9 +46,10 @@ pub(crate) async fn compare(
     let markers = markers::list_from(objects, &before.cluster, oldest.unwrap_or(0)).await?;
     let own = markers.iter().filter(|marker| marker.cluster == before.cluster);
     let own: Vec<_> = own.map(|marker| (marker.number, marker.token)).collect();
-    let catalogs = match own.is_empty() {
-        true => catalog::list(objects).await?,
-        false => Vec::new(),
+    let catalogs = if own.is_empty() {
+        catalog::list(objects).await?
+    } else {
+        Vec::new()
     };
     let listing = Listing {
         written_before,
@@ -96,9 +97,10 @@ pub async fn agrees(ctx: &NodeContext, age: Duration) -> Result<bool, StoreError
 pub async fn require_agreement(ctx: &NodeContext) -> Result<(), WorkError> {
     let why =
         "nothing is deleted while the control state and the store differ in their history; see `headwater alerts list`";
-    match agrees(ctx, RECENT).await? {
-        true => Ok(()),
-        false => Err(WorkError::Retry(why.to_owned())),
+    if agrees(ctx, RECENT).await? {
+        Ok(())
+    } else {
+        Err(WorkError::Retry(why.to_owned()))
     }
 }
 

@@ -76,9 +76,10 @@ pub fn with_pre_images(options: &[u8], recorded: bool) -> Result<Option<Bytes>, 
         return Ok(None);
     }
     let mut after = Fields::of(options)?;
-    match recorded {
-        true => after.set(NAME, kind::BOOL, &[1][..]),
-        false => after.remove(NAME),
+    if recorded {
+        after.set(NAME, kind::BOOL, &[1][..])
+    } else {
+        after.remove(NAME)
     }
     after.write().map(Some)
 }

@@ -121,11 +121,12 @@ impl<'a> Command<'a> {
 
     fn convert_series(&self) -> Result<Effect, EntryProblem> {
         let is_upgrade = self.field("isUpgrade")?.bool();
-        let form = match is_upgrade.ok_or_else(|| self.bad_field("isUpgrade"))? {
-            true => SeriesForm::Single,
-            false => SeriesForm::Buckets {
+        let form = if is_upgrade.ok_or_else(|| self.bad_field("isUpgrade"))? {
+            SeriesForm::Single
+        } else {
+            SeriesForm::Buckets {
                 has_view: !raw::find(self.entry.o, "skipViewCreation")?.is_some_and(|skips| skips.is_true()),
-            },
+            }
         };
         Ok(Effect::ConvertSeries {
             collection: self.uuid()?,
@@ -139,9 +140,10 @@ impl<'a> Command<'a> {
     fn truncate_range(&self) -> Result<(), EntryProblem> {
         let namespace = self.name.str().and_then(Namespace::parse);
         let namespace = namespace.ok_or_else(|| self.bad_field("truncateRange"))?;
-        match namespace.is_backed_up() {
-            true => Err(EntryProblem::DeletedByPlace(namespace)),
-            false => Ok(()),
+        if namespace.is_backed_up() {
+            Err(EntryProblem::DeletedByPlace(namespace))
+        } else {
+            Ok(())
         }
     }
 

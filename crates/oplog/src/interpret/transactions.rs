@@ -132,9 +132,10 @@ impl OpenTransactions {
             Role::Last => {
                 let earlier = linked.filter(|_| !begins(entry)).into_iter().flat_map(Chain::bytes);
                 let chain: Vec<Bytes> = earlier.chain([bytes.clone()]).collect();
-                match entry.batch == Batch::Atomic && !is_complete(entry, &chain)? {
-                    true => Err(EntryProblem::UnknownTransaction),
-                    false => Ok(chain),
+                if entry.batch == Batch::Atomic && !is_complete(entry, &chain)? {
+                    Err(EntryProblem::UnknownTransaction)
+                } else {
+                    Ok(chain)
                 }
             }
         }

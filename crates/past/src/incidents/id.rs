@@ -249,9 +249,10 @@ impl IncidentId {
                     scope: (bits >> 24) % (1 << 10),
                     rest: bits % (1 << 24),
                 },
-                bounds: match flag(1) {
-                    true => Some([take_time(&mut rest)?, take_time(&mut rest)?]),
-                    false => None,
+                bounds: if flag(1) {
+                    Some([take_time(&mut rest)?, take_time(&mut rest)?])
+                } else {
+                    None
                 },
                 is_mixed: flag(2),
             });

@@ -50,9 +50,10 @@ impl Span {
             first,
             last,
             seconds: (self.seconds + other.seconds - shared).min(last.seconds() - first.seconds() + 1),
-            busiest: match first.seconds() == last.seconds() {
-                true => self.count + other.count,
-                false => self.busiest.max(other.busiest),
+            busiest: if first.seconds() == last.seconds() {
+                self.count + other.count
+            } else {
+                self.busiest.max(other.busiest)
             },
             ascents: self.ascents + other.ascents,
             keys: self.keys | other.keys,
@@ -61,9 +62,10 @@ impl Span {
             } else {
                 other.value
             },
-            lead: match self.value == other.value {
-                true => self.lead + other.lead,
-                false => self.lead.abs_diff(other.lead),
+            lead: if self.value == other.value {
+                self.lead + other.lead
+            } else {
+                self.lead.abs_diff(other.lead)
             },
             is_in_transactions: self.is_in_transactions && other.is_in_transactions,
             is_searched: self.is_searched || other.is_searched,

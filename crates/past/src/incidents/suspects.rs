@@ -136,9 +136,10 @@ impl<'a> Background<'a> {
             whole.value = Some(total.value).filter(|value| has_value && *value != 0);
             let is_rare = whole.usual * 50.0 <= total.count as f64;
             let is_short = total.seconds <= PAUSE_SECONDS;
-            let is_distinct = match kind.has_session {
-                true => is_rare || is_short && whole.value.is_some(),
-                false => is_rare || !whole.is_paced(),
+            let is_distinct = if kind.has_session {
+                is_rare || is_short && whole.value.is_some()
+            } else {
+                is_rare || !whole.is_paced()
             };
             let scripts = self.scripts_in(kind, series, &whole).filter(|_| is_rare || is_short);
             let suspects = scripts.unwrap_or_else(|| {

@@ -63,16 +63,15 @@ impl UndoPlan {
                 differs = true;
             }
         }
-        match differs {
-            true => other("collections"),
-            false => {
-                out.warn(
-                    "the user in --to-uri lacks permission to list any collection that shows whether this server is \
-                     the source"
-                        .to_owned(),
-                )
-                .await
-            }
+        if differs {
+            other("collections")
+        } else {
+            out.warn(
+                "the user in --to-uri lacks permission to list any collection that shows whether this server is \
+                 the source"
+                    .to_owned(),
+            )
+            .await
         }
     }
 

@@ -255,9 +255,10 @@ impl<'a> Leftovers<'a> {
         let is_manual = self.intent.selector.incident.is_none();
         let resembles = |kind: &Kind, own: &Kind| {
             (&kind.namespace, kind.operation) == (&own.namespace, own.operation)
-                && match has_paths(kind) && has_paths(own) {
-                    true => are_related(&kind.fields, &own.fields),
-                    false => is_manual && kind.has_session == own.has_session,
+                && if has_paths(kind) && has_paths(own) {
+                    are_related(&kind.fields, &own.fields)
+                } else {
+                    is_manual && kind.has_session == own.has_session
                 }
         };
         let similar = self

@@ -212,9 +212,10 @@ impl Draft<'_> {
             let states: Vec<Option<Bytes>> = states.collect();
             let has_changes = changed.as_ref() == Some(&key);
             if is_dropped || reader.may_be_selected().await? {
-                let found = match is_dropped {
-                    true => Vec::from_iter(states[0].clone()),
-                    false => at_start.get(&key).await?,
+                let found = if is_dropped {
+                    Vec::from_iter(states[0].clone())
+                } else {
+                    at_start.get(&key).await?
                 };
                 let mut course = Course::new(self.survey.intent, &key, &found);
                 follow(
@@ -289,9 +290,10 @@ impl Draft<'_> {
             present: course.present,
             wanted: course.wanted,
         };
-        match is_tied {
-            true => self.tied.push(vec![course.is_merged.into()], write.encode()).await,
-            false => self.write(&write, course.is_merged).await,
+        if is_tied {
+            self.tied.push(vec![course.is_merged.into()], write.encode()).await
+        } else {
+            self.write(&write, course.is_merged).await
         }
     }
 

@@ -135,9 +135,10 @@ impl<'a> Survey<'a> {
     /// The sessions of the selected changes, as `--session` takes them.
     pub(super) fn sessions(&self) -> Vec<String> {
         let text = |session: &Option<u128>| session.map_or_else(|| "none".to_owned(), session_text);
-        match self.sessions.len() > SESSIONS_NAMED {
-            true => vec!["any".to_owned()],
-            false => self.sessions.iter().map(text).collect(),
+        if self.sessions.len() > SESSIONS_NAMED {
+            vec!["any".to_owned()]
+        } else {
+            self.sessions.iter().map(text).collect()
         }
     }
 

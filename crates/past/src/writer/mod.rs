@@ -280,9 +280,10 @@ impl Round<'_> {
             .iter()
             .find(|live| to.shard_key(live) == to.shard_key(write.document()));
         let live = live.or(found.first().filter(|_| P::FOLLOWS_MOVES));
-        let wanted = match live == write.present.as_ref() {
-            true => write.wanted.clone(),
-            false => purpose.reconcile(write, live)?,
+        let wanted = if live == write.present.as_ref() {
+            write.wanted.clone()
+        } else {
+            purpose.reconcile(write, live)?
         };
         Ok(Write {
             present: live.cloned(),

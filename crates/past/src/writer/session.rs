@@ -203,12 +203,15 @@ impl<'a> Session<'a> {
                 self.bypasses.insert(to.name, bypass);
                 return Err(TransactionError::Validated);
             }
-            let reply = reply.map_err(|error| match is_unreadable(&error) {
-                true => TransactionError::Rejected(
-                    "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
-                    None,
-                ),
-                false => self.setback(&format!("writing to {}", to.name), &error),
+            let reply = reply.map_err(|error| {
+                if is_unreadable(&error) {
+                    TransactionError::Rejected(
+                        "a duplicate key, or another error whose message is not valid UTF-8".to_owned(),
+                        None,
+                    )
+                } else {
+                    self.setback(&format!("writing to {}", to.name), &error)
+                }
             });
             match reply.and_then(|reply| check(&reply, &command)) {
                 Err(TransactionError::Rejected(reason, number)) if failure == Some(FAILED_VALIDATION) => {
@@ -263,11 +266,12 @@ fn check(reply: &Document, command: &Command) -> Result<(), TransactionError> {
             ),
         });
     }
-    match written(reply) == Some(command.documents) {
-        true => Ok(()),
-        false => Err(TransactionError::Rejected(
+    if written(reply) == Some(command.documents) {
+        Ok(())
+    } else {
+        Err(TransactionError::Rejected(
             "the write matched no document".to_owned(),
             None,
-        )),
+        ))
     }
 }

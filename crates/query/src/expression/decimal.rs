@@ -81,9 +81,10 @@ impl Decimal {
     pub fn plus(self, other: Decimal) -> Result<Decimal> {
         let exponent = self.exponent.min(other.exponent);
         let (left, right) = (self.scaled(exponent)?, other.scaled(exponent)?);
-        let (negative, coefficient) = match self.negative == other.negative {
-            true => (self.negative, left.checked_add(right).ok_or_else(out_of_range)?),
-            false => (left != right && self.negative == (left > right), left.abs_diff(right)),
+        let (negative, coefficient) = if self.negative == other.negative {
+            (self.negative, left.checked_add(right).ok_or_else(out_of_range)?)
+        } else {
+            (left != right && self.negative == (left > right), left.abs_diff(right))
         };
         Decimal {
             negative,

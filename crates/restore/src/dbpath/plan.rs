@@ -69,11 +69,10 @@ pub fn check(topology: &Topology) -> Result<(), String> {
             .iter()
             .any(|start| host.starts_with(start))
     };
-    match seen.iter().any(is_local) && !seen.iter().all(is_local) {
-        true => Err(
-            "MongoDB rejects a mixture of localhost and other hosts; use names that all members can reach".to_owned(),
-        ),
-        false => Ok(()),
+    if seen.iter().any(is_local) && !seen.iter().all(is_local) {
+        Err("MongoDB rejects a mixture of localhost and other hosts; use names that all members can reach".to_owned())
+    } else {
+        Ok(())
     }
 }
 

@@ -88,9 +88,10 @@ pub fn check_root(root: &Path) -> Result<(), DirectoryError> {
         return Err(DirectoryError::Exists(root.to_owned()));
     }
     let mut entries = std::fs::read_dir(root).map_err(io(root))?;
-    match entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)) {
-        true => Ok(()),
-        false => Err(DirectoryError::Exists(root.to_owned())),
+    if entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)) {
+        Ok(())
+    } else {
+        Err(DirectoryError::Exists(root.to_owned()))
     }
 }
 

@@ -142,9 +142,10 @@ pub(crate) fn index_of(index: &Document, to: &Namespace) -> String {
 /// and adds the view, if the target has views for time series.
 pub(super) fn with_uuid(item: &Item, making: &CreatePlan, features: Features) -> Option<Document> {
     let (data, made) = (item.data.as_ref()?, making.create.as_ref()?);
-    let name = match features.stores_series_under_own_name() {
-        true => item.to.clone(),
-        false => item.to_data(),
+    let name = if features.stores_series_under_own_name() {
+        item.to.clone()
+    } else {
+        item.to_data()
     };
     let mut create = match item.kind {
         Kind::Collection => made.clone(),

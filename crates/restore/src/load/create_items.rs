@@ -68,9 +68,10 @@ impl Load<'_> {
             // That attempt renamed it, and ended before it could save the cursor.
             return self.replace(item, making).await.map(|()| true);
         }
-        match there.is_empty() || self.settings.drop {
-            true => Ok(false),
-            false => Err(already_exists(&making.name)),
+        if there.is_empty() || self.settings.drop {
+            Ok(false)
+        } else {
+            Err(already_exists(&making.name))
         }
     }
 
@@ -118,9 +119,10 @@ impl Load<'_> {
                 return Err(already_exists(&Namespace::new(&item.to.db, &there.name)));
             }
         }
-        match there.is_empty() {
-            true => Ok(()),
-            false => self.drop(item, &making.name).await,
+        if there.is_empty() {
+            Ok(())
+        } else {
+            self.drop(item, &making.name).await
         }
     }
 

@@ -400,9 +400,10 @@ impl Load<'_> {
     /// The fault for a refused definition. It only counts as one that can be left out if this load can report omissions at the
     /// end.
     fn definition_error(&self, what: &str, error: &mongodb::error::Error) -> LoadError {
-        match self.settings.leaves_out {
-            true => self.target.definition_error(what, error),
-            false => self.target.error(what, error),
+        if self.settings.leaves_out {
+            self.target.definition_error(what, error)
+        } else {
+            self.target.error(what, error)
         }
     }
 

@@ -70,9 +70,10 @@ impl Survey {
         };
         let mut names = survey.taken(chosen);
         names.retain(|name| cursor.stage(name).is_none());
-        match names.is_empty() || settings.drop {
-            true => Ok(survey),
-            false => Err(LoadError::Exists { names }),
+        if names.is_empty() || settings.drop {
+            Ok(survey)
+        } else {
+            Err(LoadError::Exists { names })
         }
     }
 

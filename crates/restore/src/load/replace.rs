@@ -65,9 +65,12 @@ impl Load<'_> {
     /// Renames the collection that holds the documents. A server may store a series under its own name, without a view.
     async fn rename(&self, item: &Item, making: &CreatePlan, new: &[ExistingItem]) -> Result<(), LoadError> {
         let has_buckets = new.iter().any(|there| there.name != making.name.coll);
-        let [from, to] = [&making.name, &item.to].map(|name| match has_buckets {
-            true => item.data_of(name).to_string(),
-            false => name.to_string(),
+        let [from, to] = [&making.name, &item.to].map(|name| {
+            if has_buckets {
+                item.data_of(name).to_string()
+            } else {
+                name.to_string()
+            }
         });
         let command = doc! { "renameCollection": from, "to": to, "dropTarget": true, "writeConcern": majority() };
         let renamed = self.target.try_run("admin", &command).await;
@@ -115,9 +118,10 @@ impl Load<'_> {
 
     /// Creates a view. The collections that it reads need not exist.
     pub(super) async fn view(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        let old = match self.settings.drop {
-            true => self.there(item, &item.to).await?.pop(),
-            false => None,
+        let old = if self.settings.drop {
+            self.there(item, &item.to).await?.pop()
+        } else {
+            None
         };
         // The collection that has failed may be the one to which these documents have moved.
         if old.as_ref().is_some_and(|old| old.kind != "view") && self.outcomes.first().is_some() {

@@ -38,12 +38,13 @@ pub(super) struct Schedule<'a> {
 
 /// The temporary name of a collection. It is the same in every restore, so that the next one removes what a cancelled one left.
 pub(super) fn aside(to: &Namespace) -> Namespace {
-    let coll = match to.to_string().len() <= READABLE_BYTES {
-        true => to.coll.clone(),
-        false => format!(
+    let coll = if to.to_string().len() <= READABLE_BYTES {
+        to.coll.clone()
+    } else {
+        format!(
             "{:016x}",
             crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Xz, to.coll.as_bytes())
-        ),
+        )
     };
     Namespace::new(&to.db, format!("{ASIDE}{coll}"))
 }

@@ -140,9 +140,10 @@ impl Selection {
             include: patterns(include)?,
             exclude: Vec::new(),
             renames: renames.iter().map(Renaming::new).collect::<Result<_, _>>()?,
-            accounts: match with_users {
-                true => Accounts::OfDatabases,
-                false => Accounts::None,
+            accounts: if with_users {
+                Accounts::OfDatabases
+            } else {
+                Accounts::None
             },
             with_settings: false,
             backed_up: NamespaceFilter::default(),

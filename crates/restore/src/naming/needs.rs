@@ -72,9 +72,10 @@ pub(super) fn bring_along(
     for item in chosen.values_mut() {
         for (kind, stored) in states(item) {
             let from = Namespace::new(&item.from.db, &stored);
-            let coll = match item.from.coll == item.to.coll {
-                true => stored,
-                false => format!("{STATE_PREFIX}{}.{kind}", item.to.coll),
+            let coll = if item.from.coll == item.to.coll {
+                stored
+            } else {
+                format!("{STATE_PREFIX}{}.{kind}", item.to.coll)
             };
             if let Some(Ok(fields)) = item.data.as_mut().map(|data| data.options.get_document_mut(ENCRYPTED)) {
                 fields.insert(format!("{kind}Collection"), &coll);

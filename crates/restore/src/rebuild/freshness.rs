@@ -169,12 +169,11 @@ pub(super) fn check_target_config_servers<'a>(
     if fault.is_some() {
         return fault;
     }
-    let stranger = match resumed {
-        false => member.shards.first(),
-        true => {
-            let wanted: BTreeSet<&String> = wanted.by_ref().collect();
-            member.shards.iter().find(|known| !wanted.contains(known))
-        }
+    let stranger = if !resumed {
+        member.shards.first()
+    } else {
+        let wanted: BTreeSet<&String> = wanted.by_ref().collect();
+        member.shards.iter().find(|known| !wanted.contains(known))
     };
     stranger.map(|shard| format!("it already belongs to a cluster, with shard {shard}; specify fresh config servers"))
 }

@@ -279,8 +279,9 @@ async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
                     .is_ok_and(|host| host == member.connection_string())
         })
     };
-    match members.shards.iter().all(is_known) {
-        true => Ok(()),
-        false => Err(refused("to know its shards".to_owned(), &shards)),
+    if members.shards.iter().all(is_known) {
+        Ok(())
+    } else {
+        Err(refused("to know its shards".to_owned(), &shards))
     }
 }

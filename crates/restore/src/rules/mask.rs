@@ -64,11 +64,12 @@ impl From<BsonError> for MaskError {
 pub(super) fn names(path: &str) -> Result<Vec<&str>, String> {
     let names = Vec::from_iter(path.split('.'));
     let is_name = |name: &&str| !name.is_empty() && !name.contains('\0') && !["*", "$", "$[]"].contains(name);
-    match names.iter().all(is_name) && names.len() < limits::BSON_MAX_DEPTH {
-        true => Ok(names),
-        false => Err(format!(
+    if names.iter().all(is_name) && names.len() < limits::BSON_MAX_DEPTH {
+        Ok(names)
+    } else {
+        Err(format!(
             "{path:?} is not a path; write field names with dots between them, and nothing for arrays"
-        )),
+        ))
     }
 }
 

@@ -129,9 +129,12 @@ impl Ruled {
             all.extend(tally.map(|tally| (&one.name, [tally.kept, tally.read, tally.changed()])));
         }
         let has_masks = !self.rules.masked().is_empty();
-        let line = |[kept, read, changed]: [u64; 3]| match has_masks {
-            true => format!("kept {kept} of {read} documents, and masked {changed} values"),
-            false => format!("kept {kept} of {read} documents"),
+        let line = |[kept, read, changed]: [u64; 3]| {
+            if has_masks {
+                format!("kept {kept} of {read} documents, and masked {changed} values")
+            } else {
+                format!("kept {kept} of {read} documents")
+            }
         };
         let total = [0, 1, 2].map(|n| all.values().map(|counts| counts[n]).sum());
         let mut lines = vec![format!("the rules {}", line(total))];

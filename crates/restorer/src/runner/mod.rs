@@ -299,9 +299,12 @@ async fn carry_out(
 /// Connects to a target. `begun` means that the connection string has worked before, so an error now, such as in DNS, may pass.
 async fn reached(uri: &str, begun: bool, reporter: &Arc<ProgressReporter>) -> Result<Target, RestoreError> {
     let target = Target::of(reporter.set.id.deployment(), uri, CONNECTIONS).await;
-    let target = target.map_err(|e| match begun {
-        true => RestoreError::Passing(e.to_string()),
-        false => RestoreError::Final(e.to_string()),
+    let target = target.map_err(|e| {
+        if begun {
+            RestoreError::Passing(e.to_string())
+        } else {
+            RestoreError::Final(e.to_string())
+        }
     })?;
     let reporter = reporter.clone();
     Ok(target.with_listener(Arc::new(move |why| reporter.record_progress(why))))
@@ -318,9 +321,10 @@ async fn new_cluster(
     let (mut of_config, mut shards) = (None, BTreeMap::new());
     for (member, uri) in targets {
         let target = reached(uri, begun, reporter).await?;
-        match member == config {
-            true => of_config = Some(target),
-            false => _ = shards.insert(routing.shard_named(member).unwrap_or(member).to_owned(), target),
+        if member == config {
+            of_config = Some(target);
+        } else {
+            shards.insert(routing.shard_named(member).unwrap_or(member).to_owned(), target);
         }
     }
     let config =

@@ -42,12 +42,13 @@ async fn overwrite(objects: &dyn Objects, key: &str) -> Result<(), StoreError> {
     if unless_immutable(objects.put(key, "second".into()).await)?.is_none() {
         return Ok(());
     }
-    match objects.get(key).await? == "second" {
-        true => Ok(()),
-        false => Err(StoreError::refused(
+    if objects.get(key).await? == "second" {
+        Ok(())
+    } else {
+        Err(StoreError::refused(
             key,
             "the service returned an old object after it was overwritten: set it to strong consistency, or use another service",
-        )),
+        ))
     }
 }
 

@@ -60,9 +60,10 @@ impl OplogStore {
             next = reader.next().await.unwrap_or_default();
         }
         let (mut segment, bytes) = builder.finish(manifest.number + 1);
-        match manifest.segments.is_empty() {
-            true => manifest.start = start,
-            false => segment.follows_gap = start != floor,
+        if manifest.segments.is_empty() {
+            manifest.start = start
+        } else {
+            segment.follows_gap = start != floor
         }
         self.add_segment(manifest, segment, bytes).await?;
         Ok(Ok(()))

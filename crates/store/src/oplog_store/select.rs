@@ -107,12 +107,11 @@ impl OplogStore {
             }
             let within = |one: &Verdict| one.last > after && one.previous.ts < until;
             for one in verdicts.into_iter().flatten().filter(within) {
-                match one.is_needed || one.last.ts >= until {
-                    true => {
-                        selection.bytes += one.bytes;
-                        selection.skips.needed.extend(one.part);
-                    }
-                    false => selection.skips.push(one.previous, one.last),
+                if one.is_needed || one.last.ts >= until {
+                    selection.bytes += one.bytes;
+                    selection.skips.needed.extend(one.part);
+                } else {
+                    selection.skips.push(one.previous, one.last)
                 }
             }
         }

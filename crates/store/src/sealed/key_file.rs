@@ -30,9 +30,10 @@ pub fn parse(text: &str) -> Result<Vec<MasterKey>, String> {
         }
         keys.push(MasterKey::new(id, secret));
     }
-    match keys.is_empty() {
-        true => Err("it contains no key; `headwater key new` prints one".to_owned()),
-        false => Ok(keys),
+    if keys.is_empty() {
+        Err("it contains no key; `headwater key new` prints one".to_owned())
+    } else {
+        Ok(keys)
     }
 }
 

@@ -61,9 +61,10 @@ pub fn unwrap(master: &MasterKey, deployment: &DeploymentName, wrapped: &Wrapped
     })?;
     let root = <[u8; 32]>::try_from(&root[..]).map_err(|_| WrapError::Damaged)?;
     let key = DataKey::new(Secret::new(root));
-    match key.id() == wrapped.key {
-        true => Ok(key),
-        false => Err(WrapError::Damaged),
+    if key.id() == wrapped.key {
+        Ok(key)
+    } else {
+        Err(WrapError::Damaged)
     }
 }
 

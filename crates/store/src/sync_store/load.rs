@@ -147,9 +147,10 @@ impl SyncStore {
 
     /// Verifies that these bytes are a slice of this sync.
     pub(super) fn verify_slice(&self, key: &str, bytes: Bytes) -> Result<(Frame, SyncSliceHeader), StoreError> {
-        let kind = match FrameKind::SyncLeafList.begins(&bytes) {
-            true => FrameKind::SyncLeafList,
-            false => FrameKind::SyncSlice,
+        let kind = if FrameKind::SyncLeafList.begins(&bytes) {
+            FrameKind::SyncLeafList
+        } else {
+            FrameKind::SyncSlice
         };
         let frame = Frame::open(kind, bytes).map_err(|e| StoreError::damaged(key, e))?;
         let header: SyncSliceHeader = frame.header().map_err(|e| StoreError::damaged(key, e))?;

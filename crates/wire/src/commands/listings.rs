@@ -32,18 +32,20 @@ pub async fn databases(command: &Command<'_>) -> Result<RawDocumentBuf> {
     }
     let (mut databases, mut total) = (RawArrayBuf::new(), 0);
     for (name, size) in sizes {
-        let database = match only_names {
-            true => rawdoc! { "name": name },
-            false => rawdoc! { "name": name, "sizeOnDisk": size, "empty": false },
+        let database = if only_names {
+            rawdoc! { "name": name }
+        } else {
+            rawdoc! { "name": name, "sizeOnDisk": size, "empty": false }
         };
         if filter.matches(database.as_bytes())? {
             databases.push(database);
             total += size;
         }
     }
-    Ok(match only_names {
-        true => rawdoc! { "databases": databases },
-        false => rawdoc! { "databases": databases, "totalSize": total, "totalSizeMb": total / limits::MIB as i64 },
+    Ok(if only_names {
+        rawdoc! { "databases": databases }
+    } else {
+        rawdoc! { "databases": databases, "totalSize": total, "totalSizeMb": total / limits::MIB as i64 }
     })
 }
 
@@ -52,9 +54,10 @@ pub async fn collections(command: &Command<'_>) -> Result<RawDocumentBuf> {
     for (name, entry) in command.server.remote.catalog.database(command.database) {
         let whole = entry.listed(&name.coll);
         if filter.matches(whole.as_bytes())? {
-            found.push(match command.flag("nameOnly") {
-                true => rawdoc! { "name": name.coll.as_str(), "type": whole.get_str("type")? },
-                false => whole,
+            found.push(if command.flag("nameOnly") {
+                rawdoc! { "name": name.coll.as_str(), "type": whole.get_str("type")? }
+            } else {
+                whole
             });
         }
     }
@@ -117,9 +120,10 @@ pub async fn hash(command: &Command<'_>) -> Result<RawDocumentBuf> {
             continue;
         }
         let run = command.run(catalog.collation(name))?;
-        let order = match entry.is_capped() && status::version(command.server)[0] >= 7 {
-            true => Vec::new(),
-            false => vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?],
+        let order = if entry.is_capped() && status::version(command.server)[0] >= 7 {
+            Vec::new()
+        } else {
+            vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?]
         };
         let mut documents = run.read(&name.coll, order)?;
         let mut hash = Md5::new();

@@ -17,9 +17,10 @@ pub async fn run(arguments: &[String]) -> Result<()> {
     }
     for name in names {
         let fixture = Fixture::named(format, &name);
-        match only_ask {
-            true => make::ask_again(&fixture).await?,
-            false => make::make(&fixture, &commit).await?,
+        if only_ask {
+            make::ask_again(&fixture).await?
+        } else {
+            make::make(&fixture, &commit).await?
         }
         eprintln!("{name} is created");
     }

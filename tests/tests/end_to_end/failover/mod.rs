@@ -158,18 +158,20 @@ async fn the_agent_that_streams_is_killed_then_frozen_and_the_other_goes_on() ->
     for kill in [true, false] {
         let agent = trio.streaming_agent().await?;
         let began = Instant::now();
-        match kill {
-            true => trio.agent(agent)?.kill()?,
-            false => trio.agent(agent)?.freeze()?,
+        if kill {
+            trio.agent(agent)?.kill()?
+        } else {
+            trio.agent(agent)?.freeze()?
         }
         trio.until_applied(source.mark("after the agent was lost").await?)
             .await?;
         let took = began.elapsed();
         eprintln!("the other agent streams, {:.1} s after", took.as_secs_f64());
         ensure!(trio.streaming_agent().await? != agent);
-        match kill {
-            true => trio.start_agent(agent)?,
-            false => trio.agent(agent)?.resume()?,
+        if kill {
+            trio.start_agent(agent)?
+        } else {
+            trio.agent(agent)?.resume()?
         }
         // The former agent learns that it has lost the lease, and does not disturb the stream.
         let ts = source.mark("both are there").await?;

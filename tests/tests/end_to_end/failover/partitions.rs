@@ -21,9 +21,10 @@ async fn an_owner_or_leader_that_is_isolated_in_either_direction_blocks_nothing(
     trio.until_complete().await?;
     for of_leader in [false, true] {
         for partition in [Fault::Isolated, Fault::Deaf, Fault::Mute] {
-            let at = match of_leader {
-                true => trio.leader().await?,
-                false => trio.owner().await?,
+            let at = if of_leader {
+                trio.leader().await?
+            } else {
+                trio.owner().await?
             };
             let fault = partition(at);
             fault.begin(&mut trio).await?;

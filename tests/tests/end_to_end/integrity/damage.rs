@@ -295,9 +295,10 @@ async fn random_damage_is_named_exactly_and_finding_it_takes_nothing_away() -> R
                 object.display(),
                 if is_deleted { "deleted" } else { "damaged" }
             );
-            match is_deleted {
-                true => std::fs::remove_file(object)?,
-                false => flip(object, |len| place % len)?,
+            if is_deleted {
+                std::fs::remove_file(object)?
+            } else {
+                flip(object, |len| place % len)?
             }
         }
         restorable(&env, &headwater, &points_in_time, &["--store", &store]).await?;

@@ -130,9 +130,10 @@ async fn a_secret_in_any_field_is_in_no_answer_log_or_bundle() -> Result<()> {
     for (route, operation) in api.routes() {
         for parameter in items(&operation["parameters"]) {
             let name = plain(&parameter["name"]);
-            let route = match parameter["in"] == "path" {
-                true => api.filled(&route.replace(&format!("{{{name}}}"), &encoded)),
-                false => format!("{}?{name}={encoded}", api.filled(&route)),
+            let route = if parameter["in"] == "path" {
+                api.filled(&route.replace(&format!("{{{name}}}"), &encoded))
+            } else {
+                format!("{}?{name}={encoded}", api.filled(&route))
             };
             requests.push((route, api.sample("", body_of(operation))));
         }

@@ -95,9 +95,10 @@ fn layout(bytes: &[u8]) -> String {
 fn files(folder: &Path, found: &mut Vec<PathBuf>) -> Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
-        match path.is_dir() {
-            true => files(&path, found)?,
-            false => found.push(path),
+        if path.is_dir() {
+            files(&path, found)?
+        } else {
+            found.push(path)
         }
     }
     Ok(())

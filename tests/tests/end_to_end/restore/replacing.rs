@@ -230,9 +230,10 @@ async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_ol
         }
         calm(&target).await?;
         mixed += usize::from((1..6).contains(&still_old(&target, &old, &new).await?.len()));
-        match kills {
-            true => case.headwater.start_daemon().await?,
-            false => says(&case.headwater.run(["restores", "resume", &id]).await?, 0, &[])?,
+        if kills {
+            case.headwater.start_daemon().await?
+        } else {
+            says(&case.headwater.run(["restores", "resume", &id]).await?, 0, &[])?
         }
         let is_over = |shown: &serde_json::Value| (shown["state"] != "running").then_some(());
         case.headwater

@@ -404,24 +404,36 @@ async fn services_with_habits_of_their_own_are_used_all_the_same() -> Result<()>
         ensure!(store.get("a/b").await? == Bytes::from_static(b"x"));
         Ok(())
     };
-    let no_bulk_delete = |request: &Request| match request.method == "POST" && request.target.contains("delete") {
-        true => Mishap::Answered(501, "NotImplemented"),
-        false => Mishap::None,
+    let no_bulk_delete = |request: &Request| {
+        if request.method == "POST" && request.target.contains("delete") {
+            Mishap::Answered(501, "NotImplemented")
+        } else {
+            Mishap::None
+        }
     };
     used("", no_bulk_delete).await.context("no bulk deletes")?;
-    let retention = |request: &Request| match request.method == "DELETE" {
-        true => Mishap::Answered(403, "AccessDenied"),
-        false => Mishap::None,
+    let retention = |request: &Request| {
+        if request.method == "DELETE" {
+            Mishap::Answered(403, "AccessDenied")
+        } else {
+            Mishap::None
+        }
     };
     used("", retention).await.context("a rule that forbids deletes")?;
-    let object_lock = |request: &Request| match request.method == "PUT" && !request.head.contains("x-amz-checksum-") {
-        true => Mishap::Answered(400, "InvalidRequest"),
-        false => Mishap::None,
+    let object_lock = |request: &Request| {
+        if request.method == "PUT" && !request.head.contains("x-amz-checksum-") {
+            Mishap::Answered(400, "InvalidRequest")
+        } else {
+            Mishap::None
+        }
     };
     used("&checksum=crc64nvme", object_lock).await.context("object lock")?;
-    let no_conditions = |request: &Request| match request.head.contains("if-none-match") {
-        true => Mishap::Answered(501, "NotImplemented"),
-        false => Mishap::None,
+    let no_conditions = |request: &Request| {
+        if request.head.contains("if-none-match") {
+            Mishap::Answered(501, "NotImplemented")
+        } else {
+            Mishap::None
+        }
     };
     used("&conditions=warn", no_conditions)
         .await

@@ -27,9 +27,10 @@ async fn immutable(port: u16, status: u16, code: &'static str) -> Result<HttpFro
             // Azure's deletions come in a batch.
             method => method == "DELETE" || request.target.contains("comp=batch"),
         };
-        match is_forbidden {
-            true => Mishap::Answered(status, code),
-            false => Mishap::None,
+        if is_forbidden {
+            Mishap::Answered(status, code)
+        } else {
+            Mishap::None
         }
     })
     .await
@@ -169,10 +170,12 @@ async fn the_history_of_a_bucket_outlasts_throttled_listings() -> Result<()> {
         .with_store(&format!("{}&checksum=sha256", service.uri("p")));
     headwater.start_daemon().await?;
     let throttled = AtomicU32::new(0);
-    let busy = move |request: &Request| match request.target.contains("versions") && throttled.fetch_add(1, SeqCst) < 5
-    {
-        true => Mishap::Throttled,
-        false => Mishap::None,
+    let busy = move |request: &Request| {
+        if request.target.contains("versions") && throttled.fetch_add(1, SeqCst) < 5 {
+            Mishap::Throttled
+        } else {
+            Mishap::None
+        }
     };
     let front = HttpFront::before(service.port(), busy).await?;
     ask(

@@ -25,9 +25,12 @@ fn right(request: &Request) -> &'static str {
 async fn denying(service: &S3, denied: &'static str) -> Result<(HttpFront, Arc<AtomicBool>)> {
     let flag = Arc::new(AtomicBool::new(false));
     let is_denied = flag.clone();
-    let decide = move |request: &Request| match right(request) == denied && is_denied.load(Ordering::SeqCst) {
-        true => Mishap::Answered(403, "AccessDenied"),
-        false => Mishap::None,
+    let decide = move |request: &Request| {
+        if right(request) == denied && is_denied.load(Ordering::SeqCst) {
+            Mishap::Answered(403, "AccessDenied")
+        } else {
+            Mishap::None
+        }
     };
     Ok((HttpFront::before(service.port(), decide).await?, flag))
 }

@@ -130,9 +130,10 @@ async fn a_backup_of_7_0_goes_into_every_later_version() -> Result<()> {
     let mut is_overloaded = true;
     target.on_reply(move |command, reply| {
         if command.contains_key("count") {
-            *reply = match std::mem::take(&mut is_overloaded) {
-                true => refusal(462, "the rate of requests is too high"),
-                false => doc! { "ok": 1.0, "n": 0 },
+            *reply = if std::mem::take(&mut is_overloaded) {
+                refusal(462, "the rate of requests is too high")
+            } else {
+                doc! { "ok": 1.0, "n": 0 }
             };
         }
     });

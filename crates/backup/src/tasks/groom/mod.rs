@@ -98,9 +98,10 @@ impl GroomActor {
             dry_run: asked.is_some_and(|asked| asked.dry_run),
             ..GroomReport::default()
         };
-        let thresholds = match asked.is_some() || self.set.ctx.store_health.is_full() {
-            true => Thresholds::all_dead_blocks(),
-            false => self.set.ctx.tuning.groom.thresholds,
+        let thresholds = if asked.is_some() || self.set.ctx.store_health.is_full() {
+            Thresholds::all_dead_blocks()
+        } else {
+            self.set.ctx.tuning.groom.thresholds
         };
         let ended = packs::groom(&self.set, &*self.head, record, thresholds, &mut report).await;
         report.ended_ms = self.set.ctx.now_ms();

@@ -80,13 +80,14 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
     }
     let least = rules.thresholds.dead_min_bytes;
     let Some(last) = seen.last else {
-        return match seen.packs_bytes > least {
-            true => run("unused data was never counted"),
-            false => wait(format!(
+        return if seen.packs_bytes > least {
+            run("unused data was never counted")
+        } else {
+            wait(format!(
                 "{} are stored; unused data is counted once there are {}",
                 bytes(seen.packs_bytes),
                 bytes(least)
-            )),
+            ))
         };
     };
     let age_ms = seen.now_ms - last.ended_ms;

@@ -78,13 +78,13 @@ impl World {
     }
 
     fn page(&self, after: Option<i32>) -> Vec<(i32, Document)> {
-        let first = match self.is_capped {
-            true => self
-                .source
+        let first = if self.is_capped {
+            self.source
                 .iter()
                 .position(|(id, _)| Some(*id) == after)
-                .map_or(0, |place| place + 1),
-            false => self.source.partition_point(|(id, _)| Some(*id) < after),
+                .map_or(0, |place| place + 1)
+        } else {
+            self.source.partition_point(|(id, _)| Some(*id) < after)
         };
         self.source.iter().skip(first).take(PAGE).cloned().collect()
     }

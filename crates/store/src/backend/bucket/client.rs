@@ -105,9 +105,10 @@ impl Connector {
             .no_brotli()
             .no_zstd()
             .no_deflate();
-        let builder = match self.is_plain {
-            true => builder.tls_certs_only(trusted),
-            false => builder.tls_certs_merge(trusted),
+        let builder = if self.is_plain {
+            builder.tls_certs_only(trusted)
+        } else {
+            builder.tls_certs_merge(trusted)
         };
         match self.proxy.clone() {
             Some(proxy) => builder.proxy(proxy),

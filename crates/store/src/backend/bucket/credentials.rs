@@ -138,9 +138,12 @@ pub fn google(
     blocking: Arc<dyn Blocking>,
 ) -> Result<GoogleCloudStorageBuilder, String> {
     let (named, path) = (builder.clone(), file.to_string_lossy().into_owned());
-    let with_file = move |text: &str| match text.contains("\"private_key\"") {
-        true => named.clone().with_service_account_path(&path),
-        false => named.clone().with_application_credentials(&path),
+    let with_file = move |text: &str| {
+        if text.contains("\"private_key\"") {
+            named.clone().with_service_account_path(&path)
+        } else {
+            named.clone().with_application_credentials(&path)
+        }
     };
     let with_it = with_file.clone();
     let opened = watch(file, blocking, move |text| {

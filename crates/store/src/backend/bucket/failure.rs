@@ -24,9 +24,10 @@ pub fn rejection(key: &str, error: &Error) -> StoreError {
     let reason = shortened(&error.to_string());
     StoreError::Immutable {
         key: key.to_owned(),
-        detail: match reason.contains("AccessDenied") {
-            true => format!("permission denied for the store's credentials: {reason}"),
-            false => reason,
+        detail: if reason.contains("AccessDenied") {
+            format!("permission denied for the store's credentials: {reason}")
+        } else {
+            reason
         },
     }
 }

@@ -152,9 +152,10 @@ impl Objects for BucketObjects {
                     // A service may look at its retention rules or its quota before it looks at the condition.
                     let failed = failure(key, &error);
                     let may_exist = is_rejection(&error) || matches!(failed, StoreError::Full(_));
-                    return match may_exist && self.head(key, &path).await.is_ok() {
-                        true => Ok(Put::Exists),
-                        false => Err(failed),
+                    return if may_exist && self.head(key, &path).await.is_ok() {
+                        Ok(Put::Exists)
+                    } else {
+                        Err(failed)
                     };
                 }
             }

@@ -115,11 +115,10 @@ impl GeneratedAgent {
         let (mut random, mut leaves, mut count, mut number) = (StdRng::seed_from_u64(1), Vec::new(), 0, 0);
         for collection in 0..=collections {
             let mut documents = Vec::new();
-            match collection < collections {
-                true => {
-                    (0..customers).try_for_each(|id| corpus::customer(id, &mut random).to_writer(&mut documents))?
-                }
-                false => documents = rawdoc! { "_id": "featureCompatibilityVersion", "version": "8.0" }.into_bytes(),
+            if collection < collections {
+                (0..customers).try_for_each(|id| corpus::customer(id, &mut random).to_writer(&mut documents))?
+            } else {
+                documents = rawdoc! { "_id": "featureCompatibilityVersion", "version": "8.0" }.into_bytes()
             }
             let (mut window, mut writer) = (Window::default(), LeafWriter::default());
             window.push(documents.into())?;

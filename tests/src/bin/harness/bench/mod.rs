@@ -90,9 +90,10 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
         initial_sync::measure_limited(&env, &source).await?;
         row("**source**", "not limited".to_owned());
     }
-    let mut headwater = match wanted("sync") || wanted("limited") {
-        true => initial_sync::measure(&env, &source).await?,
-        false => protected(&env, &source).await?,
+    let mut headwater = if wanted("sync") || wanted("limited") {
+        initial_sync::measure(&env, &source).await?
+    } else {
+        protected(&env, &source).await?
     };
     if wanted("dbpath") {
         data_directory::measure(&env, &source, &mut headwater).await?;

@@ -114,9 +114,10 @@ impl Shared {
             .session(&mut session)
             .await?;
         sleep(Duration::from_millis(if rng.gen_ratio(1, 4) { 400 } else { 0 })).await;
-        match rng.gen_ratio(1, 5) {
-            true => session.abort_transaction().await?,
-            false => session.commit_transaction().await?,
+        if rng.gen_ratio(1, 5) {
+            session.abort_transaction().await?
+        } else {
+            session.commit_transaction().await?
         }
         Ok(())
     }
