@@ -38,11 +38,15 @@ const EVENTS: u32 = 10;
 const TIERS: [(u32, u32); 3] = [(6, 2), (27, 8), (u32::MAX, 32)];
 
 /// Three daemons with a copy, and one snapshot a day. Users drop nothing, so no hold keeps what the schedule would not.
-pub fn adapt(draw: &mut Draw) {
+pub fn adapt(draw: &mut Draw, aim: Aim) {
     store_drill::adapt(draw);
     (draw.daemons, draw.has_copy, draw.short_window, draw.deletion_delay_s) = (3, true, None, Some(60));
     (draw.workload.rate, draw.workload.ddl) = (1, 0);
     draw.workload.collections = draw.workload.collections.max(2);
+    if aim == Aim::Costs {
+        // Costs may grow with the data.
+        draw.workload.most_documents = 50;
+    }
     // The margins of the promises leave no room for wrong clocks, which the planner's own test has.
     (draw.snapshot_interval_s, draw.clock) = (DAY_S.into(), (0, 0));
 }

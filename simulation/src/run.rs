@@ -176,7 +176,8 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
         Some(Drill::Failover) => failover::adapt(&mut draw),
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
-        Some(Drill::Days(_) | Drill::Costs(_)) => calendar::adapt(&mut draw),
+        Some(Drill::Days(_)) => calendar::adapt(&mut draw, calendar::Aim::Promises),
+        Some(Drill::Costs(_)) => calendar::adapt(&mut draw, calendar::Aim::Costs),
         None => {}
     }
     if options.print {

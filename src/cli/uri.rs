@@ -146,7 +146,6 @@ pub fn from_file(path: &Path) -> Outcome<String> {
         Ok(uri.to_owned())
     } else {
         // The error does not quote the file, which may hold a secret.
-
         let message = format!("{} does not contain a connection string", path.display());
         Err(CommandError::new(Exit::Usage, message).help("write one line such as mongodb://USER:PASSWORD@HOST:PORT/"))
     }

@@ -25,6 +25,8 @@ pub struct WorkloadDraw {
     pub ddl: u32,
     /// How many of a hundred operations are transactions.
     pub transactions: u32,
+    /// Above so many documents in a collection, users delete instead of updating, so that it stops growing.
+    pub most_documents: usize,
 }
 
 /// One operation of a client, on the present state of the primary.
@@ -124,7 +126,7 @@ fn crud(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw, taken: &[Effec
     let document = mongo.oplog.document(uuid, record, now)?.clone();
     let key = doc! { "_id": document.get("_id").cloned().unwrap_or(Bson::Null) };
     let ns = format!("{}.{}", meta.db, meta.name);
-    if rng.gen_bool(0.25) {
+    if rng.gen_bool(0.25) || free.len() > draw.most_documents {
         let operation = doc! { "op": "d", "ns": ns, "ui": binary(uuid), "o": key };
         return Some((operation, Effect::Remove(uuid, record)));
     }
