@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_head::LostRange;
 use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
-use headwater_protocol::admin::{RestoreRequest, RestoreRules};
+use headwater_protocol::admin::RestoreRequest;
 use parking_lot::Mutex;
 
 use crate::naming::Selection;
-use crate::rules::is_of_id;
+use crate::rules::Filters;
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// What a restore leaves out, and what it warns of. Clones share it.
@@ -25,6 +25,7 @@ struct Found {
     left_out: BTreeMap<Namespace, String>,
     warnings: BTreeMap<Namespace, String>,
     hides_ids: bool,
+    filters: Filters,
 }
 
 impl Skipped {
@@ -35,9 +36,18 @@ impl Skipped {
         skipped
     }
 
-    /// From now on no line quotes an `_id`, if the request masks any.
+    /// From now on no line quotes an `_id`, if the request has rules: it may be masked, or belong to a document that they leave out.
     pub fn follow(&self, request: &RestoreRequest) {
-        self.0.lock().hides_ids = request.rules.iter().flat_map(RestoreRules::masks).any(is_of_id);
+        self.0.lock().hides_ids = request.rules.is_some();
+    }
+
+    /// From now on a document that these filters leave out is no repeat of another one.
+    pub fn ignore_filtered(&self, filters: Filters) {
+        self.0.lock().filters = filters;
+    }
+
+    pub(crate) fn is_filtered_out(&self, name: &Namespace, document: &[u8]) -> bool {
+        self.0.lock().filters.leave_out(name, document)
     }
 
     pub(crate) fn hides_ids(&self) -> bool {

@@ -90,6 +90,7 @@ pub async fn source_of(
     let (mut all, mut ruled) = (chosen(&*source, request).await?, None);
     if let Some(rules) = &request.rules {
         let set = RuleSet::new(rules, &source.collections(), &all, &version).map_err(RequestError::invalid)?;
+        skipped.ignore_filtered(set.filters());
         let with_rules = Arc::new(Ruled::new(source, set).await?);
         (source, ruled) = (with_rules.clone(), Some(with_rules));
         all = chosen(&*source, request).await?;

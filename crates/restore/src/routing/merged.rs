@@ -193,6 +193,10 @@ impl ByKey<'_> {
             .is_some()
     }
 
+    fn is_filtered_out(&self, document: &[u8]) -> bool {
+        matches!(self.repeats, Repeats::Kept(all) | Repeats::LeftOut(all) if all.is_filtered_out(self.name, document))
+    }
+
     fn report(&self, key: &Bytes, readers: [usize; 2]) {
         let (name, [one, other]) = (self.name, readers.map(|reader| self.readers[reader].shard));
         let cure = "a restore with --to-cluster, or of one member at a time, keeps all";
@@ -235,15 +239,27 @@ impl Rows for ByKey<'_> {
             let Some(Reverse((key, reader, doc))) = self.next.pop() else {
                 break;
             };
+            let has_twin = self.next.peek().is_some_and(|Reverse((next, ..))| *next == key);
+            let follows_twin = self.last.as_ref() == Some(&key);
+            // The filter of the restore drops such a document, so it must not displace its twin.
+            let counts = !(has_twin || follows_twin) || !self.is_filtered_out(&doc);
             // A repeat is reported with its first document, since a load that continues after that one never meets the others.
-            if let Some(Reverse((_, other, _))) = self.next.peek().filter(|Reverse((next, ..))| *next == key) {
-                self.report(&key, [reader, *other]);
+            if has_twin && counts {
+                let twins = self
+                    .next
+                    .iter()
+                    .filter(|Reverse((next, _, doc))| *next == key && !self.is_filtered_out(doc));
+                if let Some(other) = twins.map(|Reverse((_, other, _))| *other).min() {
+                    self.report(&key, [reader, other]);
+                }
             }
             if !self.advance(reader) {
                 self.behind.push(reader);
             }
-            let is_repeat = self.last.replace(key.clone()).is_some_and(|last| last == key);
-            if !(is_repeat && matches!(self.repeats, Repeats::LeftOut(_))) {
+            if counts {
+                self.last = Some(key.clone());
+            }
+            if !(follows_twin && matches!(self.repeats, Repeats::LeftOut(_))) {
                 batch.push(numbered(self.readers[reader].number, Row { key, doc }));
             }
         }

@@ -7,6 +7,9 @@ use super::catalog::{Catalog, Part, bindings, deleted_rows};
 use super::history::{Change, Step, Watched, key_of};
 use super::operations::Operation;
 use super::*;
+use crate::naming::{Selection, choose};
+use crate::rules::{RuleSet, Ruled};
+use crate::skipping::Skipped;
 use crate::source::{InMemoryCollections, PointInTimeCollection, all_documents};
 
 fn raw(document: &Document) -> Bytes {
@@ -199,6 +202,32 @@ fn a_moved_collection_is_called_unsharded_although_it_has_a_chunk() {
     assert_eq!(described("moved"), "d.moved was unsharded, on sh1");
     assert_eq!(described("plain"), "d.plain was unsharded, on sh0");
     assert!(described("c").starts_with(r#"d.c was sharded by { "k": 1 };"#));
+}
+
+#[test]
+fn a_document_that_a_filter_leaves_out_displaces_none_with_its_id() {
+    let shards = [-1, 5].map(|k| held(InMemoryCollections::default(), "d.c", 7, &[document(1, k)]));
+    let restored = |filter: &str| {
+        let skipped = Skipped::default();
+        let merged = Merged::new(&catalog(shards.clone()), Repeats::LeftOut(skipped.clone()));
+        let rules = serde_json::json!({ "others": "keep", "rules": [{ "ns": "d.c", "filter": filter }] });
+        let only = Selection::new(&["d.c".to_owned()], &[], false).unwrap();
+        let chosen = choose(merged.collections(), Vec::new(), &only).unwrap();
+        let rules = RuleSet::new(
+            &serde_json::from_value(rules).unwrap(),
+            &merged.collections(),
+            &chosen,
+            "8.0.0",
+        )
+        .unwrap();
+        skipped.ignore_filtered(rules.filters());
+        let ruled = block_on(Ruled::new(Arc::new(merged), rules)).unwrap();
+        (ids(&ruled, "d.c"), skipped.lines().len())
+    };
+    assert_eq!(
+        ["{k: 5}", "{k: -1}", "{}"].map(restored),
+        [(vec![1], 0), (vec![1], 0), (vec![1], 1)]
+    );
 }
 
 /// A shard with these collections of `d`, each with its UUID and one document that belongs on sh1.

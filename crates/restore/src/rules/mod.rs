@@ -15,7 +15,7 @@ use headwater_model::{DeploymentName, limits};
 use headwater_protocol::admin::{Mask, MaskKind, RestorePlanView, RestoreRequest, RestoreRules};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
-pub use set::RuleSet;
+pub use set::{Filters, RuleSet};
 pub use source::Ruled;
 
 fn encoded(rules: &RestoreRules) -> Vec<u8> {
@@ -32,8 +32,8 @@ pub fn digest(rules: &RestoreRules) -> String {
     hex::encode(&blake3::derive_key("headwater restore rules digest", &encoded(rules))[..8])
 }
 
-/// Whether a mask changes `_id`, which messages about damage would otherwise quote.
-pub(crate) fn is_of_id(mask: &Mask) -> bool {
+/// Whether a mask changes `_id`.
+fn is_of_id(mask: &Mask) -> bool {
     mask.path.split('.').next() == Some("_id")
 }
 

@@ -92,6 +92,26 @@ pub(super) struct Applied {
     rule: Option<usize>,
 }
 
+/// The filters of a [`RuleSet`] by namespace, for the merge of shards, which comes before the rules.
+#[derive(Default)]
+pub struct Filters(BTreeMap<Namespace, Arc<Rewrite>>);
+
+impl Filters {
+    /// A filter that fails leaves nothing out here; it ends the restore when the rule applies it.
+    pub(crate) fn leave_out(&self, name: &Namespace, document: &[u8]) -> bool {
+        self.0
+            .get(name)
+            .is_some_and(|rule| matches!(rule.keeps(document), Ok(false)))
+    }
+}
+
+impl std::fmt::Debug for Filters {
+    /// Filters may quote personal data.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
+}
+
 /// The rule of every collection that a restore writes.
 pub struct RuleSet(pub(super) BTreeMap<CollectionUuid, Applied>);
 
@@ -153,6 +173,15 @@ impl RuleSet {
             )),
             None => Ok(()),
         }
+    }
+
+    /// Its filters.
+    pub fn filters(&self) -> Filters {
+        let of = |one: &Applied| match &one.action {
+            Action::Rewrite(rule) => Some((one.name.clone(), rule.clone())),
+            Action::Keep | Action::Empty => None,
+        };
+        Filters(self.0.values().filter_map(of).collect())
     }
 
     /// The collections with masks.

@@ -219,7 +219,6 @@ impl RuledRows<'_> {
     fn without_ids(&self, fault: SourceError) -> SourceError {
         match fault {
             SourceError::Away(_) => fault,
-            _ if !self.rule.masks.all.iter().any(super::is_of_id) => fault,
             SourceError::Lost { .. } => self.error("some documents are lost; --skip-damaged restores the rest"),
             _ => self.error("a document cannot be read; run `headwater verify data`"),
         }
