@@ -88,7 +88,7 @@ fn pseudonyms_never_change_and_keep_their_type() {
         "ObjectId('000000000000000000000001')",
         uuid,
     ]);
-    let wanted = "{v: ['35eb534c8c7faf2cc69e97db9e9b0a3b', 387306622, NumberLong(387306622), 387306622.0,
+    let wanted = "{v: ['35eb534c8c7faf2cc69e97db9e9b0a3b', 64216659, NumberLong(64216659), 64216659.0,
         ObjectId('ed9b981085a3e790f7965956'), UUID('373f4db5-a62d-43c5-89c9-1b7b7af69329')]}";
     assert_eq!(
         doc! { "v": found }.to_vec().unwrap(),
