@@ -411,13 +411,9 @@ impl OplogApplyActor {
         };
         let due_ms = self.recovery_image_ms + i64::from(intervals) * ctx.tuning.recovery_image_seconds as i64 * 1000;
         // The image may be what failed, so the head has recovered only once it has written one.
-        has_news.then(|| {
-            if self.is_retry && is_caught_up {
-                0
-            } else {
-                due_ms - self.set.ctx.now_ms()
-            }
-        })
+        let is_urgent =
+            self.is_retry && is_caught_up || self.window.is_due(&self.set, self.head.incarnation, head.applied());
+        has_news.then(|| if is_urgent { 0 } else { due_ms - self.set.ctx.now_ms() })
     }
 
     /// Looks for slices that a former owner has stored, if it is time to. Returns whether there are any.

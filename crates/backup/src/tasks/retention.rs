@@ -199,7 +199,7 @@ impl RetentionActor {
     ) -> Result<(), WorkError> {
         if retention::is_expired(state, &self.set.id, incarnation) || self.end(state, record, incarnation).await? {
             // Also if it was removed before: part of it may have been left, or a write that took effect late may have
-            // restored some.
+            // restored some. A bucket is searched only while it has a manifest.
             let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await;
             match unless_immutable(removed)? {
                 Some(0) if retention::is_long_expired(state, &self.set.id, incarnation) => {

@@ -3,7 +3,7 @@
 //! They only save time: every point in time also has a snapshot and the oplog after it. So they have no second copy, and all
 //! are dropped when a block is damaged.
 
-use headwater_cluster::{Command, Level, State};
+use headwater_cluster::{Command, ImageRef, Level, State};
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
@@ -56,16 +56,23 @@ impl WindowImages {
         self.entries += entries;
     }
 
-    /// Keeps the recovery image, if enough oplog lies before it.
+    /// Whether enough oplog lies before a position. A head that catches up passes hours between two regular recovery images.
+    pub fn is_due(&self, set: &ReplicaSetContext, incarnation: Incarnation, at: Optime) -> bool {
+        let tuning = &set.ctx.tuning;
+        if tuning.window_image_entries == 0 || self.entries < tuning.window_image_entries {
+            return false;
+        }
+        let state = set.ctx.control.state();
+        let last = newest(&state, &set.id, incarnation).unwrap_or(Optime::ZERO);
+        let seconds = u64::from(at.ts.seconds().saturating_sub(last.ts.seconds()));
+        state.level >= Level::FOURTH && seconds >= RECOVERY_IMAGES_APART * tuning.recovery_image_seconds
+    }
+
+    /// Keeps the recovery image, if that is due.
     pub async fn keep_if_due(&mut self, set: &ReplicaSetContext) -> Result<(), WorkError> {
-        let ((state, record), tuning) = (set.record()?, &set.ctx.tuning);
-        let is_due = tuning.window_image_entries > 0 && self.entries >= tuning.window_image_entries;
-        let Some(image) = record.recovery_image.filter(|_| is_due && state.level >= Level::FOURTH) else {
-            return Ok(());
-        };
-        let last = newest(&state, &set.id, image.incarnation).unwrap_or(Optime::ZERO);
-        let seconds = u64::from(image.at.ts.seconds().saturating_sub(last.ts.seconds()));
-        if seconds >= RECOVERY_IMAGES_APART * tuning.recovery_image_seconds {
+        let (_, record) = set.record()?;
+        let is_due = |image: &ImageRef| self.is_due(set, image.incarnation, image.at);
+        if let Some(image) = record.recovery_image.filter(is_due) {
             let command = Command::KeepWindowImage {
                 set: set.id.clone(),
                 epoch: record.epoch,

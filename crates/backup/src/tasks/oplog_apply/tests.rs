@@ -223,7 +223,7 @@ async fn only_a_backlog_takes_another_step_at_once() {
 }
 
 #[tokio::test]
-async fn window_images_are_kept_by_the_amount_of_oplog_until_anything_is_damaged() {
+async fn a_head_that_catches_up_keeps_window_images_until_anything_is_damaged() {
     let mut work = after_initial_sync().await;
     raise_level(&work.set, Level::FOURTH).await;
     publish_snapshot(&work.set.clone(), work.head.snapshot_image(Some(at(5))).await.unwrap()).await;
@@ -234,14 +234,11 @@ async fn window_images_are_kept_by_the_amount_of_oplog_until_anything_is_damaged
             rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid.clone(), "o": { "_id": id } },
         )
         .await;
+        work.window.add(work.set.ctx.tuning.window_image_entries / 500 - 1);
         work.step().await.unwrap();
-        if id % 100 == 0 {
-            work.window.add(work.set.ctx.tuning.window_image_entries / 5);
-            work.publish_recovery_image().await.unwrap();
-        }
     }
     let kept = Vec::from_iter(work.set.record().unwrap().1.window_images.iter().map(|image| image.at));
-    assert_eq!(kept, [at(504), at(1004), at(1504)]);
+    assert_eq!(kept, [at(505), at(1005), at(1505)]);
     window_images::drop_all(&work.set).await.unwrap();
     assert_eq!(work.set.record().unwrap().1.window_images, []);
 }
