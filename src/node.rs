@@ -18,7 +18,7 @@ use headwater_model::{KeyRole, StoreUri};
 use headwater_node::settings::{Measure, Tuning};
 use headwater_protocol::internal::ClusterKey;
 use headwater_service::PeerEndpoint;
-use headwater_store::backend::open::{self, Access, Opened, StoreUris};
+use headwater_store::backend::open::{self, Access, OpenedStores, StoreUris};
 use headwater_store::objects::StoreError;
 use tokio::sync::watch;
 
@@ -113,7 +113,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
 
 /// Opens the stores. A node that has run before waits for a store that does not answer; at a first start the cause is more
 /// likely a mistake in the settings, which the user wants to see at once.
-async fn open_stores(settings: &Settings, host: &Host) -> Result<Opened, StoreError> {
+async fn open_stores(settings: &Settings, host: &Host) -> Result<OpenedStores, StoreError> {
     let has_run = control_folder(&settings.dir).exists();
     loop {
         match open::open(&places(settings), Access::Write, host).await {

@@ -14,7 +14,7 @@ use headwater_recovery::{
     EmptyStore, RecoveredCluster, RecoveryPlan, StoreContents, begin, check_store, control_to_read,
     detect_running_cluster, plan_recovery, scan_store,
 };
-use headwater_store::backend::open::{self, Access, Opened};
+use headwater_store::backend::open::{self, Access, OpenedStores};
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;
 
@@ -24,7 +24,7 @@ use crate::node::{advertised, control_folder, open_disk, places};
 /// Open stores and what was found in them.
 pub struct Recovery {
     host: Host,
-    opened: Opened,
+    opened: OpenedStores,
     keyring: Keyring,
     found: StoreContents,
 }
@@ -36,7 +36,7 @@ impl Recovery {
         let opened = open::open(&places(settings), access, &host)
             .await
             .map_err(store_error)?;
-        opened.require_in_use(&places(settings)).await.map_err(store_error)?;
+        opened.require_not_moved(&places(settings)).await.map_err(store_error)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
         let found = scan_store(&host, &opened.objects, &keyring, only)
             .await

@@ -14,7 +14,7 @@ use headwater_node::settings::{GroomRules, Tuning};
 use headwater_protocol::admin::Status;
 use headwater_protocol::internal::ClusterKey;
 use headwater_store::backend::bucket::S3Bucket;
-use headwater_store::backend::open::{Opened, StoreUris};
+use headwater_store::backend::open::{OpenedStores, StoreUris};
 use headwater_store::objects::Objects;
 use headwater_store::oplog_store::MergeSettings;
 use headwater_store::pack::groom::Thresholds;
@@ -87,7 +87,7 @@ impl Run {
         let env = Environment {
             host: host.clone(),
             disk: kv,
-            stores: Opened {
+            stores: OpenedStores {
                 stores: vec![(settings.store.clone(), objects.clone())],
                 objects,
                 backing_sets: Vec::new(),

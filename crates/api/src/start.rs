@@ -21,7 +21,7 @@ use headwater_node::copies::CopyTarget;
 use headwater_node::settings::{LossLimits, Tuning};
 use headwater_peers::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
 use headwater_protocol::internal::STRANGERS;
-use headwater_store::backend::open::{Opened, StoreUris};
+use headwater_store::backend::open::{OpenedStores, StoreUris};
 use headwater_store::objects::StoreError;
 use headwater_store::ownership;
 
@@ -38,7 +38,7 @@ pub struct Environment {
     /// Its own disk.
     pub disk: Arc<dyn Kv>,
     /// The stores.
-    pub stores: Opened,
+    pub stores: OpenedStores,
     /// The addresses of the stores.
     pub places: StoreUris,
     /// The way to the other daemons.
@@ -232,7 +232,7 @@ async fn enrol(
         program: tuning.program,
     };
     let enrolled = join(&env.host, &env.disk, objects, &joining, &*env.network, addresses).await?;
-    match env.stores.require_in_use(&env.places).await {
+    match env.stores.require_not_moved(&env.places).await {
         // A store that does not answer must not keep the node from taking part in Raft.
         Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store is not checked yet: {error}"),
         looked => looked.map_err(JoinError::Store)?,

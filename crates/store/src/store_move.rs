@@ -26,7 +26,7 @@ use headwater_protocol::error::RequestErrorKind;
 use tokio::time::Instant;
 
 use crate::backend::open;
-use crate::backend::open::{Opened, StoreUris};
+use crate::backend::open::{OpenedStores, StoreUris};
 use crate::migration::CopyPlan;
 use crate::objects::{ObjectMeta, Objects, Part, StoreError};
 use crate::ownership;
@@ -57,7 +57,7 @@ pub struct Move {
 
 struct MoveEndpoint {
     places: StoreUris,
-    opened: Opened,
+    opened: OpenedStores,
 }
 
 impl MoveEndpoint {
@@ -139,7 +139,7 @@ impl Move {
             cluster,
         };
         found.goes_on = claimed == found.moved();
-        found.require_in_use().await?;
+        found.require_not_moved().await?;
         found.require_unfinished().await?;
         found.require_empty().await?;
         Ok(found)
@@ -168,8 +168,8 @@ impl Move {
     }
 
     /// Checks that the old stores hold all parts except those that this same move has taken away.
-    async fn require_in_use(&self) -> Outcome {
-        let looked = self.from.opened.require_in_use(&self.from.places).await;
+    async fn require_not_moved(&self) -> Outcome {
+        let looked = self.from.opened.require_not_moved(&self.from.places).await;
         let mut own = true;
         for (part, from, to) in self.all_parts() {
             let left = ownership::moved_away(self.from.opened.at(from).as_ref(), part).await;
@@ -240,9 +240,10 @@ impl Move {
 
     /// What is still to be copied: only parts that move.
     pub async fn plan(&self) -> Outcome<CopyPlan> {
-        let moves = |object: &ObjectMeta| self.from.places.of(&object.key) != self.to.places.of(&object.key);
+        let moves = |object: &ObjectMeta| self.from.places.uri_of(&object.key) != self.to.places.uri_of(&object.key);
         let listed = |objects: Arc<dyn Objects>| async move {
-            let mut all = objects.list_part("", Part::Live).await?;
+            // A slice that only the source lists would be copied in every round.
+            let mut all = crate::oplog_store::without_merged_slices(objects.list_part("", Part::Live).await?);
             all.retain(moves);
             Ok::<_, MoveError>(all)
         };

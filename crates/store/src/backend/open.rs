@@ -43,7 +43,7 @@ impl StoreUris {
     }
 
     /// The store of an object with this key.
-    pub fn of(&self, key: &str) -> &StoreUri {
+    pub fn uri_of(&self, key: &str) -> &StoreUri {
         let apart = match place(key) {
             StoreSelector::Blocks => &None,
             StoreSelector::Oplog => &self.oplog,
@@ -63,7 +63,7 @@ pub enum Access {
 }
 
 /// The open stores, and one store that combines them.
-pub struct Opened {
+pub struct OpenedStores {
     /// All objects, whichever store they are in.
     pub objects: Arc<dyn Objects>,
     /// Each store with its address, that of the blocks first.
@@ -75,7 +75,7 @@ pub struct Opened {
     pub without_conditions: Vec<StoreUri>,
 }
 
-impl Opened {
+impl OpenedStores {
     /// The stores besides that of the blocks.
     pub fn separate_stores(&self) -> impl Iterator<Item = &Arc<dyn Objects>> {
         self.stores.iter().skip(1).map(|(_, objects)| objects)
@@ -88,7 +88,7 @@ impl Opened {
     }
 
     /// Refuses stores from which a part was moved away.
-    pub async fn require_in_use(&self, places: &StoreUris) -> Result<(), StoreError> {
+    pub async fn require_not_moved(&self, places: &StoreUris) -> Result<(), StoreError> {
         for (part, place) in places.parts() {
             if let Some(to) = ownership::moved_away(self.at(place).as_ref(), part).await? {
                 let detail =
@@ -101,7 +101,7 @@ impl Opened {
 }
 
 /// Opens all stores; fails if one of them does not keep its promises.
-pub async fn open(places: &StoreUris, access: Access, host: &Host) -> Result<Opened, StoreError> {
+pub async fn open(places: &StoreUris, access: Access, host: &Host) -> Result<OpenedStores, StoreError> {
     let mut findings = Findings::default();
     let blocks = open_one(&places.blocks, access, host, &mut findings).await?;
     let mut stores = vec![(places.blocks.clone(), blocks.clone())];
@@ -117,7 +117,7 @@ pub async fn open(places: &StoreUris, access: Access, host: &Host) -> Result<Ope
         [None, None] => blocks,
         [oplog, sync] => Arc::new(SplitObjects { blocks, oplog, sync }),
     };
-    Ok(Opened {
+    Ok(OpenedStores {
         objects,
         stores,
         backing_sets: findings.backing_sets,
@@ -125,7 +125,7 @@ pub async fn open(places: &StoreUris, access: Access, host: &Host) -> Result<Ope
     })
 }
 
-/// What the stores have shown of themselves while they were opened; see [`Opened`].
+/// What the stores have shown of themselves while they were opened; see [`OpenedStores`].
 #[derive(Default)]
 struct Findings {
     backing_sets: Vec<BackingSet>,

@@ -9,7 +9,11 @@
 //!
 //! All numbers are 16 hexadecimal digits, a term as two's complement, so that names sort as positions do.
 
+use std::collections::BTreeMap;
+
 use headwater_model::{Incarnation, Optime, Ts};
+
+use crate::objects::ObjectMeta;
 
 /// The folder of an incarnation, with a `/` at its end.
 pub fn folder(prefix: &str, incarnation: Incarnation) -> String {
@@ -71,6 +75,23 @@ pub fn before_live_slices<'a>(directory: &str, keys: impl Iterator<Item = &'a st
     slices_from(directory, keys.filter_map(begin).max().map_or(0, |at| at.ts.seconds()))
 }
 
+/// Leaves the slices before [`before_live_slices`] out of a sorted listing, as a bucket does by itself.
+pub fn without_merged_slices(listed: Vec<ObjectMeta>) -> Vec<ObjectMeta> {
+    let mut starts = BTreeMap::new();
+    let is_live = |object: &&ObjectMeta| {
+        let Some((directory, _)) = second_of_slice(&object.key) else {
+            return true;
+        };
+        let start = starts.entry(directory.to_owned()).or_insert_with(|| {
+            let own = &listed[listed.partition_point(|other| other.key.as_str() < directory)..];
+            let keys = own.iter().map(|other| other.key.as_str());
+            before_live_slices(directory, keys.take_while(|key| key.starts_with(directory)))
+        });
+        object.key > *start
+    };
+    listed.iter().filter(is_live).cloned().collect()
+}
+
 /// The manifest of this number.
 pub fn manifest(folder: &str, number: u64) -> String {
     format!("{folder}manifest/{number:016x}")
@@ -121,6 +142,19 @@ mod tests {
             let start = before_live_slices("f/", keys.iter().chain(&segments).map(String::as_str));
             assert_eq!(start, slices_from("f/", second));
         }
+    }
+
+    #[test]
+    fn a_listing_loses_only_the_slices_before_the_live_ones() {
+        let (at, oplog) = (|second| Optime::new(Ts::new(second, 1), 1), "rs/a/b/oplog/1/");
+        let keys = [
+            slice(oplog, at(5)),
+            slice(oplog, at(10)),
+            manifest(oplog, 2),
+            segment(oplog, 2, at(10), at(20)),
+        ];
+        let listed = Vec::from(keys.map(|key| ObjectMeta { key, size: 1 }));
+        assert_eq!(without_merged_slices(listed.clone()), listed[1..]);
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub use heal::OtherOplogs;
 use index::{ChainPosition, Index, Manifest};
 pub use key_index::KeysOf;
 pub use keys::slices_from;
-pub(crate) use keys::{after_all_slices, before_live_slices, second_of_slice};
+pub(crate) use keys::{after_all_slices, before_live_slices, second_of_slice, without_merged_slices};
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};
 pub use select::Selection;

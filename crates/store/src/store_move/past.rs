@@ -35,7 +35,7 @@ impl PastCopy {
             return Err(MoveError::Rejected(RequestErrorKind::Invalid, message, Some(FIND_TIME)));
         };
         let from = open(places, Access::Read, host).await?;
-        from.require_in_use(places).await?;
+        from.require_not_moved(places).await?;
         let Some(claim) = ownership::owner(from.objects.as_ref()).await? else {
             let message = format!("no cluster kept its backups in {} at {at}", places.blocks);
             return Err(MoveError::Rejected(

@@ -61,7 +61,7 @@ impl World {
         });
         MoveEndpoint {
             places: places.clone(),
-            opened: Opened {
+            opened: OpenedStores {
                 objects,
                 stores,
                 backing_sets: Vec::new(),
@@ -103,13 +103,13 @@ impl World {
             let claimed = ownership::owner(objects.as_ref()).await.unwrap();
             assert_eq!(claimed.as_deref(), Some(CLUSTER), "{place}");
         }
-        side.opened.require_in_use(to).await.unwrap();
+        side.opened.require_not_moved(to).await.unwrap();
         for key in OBJECTS {
             assert_eq!(side.opened.objects.get(key).await.unwrap(), key.as_bytes());
         }
         let old = self.side(from);
         let blocks = ownership::owner(old.opened.objects.as_ref()).await.unwrap();
-        let usable = blocks.as_deref() == Some(CLUSTER) && old.opened.require_in_use(from).await.is_ok();
+        let usable = blocks.as_deref() == Some(CLUSTER) && old.opened.require_not_moved(from).await.is_ok();
         assert!(!usable, "the old places can still be used");
     }
 }
