@@ -77,7 +77,7 @@ pub(crate) fn mark_delivered(state: &mut State, id: &str, begun_ms: i64, end: bo
     Ok(Response::Done)
 }
 
-pub(crate) fn mark_reached(state: &mut State, id: &str, begun_ms: i64, end: bool, recipients: &[String]) -> Answer {
+pub(crate) fn mark_notified(state: &mut State, id: &str, begun_ms: i64, end: bool, recipients: &[String]) -> Answer {
     if let Some(alert) = episode(find(state, id)?, begun_ms) {
         for recipient in recipients {
             *alert.told.entry(recipient.clone()).or_default() |= end;

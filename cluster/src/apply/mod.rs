@@ -234,7 +234,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             begun_ms,
             end,
             recipients,
-        } => alerts::mark_reached(state, id, *begun_ms, *end, recipients),
+        } => alerts::mark_notified(state, id, *begun_ms, *end, recipients),
         Command::RewrapKey { name, key } => deployments::rewrap(state, name, key),
         Command::Recover { piece } => catalog::import_entry(state, piece),
         Command::SetSharding {

@@ -30,7 +30,7 @@ pub fn is_legal(from: Phase, to: Phase) -> bool {
 
 /// Whether `to` ended before `now` and is not entered again: a request for it comes from a late command, and changes
 /// nothing. This is so only for phases that agents end; late requests of the head's owner are refused.
-pub fn is_passed(now: Phase, to: Phase) -> bool {
+pub fn is_stale_transition(now: Phase, to: Phase) -> bool {
     to < now && matches!(to, Phase::Transferring | Phase::Building)
 }
 

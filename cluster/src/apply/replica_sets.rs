@@ -102,7 +102,7 @@ pub(crate) fn set_phase(
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     check_epoch(set, known, epoch)?;
-    if phases::is_passed(known.phase, phase) {
+    if phases::is_stale_transition(known.phase, phase) {
         return Ok(Response::Done);
     }
     if !phases::is_legal(known.phase, phase) {

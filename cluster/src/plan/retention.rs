@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use super::retention_policy::{self, Backup, CompletedSnapshot, HeadAt, Reason, RetentionPlan};
+use super::retention_policy::{self, CompletedSnapshot, Reason, RecoveryImagePosition, RetentionInputs, RetentionPlan};
 use crate::queries::{checkpoints, copies, holds, sharding};
 use crate::records::holds::RetainedPeriod;
 use crate::records::levels::Level;
@@ -78,17 +78,17 @@ fn before_deletions(state: &State, set: &ReplicaSetId, rules: Level) -> Vec<Comp
 }
 
 /// What the planner needs of a replica set, by the rules of a feature level. The head of a removed shard follows no source.
-fn backup_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<Backup> {
+fn backup_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<RetentionInputs> {
     let (record, deployment) = (state.replica_sets.get(set)?, state.deployments.get(set.deployment())?);
     let is_removed = sharding::member_of(state, set).is_some_and(|member| member.removed);
     let recovery_image = record
         .recovery_image
         .as_ref()
         .filter(|_| record.phase == Phase::Complete);
-    let mut backup = Backup {
+    let mut backup = RetentionInputs {
         incarnation: record.incarnation,
         ended: Vec::new(),
-        head: recovery_image.map(|image| HeadAt {
+        head: recovery_image.map(|image| RecoveryImagePosition {
             at: image.at,
             replay_from: image.replay_from,
         }),
@@ -163,7 +163,7 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
         return false;
     };
     let window_ms = i64::from(state.longest_window(set.deployment())) * 3_600_000;
-    let today_ms = backup.today_ms(now_ms);
+    let today_ms = backup.retention_now_ms(now_ms);
     let of_present = |snapshot: &Snapshot| {
         let image = snapshot.image.as_ref();
         image.is_some_and(|image| image.incarnation == record.incarnation)

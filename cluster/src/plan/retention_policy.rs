@@ -107,7 +107,7 @@ impl RetentionPlan {
 
 /// The position from which a head can be opened again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeadAt {
+pub struct RecoveryImagePosition {
     /// The position of its recovery image.
     pub at: Optime,
     /// The position from which the oplog must be read to continue from it.
@@ -116,27 +116,27 @@ pub struct HeadAt {
 
 /// What the planner knows of a replica set besides its snapshots.
 #[derive(Clone, Debug)]
-pub struct Backup {
+pub struct RetentionInputs {
     /// The present incarnation.
     pub incarnation: Incarnation,
     /// The ended incarnations whose oplog has not expired.
     pub ended: Vec<Incarnation>,
     /// The head; `None` during an initial sync.
-    pub head: Option<HeadAt>,
+    pub head: Option<RecoveryImagePosition>,
     /// The position of the newest data: that of the head, or else of the newest snapshot.
     pub newest: Option<Optime>,
     /// Whether it follows its source, and was not stopped.
     pub follows: bool,
 }
 
-impl Backup {
+impl RetentionInputs {
     /// The end of the second of the newest data, or `now_ms` if that is earlier.
     fn newest_ms(&self, now_ms: i64) -> i64 {
         self.newest.map_or(now_ms, |at| now_ms.min(seconds(at) * 1000 + 999))
     }
 
     /// The time by which snapshots age.
-    pub(crate) fn today_ms(&self, now_ms: i64) -> i64 {
+    pub(crate) fn retention_now_ms(&self, now_ms: i64) -> i64 {
         if self.follows { self.newest_ms(now_ms) } else { now_ms }
     }
 }
@@ -156,7 +156,7 @@ fn base_of<'a>(
 
 /// Decides what stays. While there is no head, all oplog stays.
 pub fn plan(
-    backup: &Backup,
+    backup: &RetentionInputs,
     window_hours: u32,
     held: &[CompletedSnapshot],
     holds: &[RetainedPeriod],
@@ -165,7 +165,7 @@ pub fn plan(
     let window_ms = backup
         .newest_ms(now_ms)
         .saturating_sub(i64::from(window_hours) * HOUR_MS);
-    let today_ms = backup.today_ms(now_ms);
+    let today_ms = backup.retention_now_ms(now_ms);
     let of = |incarnation: Incarnation| held.iter().filter(move |snapshot| snapshot.incarnation == incarnation);
     let base = base_of(of(backup.incarnation), window_ms);
     let of_ended = backup.ended.iter().filter_map(|ended| base_of(of(*ended), window_ms));
@@ -263,8 +263,8 @@ mod tests {
         }
     }
 
-    fn head(at: Optime) -> HeadAt {
-        HeadAt { at, replay_from: at }
+    fn head(at: Optime) -> RecoveryImagePosition {
+        RecoveryImagePosition { at, replay_from: at }
     }
 
     fn held(completed_ms: i64, expires_ms: Option<i64>) -> CompletedSnapshot {
@@ -282,8 +282,8 @@ mod tests {
         }
     }
 
-    fn backup(head: Option<HeadAt>) -> Backup {
-        Backup {
+    fn backup(head: Option<RecoveryImagePosition>) -> RetentionInputs {
+        RetentionInputs {
             incarnation: Incarnation(1),
             ended: Vec::new(),
             head,
@@ -292,7 +292,11 @@ mod tests {
         }
     }
 
-    fn default_plan(snapshots: &[CompletedSnapshot], head: Option<HeadAt>, now_ms: i64) -> RetentionPlan {
+    fn default_plan(
+        snapshots: &[CompletedSnapshot],
+        head: Option<RecoveryImagePosition>,
+        now_ms: i64,
+    ) -> RetentionPlan {
         plan(&backup(head), 24, snapshots, &[], now_ms)
     }
 
@@ -372,7 +376,7 @@ mod tests {
             .map(|hours| held(today - hours * HOUR_MS, Some(today + HOUR_MS)))
             .into();
         let dropped = |follows, now| {
-            let backup = Backup {
+            let backup = RetentionInputs {
                 follows,
                 ..backup(Some(head(at(today))))
             };

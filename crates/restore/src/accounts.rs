@@ -10,7 +10,7 @@ use crate::source::{Source, SourceError, all_documents};
 
 /// Whether a document of an item is restored. Of the version documents, only the schema version of users is. Of users and roles,
 /// those in its scope are.
-pub(crate) fn is_given(item: &Item, document: &[u8]) -> bool {
+pub(crate) fn should_restore(item: &Item, document: &[u8]) -> bool {
     let field = |name: &str| text(document, name);
     match (&item.kind, &item.scope) {
         (Kind::AuthSchema, _) => field("_id") == "authSchema",
@@ -56,7 +56,7 @@ fn needed_roles<'a>(accounts: impl Iterator<Item = &'a Bytes>, roles: &[&Bytes])
 
 /// Adds the roles that the chosen accounts need, and lists all that will be restored. Adds remarks about accounts that are left
 /// out, and about rights that still refer to the old name of a renamed database.
-pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceError> {
+pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceError> {
     let mut stored = Vec::new();
     for (at, item) in chosen.items.iter().enumerate().filter(|(_, item)| item.is_account()) {
         let Some(uuid) = item.uuid() else { continue };
@@ -73,7 +73,7 @@ pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Source
             .filter(|(at, account)| wanted(&chosen.items[*at], account));
         found.map(|(_, account)| account).collect()
     };
-    let given = of(&|item, account| is_given(item, account));
+    let given = of(&|item, account| should_restore(item, account));
     let needed = needed_roles(given.into_iter(), &of(&|item, _| item.kind == Kind::Roles));
     for scope in chosen.items.iter_mut().filter_map(|item| item.scope.as_mut()) {
         scope.roles.clone_from(&needed);
@@ -82,7 +82,7 @@ pub async fn name(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Source
     let (mut left_out, mut databases) = (0, BTreeSet::new());
     for (at, account) in &stored {
         let item = &chosen.items[*at];
-        if is_given(item, account) {
+        if should_restore(item, account) {
             let kind = if item.kind == Kind::Users { "user" } else { "role" };
             accounts.push(format!("{kind} {}", text(account, "_id")));
             databases.insert(text(account, "db").to_owned());

@@ -49,7 +49,7 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
     chosen
         .left_out
         .extend(unreadable.map(|view| format!("view {view}: its stored definition is not that of a view")));
-    accounts::name(source, &mut chosen).await?;
+    accounts::resolve(source, &mut chosen).await?;
     search::choose(source, &mut chosen).await?;
     let why = match request.to {
         Destination::Uri(_) => None,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Code, Result};
-use crate::memory::Memory;
+use crate::memory::MemoryTracker;
 use crate::remote::Documents;
 
 /// A reply with several documents stays below this size, so that the next one is read while the client decodes it.
@@ -38,7 +38,13 @@ pub struct Cursors(Mutex<BTreeMap<i64, (Cursor, Instant)>>);
 
 impl Cursors {
     /// Answers with up to `count` documents in `field`, and keeps the cursor if it may have more.
-    pub async fn reply(&self, mut cursor: Cursor, field: &str, count: u64, memory: &Memory) -> Result<RawDocumentBuf> {
+    pub async fn reply(
+        &self,
+        mut cursor: Cursor,
+        field: &str,
+        count: u64,
+        memory: &MemoryTracker,
+    ) -> Result<RawDocumentBuf> {
         let (began, mut out) = (Instant::now(), Vec::new());
         let reply = Writer::begin(&mut out);
         raw::name(&mut out, kind::DOCUMENT, b"cursor");
@@ -98,7 +104,7 @@ async fn fill(
     out: &mut Vec<u8>,
     mut documents: Pin<&mut Peekable<Documents>>,
     count: u64,
-    memory: &Memory,
+    memory: &MemoryTracker,
 ) -> Result<()> {
     let (array, mut reservation) = (Writer::begin(out), memory.reserve(0)?);
     for index in 0..count as usize {

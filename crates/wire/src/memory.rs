@@ -10,15 +10,15 @@ use crate::error::{Code, Result};
 
 /// The bytes in use.
 #[derive(Clone, Default)]
-pub struct Memory(Arc<AtomicUsize>);
+pub struct MemoryTracker(Arc<AtomicUsize>);
 
 /// Bytes that count as used until this is dropped.
 pub struct Reservation {
-    memory: Memory,
+    memory: MemoryTracker,
     bytes: usize,
 }
 
-impl Memory {
+impl MemoryTracker {
     pub fn reserve(&self, bytes: usize) -> Result<Reservation> {
         let mut reservation = Reservation {
             memory: self.clone(),
@@ -28,7 +28,7 @@ impl Memory {
     }
 
     /// The same bytes, counted as long as any part of them is in use.
-    pub fn hold(&self, bytes: Bytes) -> Result<Bytes> {
+    pub fn track(&self, bytes: Bytes) -> Result<Bytes> {
         Ok(Bytes::from_owner(Held {
             _reservation: self.reserve(bytes.len())?,
             bytes,

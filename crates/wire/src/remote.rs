@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::answer::{Answer, Chunks, split};
 use crate::catalog::Catalog;
 use crate::error::{Code, Result};
-use crate::memory::Memory;
+use crate::memory::MemoryTracker;
 
 /// Batches that wait for the reader, so that daemon and client work at the same time.
 const BATCHES_AHEAD: usize = 2;
@@ -48,7 +48,7 @@ pub type Documents = BoxStream<'static, Result<Bytes>>;
 pub struct Remote {
     pub host: Host,
     pub catalog: Catalog,
-    pub memory: Memory,
+    pub memory: MemoryTracker,
     daemon: Box<dyn Daemon>,
     at: At,
     options: ReadOptions,
@@ -72,7 +72,7 @@ impl Remote {
             },
             host,
             catalog,
-            memory: Memory::default(),
+            memory: MemoryTracker::default(),
             daemon,
             options: opened.options,
             with_sizes: OnceCell::new(),
@@ -170,7 +170,7 @@ impl Remote {
         let (mut answer, began, mut pause) = (Answer::new(chunks), Instant::now(), None);
         while let Some(line) = answer.next().await? {
             let PastLine::Batch(batch) = line else { continue };
-            let documents = self.memory.hold(batch.documents).and_then(split);
+            let documents = self.memory.track(batch.documents).and_then(split);
             let count = documents.as_ref().map_or(0, Vec::len) as u64;
             request.resume_after = batch.resume_token;
             request.limit = request.limit.map(|limit| limit.saturating_sub(count));

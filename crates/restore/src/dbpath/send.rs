@@ -12,7 +12,7 @@ use headwater_protocol::admin::{Position, Topology};
 use headwater_protocol::error::RequestError;
 
 use super::contents::{Compatibility, Contents, Documents};
-use crate::accounts::is_given;
+use crate::accounts::should_restore;
 use crate::naming::{Chosen, Item};
 use crate::reconcile::reconcile;
 use crate::source::{Row, Rows, Source, SourceError};
@@ -83,7 +83,7 @@ async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened
 impl Opened<'_> {
     /// Empties the batch, and returns the frames that it has filled.
     fn frames(&mut self, batcher: &mut Batcher) -> Vec<Bytes> {
-        let is_sent = |row: &Row| self.accounts.is_none_or(|item| is_given(item, &row.doc));
+        let is_sent = |row: &Row| self.accounts.is_none_or(|item| should_restore(item, &row.doc));
         self.batch
             .drain(..)
             .filter(is_sent)

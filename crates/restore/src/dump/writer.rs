@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::archive::{CRC, EntryType, FORMAT, MAGIC, TERMINATOR};
 use super::{DumpError, metadata::metadata};
-use crate::accounts::is_given;
+use crate::accounts::should_restore;
 use crate::naming::{Chosen, Item, Kind};
 use crate::reconcile::Written;
 use crate::source::{Rows, Source};
@@ -171,7 +171,7 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError
             None => Vec::new(),
         };
         part.ended = batch.is_empty();
-        for row in batch.iter().filter(|row| is_given(part.item, &row.doc)) {
+        for row in batch.iter().filter(|row| should_restore(part.item, &row.doc)) {
             if row.doc.len() > limits::DOCUMENT_MAX_BYTES {
                 let namespace = part.item.from.clone();
                 return Err(DumpError::DocumentTooLarge {

@@ -8,7 +8,7 @@ use super::compare::{Differences, differences};
 use super::create::{CreatePlan, compatible, index_of, never_expiring};
 use super::target::{code, error_code, majority};
 use super::{Load, LoadError};
-use crate::accounts::is_given;
+use crate::accounts::should_restore;
 use crate::naming::{Item, Kind};
 use crate::source::all_documents;
 use crate::timeseries;
@@ -84,7 +84,7 @@ impl Load<'_> {
     pub(super) async fn given(&self, item: &Item) -> Result<Vec<Bytes>, LoadError> {
         let Some(uuid) = item.uuid() else { return Ok(Vec::new()) };
         let mut all = all_documents(self.source, uuid).await?;
-        all.retain(|document| is_given(item, document));
+        all.retain(|document| should_restore(item, document));
         Ok(all)
     }
 

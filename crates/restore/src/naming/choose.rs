@@ -64,7 +64,7 @@ pub struct Item {
 pub struct AccountScope {
     /// The databases whose accounts are restored.
     pub databases: BTreeSet<String>,
-    /// The `_id`s of further roles that these accounts have or inherit, once [`crate::accounts::name`] has read them.
+    /// The `_id`s of further roles that these accounts have or inherit, once [`crate::accounts::resolve`] has read them.
     pub roles: BTreeSet<String>,
 }
 
@@ -131,7 +131,7 @@ pub struct Chosen {
     pub left_out: Vec<String>,
     /// What was asked for.
     pub selection: Selection,
-    /// Users and roles by name, once [`crate::accounts::name`] has read them.
+    /// Users and roles by name, once [`crate::accounts::resolve`] has read them.
     pub accounts: Vec<String>,
     /// Search and vector indexes, once [`crate::search::choose`] has read them.
     pub search_indexes: Vec<SearchIndex>,
