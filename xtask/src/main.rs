@@ -95,7 +95,7 @@ enum Chore {
     },
     /// Measures the main path on a generated data set, then as `past-cost` does, and prints tables.
     Bench {
-        /// Only these parts. `sync` is the initial sync; the five after it repeat that with a slow source and with other data.
+        /// Only these parts. `sync` is the initial sync; the six after it repeat that with a slow source and with other data.
         /// Those from `distant` on run only if they are named.
         #[arg(long, value_delimiter = ',', value_parser = BENCH_PARTS)]
         only: Vec<String>,
@@ -351,10 +351,11 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 16] = [
+const BENCH_PARTS: [&str; 18] = [
     "sync",
     "limited",
     "large",
+    "loaders",
     "uuids",
     "huge",
     "small",
@@ -365,6 +366,7 @@ const BENCH_PARTS: [&str; 16] = [
     "distant",
     "requests",
     "oplog",
+    "aged",
     "size",
     "tenants",
     "collections",
