@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 80] = [
+pub const ROUTES: [(&str, &str, &str); 81] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -22,6 +22,7 @@ pub const ROUTES: [(&str, &str, &str); 80] = [
     ("POST /api/v1/deployments/{name}/resync", "", "Deployment"),
     ("POST /api/v1/deployments/{name}/rewrap", "", "Rewrapped"),
     ("GET /api/v1/deployments/{name}/timeline", "", "Timeline"),
+    ("GET /api/v1/deployments/{name}/oplog", "", "list of OplogAmount"),
     ("GET /api/v1/deployments/{name}/snapshots", "", "list of Snapshot"),
     ("POST /api/v1/deployments/{name}/snapshots", "", "Snapshot"),
     ("GET /api/v1/deployments/{name}/snapshots/{id}", "", "Snapshot"),

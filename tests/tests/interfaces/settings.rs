@@ -7,7 +7,7 @@ use headwater_config::{Settings, Sources, file};
 use headwater_tests::released::List;
 
 /// A value of each type, the most general type first. A setting has the first type whose value it accepts.
-const KINDS: [(&str, &str); 16] = [
+const KINDS: [(&str, &str); 17] = [
     ("a text", "some text"),
     ("a header", "Authorization: Bearer token"),
     ("a name", "name"),
@@ -24,6 +24,7 @@ const KINDS: [(&str, &str); 16] = [
     ("a short time", "200ms"),
     ("a percentage", "50%"),
     ("a list of copies", "[{name: vault, uri: s3://vault/prod}]"),
+    ("a number", "2000000"),
 ];
 /// The smallest and the largest accepted value are chosen from these.
 const TIMES: [&str; 14] = [
