@@ -5,7 +5,7 @@
 ///
 /// ```
 /// let said = "Kind: I/O error: Connection refused, labels: {\"A\", \"B\"}, source: None, server response: None";
-/// assert_eq!(crate::driver_error::plain(said), "I/O error: Connection refused");
+/// assert_eq!(headwater_model::driver_error::plain(said), "I/O error: Connection refused");
 /// ```
 pub fn plain(said: &str) -> String {
     const LABELS: &str = ", labels: {";

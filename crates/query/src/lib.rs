@@ -9,7 +9,7 @@
 //! let filter = Filter::parse(&parse_document("{'items.price': {$gt: 5}}")?, &Collation::simple())?;
 //! let order = parse_document("{items: [{price: 3}, {price: 7.5}]}")?;
 //! assert!(filter.matches(order.as_bytes())?);
-//! # Ok::<(), crate::QueryError>(())
+//! # Ok::<(), headwater_query::QueryError>(())
 //! ```
 
 mod collation;
