@@ -46,12 +46,12 @@ asAdmin("the stores name the first store, and lead to the charts of a deployment
 });
 
 asAdmin("the sidebar counts open alerts, and an alert leads to its remedy", async (user) => {
-  await shop.add("halted");
-  await servers.call("POST", "deployments/halted/schedule", { point_in_time_window_hours: 1 });
+  await servers.call("POST", "deployments/shop/schedule", { point_in_time_window_hours: 12 });
   await user.open("alerts");
-  await user.follow("Show the trash", user.row("halted"));
+  await user.follow("Show the trash", user.row("shop", "trash"));
   await user.page.reload();
   await user.find("link", /^Alerts \d+ open$/).waitFor();
+  await servers.call("POST", "trash/1/restore", {});
 });
 
 asAdmin("an hour without input signs out", async (user) => {
