@@ -274,7 +274,9 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped data
     (await servers.call<AlertView[]>("GET", "alerts")).find(({ kind }) => kind === "loss"),
   );
   await user.follow("shop");
-  await user.sees(loss.text.replaceAll("`", ""));
+  const [before = "", time = "", after = ""] = loss.text.replaceAll("`", "").split(/(\S+T\d\d:\d\d:\d\dZ)/);
+  await user.sees(before + new Date(time).toLocaleString("sv-SE", { timeZone: "Europe/Berlin" }));
+  await user.sees(after);
   await user.page.locator("svg .loss").last().click();
   await user.sees(/× (drop|delete) in /, user.page.locator(".readout"));
   await user.follow("Restore", user.row("logs.*", "drop"));
