@@ -38,7 +38,7 @@ impl BuildIndexes {
     pub async fn run(self, format: Format) -> Outcome {
         let uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
         let uri = uri::TARGET.with_password(uri.unwrap_or_default())?;
-        let target = Target::new(&uri, 1).await.map_err(server_failure)?;
+        let target = Target::new(&uri, 1).await.map_err(server_error)?;
         let (mut left_out, mut search_indexes) = (Vec::new(), Vec::new());
         for directory in &self.directories {
             left_out.extend(build_pending(directory, &target, "").await?);
@@ -50,7 +50,7 @@ impl BuildIndexes {
             }
         }
         for index in &search_indexes {
-            let why = create_search_index(&target, index).await.map_err(server_failure)?;
+            let why = create_search_index(&target, index).await.map_err(server_error)?;
             left_out.extend(why.map(|why| format!("{index}: {why}")));
         }
         let of_search = match search_indexes.len() {
@@ -101,13 +101,11 @@ pub async fn build_pending(directory: &Path, target: &Target, set: &str) -> Outc
     let chosen =
         pending_indexes(&listed(directory, PENDING_INDEXES)?).map_err(|e| malformed(directory, PENDING_INDEXES, &e))?;
     let begins = |name: &str| eprintln!("building indexes of {}", printable(name));
-    build_indexes(&chosen, target, set, begins)
-        .await
-        .map_err(server_failure)
+    build_indexes(&chosen, target, set, begins).await.map_err(server_error)
 }
 
 /// The failure of work on a server.
-pub fn server_failure(fault: LoadError) -> CommandError {
+pub fn server_error(fault: LoadError) -> CommandError {
     let exit = match fault {
         LoadError::Uri { .. } => Exit::Usage,
         LoadError::Unfit { .. } => Exit::Conflict,

@@ -258,7 +258,7 @@ impl Deployment {
             Deployment::Remove { name, dry_run, yes } => {
                 // The name is checked before the user has to confirm anything.
                 let _: DeploymentView = client.get(&one(&name)).await?;
-                let outlook = trash::outlook(client).await?;
+                let outlook = trash::deletion_notice(client).await?;
                 if dry_run {
                     let timeline = timeline::of(client, &name).await?;
                     let (lost, about) = losses::of_removal(&name, &timeline);
@@ -320,7 +320,7 @@ pub(super) async fn until_reached(client: &Client, mut view: DeploymentView) -> 
 }
 
 /// Remarks about connection options that are ignored, and warnings, printed below the result.
-fn remarks(view: &DeploymentView) -> String {
+fn warnings(view: &DeploymentView) -> String {
     let notes: String = view.remarks.iter().map(|remark| format!("\nnote: {remark}")).collect();
     notes
         + &status::warnings(&view.name, &view.warnings)
@@ -350,7 +350,7 @@ fn added(view: &DeploymentView) -> String {
             format!("{name} is added ({uri}); it is protected once an agent has reached it.\nnext: headwater status")
         }
     };
-    text + &status::filter_line(name, &view.filter) + &remarks(view) + &status::versions(&view.replica_sets)
+    text + &status::filter_line(name, &view.filter) + &warnings(view) + &status::versions(&view.replica_sets)
 }
 
 fn filtered(view: &DeploymentView) -> String {
@@ -358,7 +358,7 @@ fn filtered(view: &DeploymentView) -> String {
     format!(
         "From now on the backup of {name} keeps {filter}. Earlier points in time stay as they are.\nCollections that enter it are \
          missing until they are copied; `headwater status` names them."
-    ) + &remarks(view)
+    ) + &warnings(view)
 }
 
 fn updated(changed: &SourceChanged) -> String {
@@ -368,7 +368,7 @@ fn updated(changed: &SourceChanged) -> String {
         (false, None) => "the backup continues where it left off".to_owned(),
         (false, Some(why)) => format!("it was not tested, since only credentials and options differ: {why}"),
     };
-    format!("{name} is read from {uri} now; {then}.\nnext: headwater status") + &remarks(&changed.deployment)
+    format!("{name} is read from {uri} now; {then}.\nnext: headwater status") + &warnings(&changed.deployment)
 }
 
 fn state(view: &DeploymentView) -> String {
@@ -435,7 +435,7 @@ fn show(view: &DeploymentView, format: Format) -> Outcome {
                 &view.replica_sets,
                 view.unreached.as_deref().unwrap_or("No agent has reached it yet.")
             ),
-            remarks(view)
+            warnings(view)
         )
     })
 }

@@ -91,7 +91,7 @@ pub async fn read(client: &Client) -> Outcome<TrashView> {
 }
 
 /// Whether a deletion can be taken back, in a sentence for the commands that delete.
-pub async fn outlook(client: &Client) -> Outcome<String> {
+pub async fn deletion_notice(client: &Client) -> Outcome<String> {
     Ok(match read(client).await?.delay_seconds {
         None | Some(0) => "Backups that no hold keeps are deleted permanently.".to_owned(),
         Some(seconds) => format!(

@@ -21,7 +21,7 @@ const WINDOW_MAX_H: u32 = 366 * 24;
 
 /// The schedule of a new deployment: snapshots from midnight on, in UTC, with the defaults of [`Retention`].
 pub(crate) fn begin(interval_s: u64, now_ms: i64) -> Result<Schedule, Response> {
-    let timetable = Timetable::changed(None, interval_s, ReferenceTime::default(), now_ms).map_err(refusal)?;
+    let timetable = Timetable::changed(None, interval_s, ReferenceTime::default(), now_ms).map_err(rejection)?;
     Ok(Schedule {
         timetable,
         retention: Retention::default(),
@@ -48,17 +48,17 @@ pub(crate) fn set(
         } else {
             Timetable::changed(Some(old), interval_s, reference.clone(), now_ms)
         };
-        schedule.timetable = changed.map_err(refusal)?;
+        schedule.timetable = changed.map_err(rejection)?;
     }
     schedule.retention = retention;
     Ok(Response::Done)
 }
 
 pub(crate) fn check_interval(seconds: u64) -> Result<(), Response> {
-    timetable::check_interval(seconds).map_err(refusal)
+    timetable::check_interval(seconds).map_err(rejection)
 }
 
-pub(super) fn refusal(fault: TimetableError) -> Response {
+pub(super) fn rejection(fault: TimetableError) -> Response {
     Response::refused(RejectionKind::Limit, fault.to_string())
 }
 

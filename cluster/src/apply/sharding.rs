@@ -46,7 +46,7 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
         // The grid is computed again: that of the longer interval may begin hours from now.
         let reference = deployment.schedule.timetable.reference.clone();
         let timetable = Timetable::changed(None, interval_s, reference, deployment.created_ms);
-        deployment.schedule.timetable = timetable.map_err(schedules::refusal)?;
+        deployment.schedule.timetable = timetable.map_err(schedules::rejection)?;
     }
     deployment.sharding = Some(all);
     Ok(Response::Done)

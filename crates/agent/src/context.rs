@@ -77,7 +77,7 @@ impl StreamError {
 
 impl From<SourceError> for StreamError {
     fn from(error: SourceError) -> Self {
-        StreamError::Fault(error.fault())
+        StreamError::Fault(error.to_problem())
     }
 }
 

@@ -159,7 +159,7 @@ impl AgentReports {
     }
 
     /// Sets or clears the fault of a stream.
-    pub fn fault(&self, order: &StreamOrder, fault: Option<StreamProblem>) {
+    pub fn set_problem(&self, order: &StreamOrder, fault: Option<StreamProblem>) {
         self.change(|reported| match fault {
             Some(fault) => reported.faults.insert(order.key(), fault),
             None => reported.faults.remove(&order.key()),
@@ -180,7 +180,7 @@ impl AgentReports {
 
     /// Removes the reports of a stream that is being stopped.
     fn forget(&self, order: &StreamOrder) {
-        self.fault(order, None);
+        self.set_problem(order, None);
         self.no_cluster(order);
     }
 
@@ -191,7 +191,7 @@ impl AgentReports {
         }
     }
 
-    fn faults(&self) -> Vec<DeploymentProblem> {
+    fn problems(&self) -> Vec<DeploymentProblem> {
         let one = |((deployment, _), fault): (&StreamKey, &StreamProblem)| DeploymentProblem {
             deployment: deployment.clone(),
             fault: fault.clone(),
@@ -241,7 +241,7 @@ async fn follow(
             agent: settings.agent_id.clone(),
             host: settings.host_name.clone(),
             version: settings.version.clone(),
-            faults: reports.faults(),
+            faults: reports.problems(),
             clusters: reports.clusters(),
             tried: reports.all_tried(),
             scope: BTreeSet::new(),
@@ -423,7 +423,7 @@ mod tests {
         let let_go = streams.values().nth(1).unwrap().abort.clone();
         let reports = AgentReports::default();
         for (_, order) in [order("a", "1"), order("b", "1")] {
-            reports.fault(
+            reports.set_problem(
                 &order,
                 Some(StreamProblem::Unreachable {
                     detail: "no answer".to_owned(),
@@ -440,7 +440,7 @@ mod tests {
         assert!(!kept.is_aborted() && let_go.is_aborted());
         assert_eq!(streams.len(), 1);
         let reported: Vec<String> = reports
-            .faults()
+            .problems()
             .iter()
             .map(|fault| fault.deployment.to_string())
             .collect();

@@ -139,7 +139,7 @@ impl Stream {
         if known != self.known || reply.sync.is_none() {
             self.stalls.clear();
         }
-        self.reports.fault(&self.order, None);
+        self.reports.set_problem(&self.order, None);
         let ctx = StreamContext {
             host: self.host.clone(),
             settings: self.settings.clone(),
@@ -244,7 +244,7 @@ impl Stream {
             |refusal: &&RequestError| matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::Invalid);
         let Some(refusal) = refusal.filter(is_rejection) else {
             if self.rejected_since.take().is_some() {
-                self.reports.fault(&self.order, None);
+                self.reports.set_problem(&self.order, None);
             }
             return;
         };
@@ -258,7 +258,7 @@ impl Stream {
                 detail: "its stream cannot be opened".to_owned(),
                 cure: refusal.message.clone(),
             };
-            self.reports.fault(&self.order, Some(fault));
+            self.reports.set_problem(&self.order, Some(fault));
         }
     }
 
@@ -266,7 +266,7 @@ impl Stream {
     async fn inspect_cluster(&self, source: &Source) -> Result<Infallible, StreamError> {
         loop {
             let report = sharding::read_topology(source, &self.order.deployment).await?;
-            self.reports.fault(&self.order, None);
+            self.reports.set_problem(&self.order, None);
             self.reports.cluster(report);
             tokio::time::sleep(sharding::CHECK_INTERVAL).await;
         }
@@ -275,7 +275,7 @@ impl Stream {
     /// Reports a fault to the service until the service asks for something else, or it is time to try the source again.
     async fn report(&mut self, fault: StreamProblem) {
         let Some((set, incarnation)) = self.known.clone() else {
-            self.reports.fault(&self.order, Some(fault));
+            self.reports.set_problem(&self.order, Some(fault));
             return tokio::time::sleep(FAULT_PAUSE).await;
         };
         let request = PollRequest {

@@ -19,7 +19,7 @@ use headwater_node::error::not_found;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::sharding;
 use headwater_protocol::admin::{
-    AgentView, DeploymentStatus, Health, Phase, ReplicaSetStatus, Status, StoreView, TroubleView,
+    AgentView, DeploymentStatus, Health, Phase, ProblemView, ReplicaSetStatus, Status, StoreView,
 };
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::locks::LocksView;
@@ -133,7 +133,7 @@ impl Survey {
 
 /// Replaces the owner's condition that no agent reports by the reason that the leader knows: agents run, but cannot
 /// open a stream.
-fn add_agent_fault(status: &mut ReplicaSetStatus, unopened: &[Problem], now_ms: i64) {
+fn add_agent_problem(status: &mut ReplicaSetStatus, unopened: &[Problem], now_ms: i64) {
     if unopened.is_empty() {
         return;
     }
@@ -161,7 +161,7 @@ impl StatusViews {
     /// Collects the state of all deployments, or of one.
     pub(crate) async fn survey(&self, state: &State, only: Option<&DeploymentName>) -> Survey {
         let now_ms = self.ctx.now_ms();
-        let unopened: Result<Vec<(DeploymentName, Vec<TroubleView>)>, RequestError> =
+        let unopened: Result<Vec<(DeploymentName, Vec<ProblemView>)>, RequestError> =
             self.router.try_call_leader(PeerRequest::Unopened).await;
         let unopened: BTreeMap<DeploymentName, Vec<Problem>> = match unopened {
             Ok(said) => said
@@ -185,7 +185,7 @@ impl StatusViews {
                 }
             };
             if let Some(said) = unopened.get(set.deployment()) {
-                add_agent_fault(&mut status, said, now_ms);
+                add_agent_problem(&mut status, said, now_ms);
             }
             sets.insert(set, (status, is_owners));
         }

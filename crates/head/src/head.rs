@@ -39,7 +39,7 @@ use crate::scan::{self, Digest, Scan};
 use crate::stack;
 use crate::tree::Expected;
 
-use doubts::Doubts;
+use doubts::UncertainDocuments;
 use unknown::UnknownCollections;
 
 pub use count::Count;
@@ -93,7 +93,7 @@ pub struct Head {
     /// See [`Head::take_unknown_options`].
     unknown_options: BTreeSet<String>,
     /// See [`Head::take_doubtful`].
-    doubts: Doubts,
+    doubts: UncertainDocuments,
     /// The repair that follows the entries; see [`Head::begin_repair`].
     repair: Weak<Mutex<Corrections>>,
     /// The effects of the current entry. The vector is kept to reuse its allocation.
@@ -135,7 +135,7 @@ impl Head {
             stores_amounts: false,
             unknown: UnknownCollections::default(),
             unknown_options: BTreeSet::new(),
-            doubts: Doubts::default(),
+            doubts: UncertainDocuments::default(),
             repair: Weak::new(),
             effects: Vec::new(),
         })

@@ -40,7 +40,7 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    fn fault(&mut self, id: BlockId, detail: impl ToString) {
+    fn report_damage(&mut self, id: BlockId, detail: impl ToString) {
         if self.faults.iter().all(|known| known.id != id) {
             self.faults.push(BlockError {
                 id,
@@ -74,7 +74,7 @@ impl Inspection {
             && let Some(root) = &image.catalog
         {
             let detail = format!("the catalog counts {totals:?}, but the image says {:?}", image.totals);
-            self.fault(root.id, detail);
+            self.report_damage(root.id, detail);
         }
         for definition in definitions {
             for layer in &definition.layers {
@@ -87,10 +87,10 @@ impl Inspection {
     /// Records an error that concerns this block as a fault; returns any other error.
     fn take(&mut self, id: BlockId, error: HeadError) -> Result<(), HeadError> {
         match error {
-            HeadError::Store(StoreError::NotFound(_)) => self.fault(id, "no pack has it"),
-            HeadError::Store(StoreError::Damaged { key, detail }) => self.fault(id, format!("{key}: {detail}")),
+            HeadError::Store(StoreError::NotFound(_)) => self.report_damage(id, "no pack has it"),
+            HeadError::Store(StoreError::Damaged { key, detail }) => self.report_damage(id, format!("{key}: {detail}")),
             HeadError::Store(other) => return Err(HeadError::Store(other)),
-            other => self.fault(id, other),
+            other => self.report_damage(id, other),
         }
         Ok(())
     }
@@ -137,7 +137,7 @@ impl Inspection {
                 let detail = format!(
                     "it leads to {records} records of {bytes} bytes, but {counted} of {size} bytes are recorded"
                 );
-                self.fault(entry.id, detail);
+                self.report_damage(entry.id, detail);
             }
             left.push(Visit::Close(entry.id, self.faults.len()));
             left.extend(children.into_iter().map(|child| Visit::Open(level - 1, child)));
@@ -155,7 +155,7 @@ impl Inspection {
         self.leaves += 1;
         if !self.read_leaves {
             if !blocks.contains(entry.id) {
-                self.fault(entry.id, "no intact pack has it");
+                self.report_damage(entry.id, "no intact pack has it");
             }
             return Ok(());
         }
@@ -163,9 +163,9 @@ impl Inspection {
             Ok(Node::Leaf(leaf)) if leaf.len() as u64 == entry.records => {}
             Ok(Node::Leaf(leaf)) => {
                 let detail = format!("it has {} records, but {} are recorded", leaf.len(), entry.records);
-                self.fault(entry.id, detail);
+                self.report_damage(entry.id, detail);
             }
-            Ok(Node::Interior(_)) => self.fault(entry.id, "it is not a leaf"),
+            Ok(Node::Interior(_)) => self.report_damage(entry.id, "it is not a leaf"),
             Err(error) => self.take(entry.id, error)?,
         }
         Ok(())

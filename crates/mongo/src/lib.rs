@@ -2,7 +2,7 @@
 //! errors with a cure.
 //!
 //! The driver refuses a whole string if it does not know an option. Here such an option is left out with a remark: see
-//! [`ConnectionString::remarks`].
+//! [`ConnectionString::warnings`].
 
 mod authorities;
 mod certificates;
@@ -83,7 +83,7 @@ impl ConnectionString {
     }
 
     /// One sentence for each option that is left out.
-    pub fn remarks(&self) -> &[String] {
+    pub fn warnings(&self) -> &[String] {
         &self.remarks
     }
 

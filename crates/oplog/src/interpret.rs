@@ -5,7 +5,7 @@
 
 mod command;
 mod crud;
-mod outlook;
+mod lookahead;
 mod transactions;
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use crate::raw::BsonError;
 use crate::source::Source;
 use crate::version::SourceVersion;
 
-pub use outlook::Lookahead;
+pub use lookahead::Lookahead;
 use transactions::OpenTransactions;
 
 /// An entry cannot be interpreted. Nothing of it was applied, so the head is valid up to the entry before. To continue,
@@ -151,7 +151,7 @@ impl Interpreter {
         };
         done.map_err(|what| {
             effects.truncate(before);
-            self.fault(read.position, what)
+            self.entry_error(read.position, what)
         })?;
         self.source.observe(read);
         self.open.observe(read.position);
@@ -169,7 +169,7 @@ impl Interpreter {
                     Ok(())
                 }
             });
-            recorded.map_err(|what| self.fault(read.position, what))?;
+            recorded.map_err(|what| self.entry_error(read.position, what))?;
         }
         self.source.observe(&read);
         self.open.observe(read.position);
@@ -195,7 +195,7 @@ impl Interpreter {
         };
         done().map_err(|what| {
             effects.truncate(before);
-            self.fault(read.position, what)
+            self.entry_error(read.position, what)
         })?;
         self.open.record_early(entry, &read);
         Ok(())
@@ -302,12 +302,12 @@ impl Interpreter {
         operation.op == Op::Update && self.source.at_least().major >= 8 && names_buckets(operation.ns)
     }
 
-    fn fault(&self, at: Optime, what: EntryProblem) -> EntryError {
+    fn entry_error(&self, at: Optime, what: EntryProblem) -> EntryError {
         let version = self.source.at_least();
         EntryError { at, version, what }
     }
 
     fn unreadable(&self, entry: &[u8], fault: BsonError) -> EntryError {
-        self.fault(position(entry).unwrap_or(Optime::ZERO), fault.into())
+        self.entry_error(position(entry).unwrap_or(Optime::ZERO), fault.into())
     }
 }

@@ -217,7 +217,7 @@ impl Dataset {
         &self,
         name: &Namespace,
         mut range: KeyRange,
-        after: Option<Place>,
+        after: Option<ScanPosition>,
     ) -> Result<InOrder<'_>, RequestError> {
         range.from = range.from.max(after.as_ref().map(|(key, _)| key.clone()));
         let is_done = range.to.is_some() && range.to < range.from;
@@ -255,21 +255,21 @@ impl ByKey<'_> {
 }
 
 /// The place of a document in a scan: its key, and the number of its shard, since several can have the key.
-pub(super) type Place = (DocumentKey, usize);
+pub(super) type ScanPosition = (DocumentKey, usize);
 
 /// Merges the scans of all shards in the order of keys.
 pub(super) struct InOrder<'a> {
     scans: Vec<(&'a Part, Scan)>,
     /// The next document of each scan.
-    next: BTreeMap<Place, Bytes>,
-    after: Option<Place>,
+    next: BTreeMap<ScanPosition, Bytes>,
+    after: Option<ScanPosition>,
     /// The scans whose next document is not read yet.
     behind: Vec<usize>,
     last: Option<DocumentKey>,
 }
 
 impl InOrder<'_> {
-    pub async fn next(&mut self) -> Result<Option<(Place, Bytes)>, RequestError> {
+    pub async fn next(&mut self) -> Result<Option<(ScanPosition, Bytes)>, RequestError> {
         // A block has many documents, and a filter can take long for each.
         tokio::task::coop::consume_budget().await;
         while let Some(number) = self.behind.pop() {

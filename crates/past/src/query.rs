@@ -11,7 +11,7 @@ use headwater_protocol::past::{PastLine, QueryRequest};
 use headwater_query::{Collation, Context, Filter, Projection, QueryError, Sort, Sorted, parse_document};
 use headwater_restore::naming::Namespaces;
 
-use super::dataset::{Dataset, Place};
+use super::dataset::{Dataset, ScanPosition};
 use super::{Lines, Resumable, check_memory, json, named_keys, namespace};
 
 /// A request whose texts are valid.
@@ -19,7 +19,7 @@ pub struct Query {
     namespace: Namespace,
     request: QueryRequest,
     /// The last document that was read.
-    place: Option<Place>,
+    place: Option<ScanPosition>,
     found: u64,
     sorted: Sorted,
 }

@@ -12,7 +12,7 @@ use headwater_query::Filter;
 use headwater_restore::naming::Namespaces;
 use headwater_restore::source::Source;
 
-use super::dataset::{Dataset, Part, Place};
+use super::dataset::{Dataset, Part, ScanPosition};
 use super::{Lines, Resumable, named_keys, namespace};
 
 /// Matches are sent after this many bytes were examined: a few blocks, so that rare matches do not wait for others.
@@ -25,7 +25,7 @@ pub struct Scan {
     limit: u64,
     only_counts: bool,
     /// The last document that was examined.
-    place: Option<Place>,
+    place: Option<ScanPosition>,
     found: u64,
     batch: Vec<u8>,
     /// The bytes that were examined for the batch.
@@ -81,7 +81,7 @@ impl Scan {
         }
     }
 
-    async fn examine(&mut self, place: Place, document: &[u8], out: &Lines) -> Result<(), RequestError> {
+    async fn examine(&mut self, place: ScanPosition, document: &[u8], out: &Lines) -> Result<(), RequestError> {
         self.place = Some(place);
         self.examined += document.len();
         if self.filter.matches(document).map_err(RequestError::invalid)? {
@@ -133,11 +133,11 @@ impl Resumable for Scan {
     }
 }
 
-fn token_of((key, shard): &Place) -> String {
+fn token_of((key, shard): &ScanPosition) -> String {
     format!("{shard}:{}", BASE64_STANDARD.encode(key.as_bytes()))
 }
 
-fn place_of(token: &str) -> Option<Place> {
+fn place_of(token: &str) -> Option<ScanPosition> {
     let (shard, key) = token.split_once(':')?;
     Some((
         DocumentKey(BASE64_STANDARD.decode(key).ok()?.into()),

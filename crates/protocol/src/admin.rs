@@ -121,13 +121,13 @@ pub struct Health {
     /// The state: that of the first entry of `troubles`, or `protected`.
     pub state: BackupState,
     /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
-    pub troubles: Vec<TroubleView>,
+    pub troubles: Vec<ProblemView>,
 }
 
 /// One thing that keeps a backup from being protected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct TroubleView {
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TroubleView"))]
+pub struct ProblemView {
     /// The state that it causes.
     pub state: BackupState,
     /// The kind of alert that it causes, such as `agent_down`.
@@ -203,7 +203,7 @@ pub struct ReplicaSetStatus {
     pub state: Option<BackupState>,
     /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
     #[serde(default)]
-    pub troubles: Vec<TroubleView>,
+    pub troubles: Vec<ProblemView>,
     /// The agent that reads the source.
     pub agent: Option<AgentView>,
     /// How far the clocks of the source and of the agent are ahead of the daemon's clock; `null` until an agent has reported.
@@ -489,7 +489,7 @@ pub struct DeploymentStatus {
     /// The state: that of the first entry of `troubles`, or `protected`.
     pub state: BackupState,
     /// Everything that keeps the backup from being protected, the worst first. Empty if it is protected.
-    pub troubles: Vec<TroubleView>,
+    pub troubles: Vec<ProblemView>,
     /// The collections that are backed up; missing if all are.
     #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
     pub filter: NamespaceFilter,

@@ -303,7 +303,7 @@ async fn try_rules(
         let (source, _) = opening.source(Extent::Only(set.masked()), Repeats::Unnoticed).await?;
         Ruled::new(source, set).await?.try_masks(&mut shown).await?;
     }
-    view.remarks.splice(..0, headwater_restore::rules::remarks(request));
+    view.remarks.splice(..0, headwater_restore::rules::warnings(request));
     view.rules = Some(shown);
     Ok(())
 }

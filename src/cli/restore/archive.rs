@@ -142,7 +142,7 @@ impl Writing {
             Sink::Directory(path) => {
                 let extraction = ArchiveToDirectory::create(path)
                     .await
-                    .map_err(|e| extraction_fault(path, &e))?;
+                    .map_err(|e| extraction_error(path, &e))?;
                 Ok(Writing::Directory {
                     extraction: Box::new(extraction),
                     path: path.clone(),
@@ -154,20 +154,20 @@ impl Writing {
 
     async fn write(&mut self, piece: &[u8]) -> Outcome {
         match self {
-            Writing::Stdout(out) => out.write_all(piece).await.map_err(|e| stdout_fault(&e)),
+            Writing::Stdout(out) => out.write_all(piece).await.map_err(|e| stdout_error(&e)),
             Writing::File { file, aside } => file
                 .write_all(piece)
                 .await
                 .map_err(|e| file_error("write", &aside.path, &e)),
             Writing::Directory { extraction, path, .. } => {
-                extraction.write(piece).await.map_err(|e| extraction_fault(path, &e))
+                extraction.write(piece).await.map_err(|e| extraction_error(path, &e))
             }
         }
     }
 
     async fn durable(&mut self) -> Outcome {
         match self {
-            Writing::Stdout(out) => out.flush().await.map_err(|e| stdout_fault(&e)),
+            Writing::Stdout(out) => out.flush().await.map_err(|e| stdout_error(&e)),
             Writing::File { file, aside } => {
                 let fault = |e| file_error("write", &aside.path, &e);
                 file.flush().await.map_err(fault)?;
@@ -185,19 +185,19 @@ impl Writing {
                 .finish()
                 .await
                 .map(drop)
-                .map_err(|e| extraction_fault(&path, &e)),
+                .map_err(|e| extraction_error(&path, &e)),
         }
     }
 }
 
-fn stdout_fault(error: &std::io::Error) -> CommandError {
+fn stdout_error(error: &std::io::Error) -> CommandError {
     CommandError::new(
         Exit::Failed,
         format!("cannot write the archive to standard output: {error}"),
     )
 }
 
-fn extraction_fault(path: &Path, error: &dyn std::fmt::Display) -> CommandError {
+fn extraction_error(path: &Path, error: &dyn std::fmt::Display) -> CommandError {
     CommandError::new(
         Exit::Failed,
         format!("cannot create the dump {}: {error}", path.display()),

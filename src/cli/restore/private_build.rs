@@ -8,7 +8,7 @@ use headwater_dbpath::{Subdirectories, Written, servers_for};
 use headwater_protocol::admin::{RestorePlanView, RestoreView};
 use headwater_restore::load::Target;
 
-use crate::cli::build_indexes::{build_pending, server_failure};
+use crate::cli::build_indexes::{build_pending, server_error};
 use crate::cli::mongod::Mongod;
 use crate::signals::stop_or_hangup;
 
@@ -54,7 +54,7 @@ async fn build(program: &Path, subdirectories: Subdirectories, directory: &Writt
     mongod.enter(&directory.path)?;
     let work = async {
         let uri = mongod.start_privately(subdirectories).await?;
-        let target = Target::new(&uri, 1).await.map_err(server_failure)?;
+        let target = Target::new(&uri, 1).await.map_err(server_error)?;
         let set = directory.replica_set.as_ref().map_or("", |set| &set.name);
         build_pending(&directory.path, &target, set).await
     };

@@ -57,7 +57,7 @@ impl Delete {
         let view: SnapshotView = client.get(&one(name, &id)).await?;
         let timeline = timeline::of(client, name).await?;
         let lost = losses::lost(&timeline, &[&id]);
-        let outlook = trash::outlook(client).await?;
+        let outlook = trash::deletion_notice(client).await?;
         let about = format!(
             "Snapshot {id} of {name}, created {} ({} of data), will be deleted. {} {outlook}",
             view.created,
@@ -94,7 +94,7 @@ impl Delete {
             let would = json!({ "snapshots": ids, "no_longer_restorable": [] });
             return preview::print(format, would, &format!("No snapshot of {name} is that old."));
         }
-        let outlook = trash::outlook(client).await?;
+        let outlook = trash::deletion_notice(client).await?;
         if !going.is_empty() {
             let lost = losses::lost(&timeline::of(client, name).await?, &ids);
             let about = format!("{} {} {outlook}", losses::about(name, &going), losses::lost_text(&lost));

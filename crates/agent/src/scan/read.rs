@@ -107,7 +107,7 @@ async fn attempts(
         if backoff.failures().max(overload.failures()) + 1 >= STALLED_AFTER {
             ctx.status
                 .stalls
-                .record(reader.place_of_stall(), stalls::fault(&reader.job.name, &error));
+                .record(reader.place_of_stall(), stalls::problem(&reader.job.name, &error));
         }
         if error.is_overloaded() {
             // The server works, so there is no better one to look for, however long this lasts.
@@ -281,7 +281,7 @@ impl Reader {
         self.place = ScanPosition::Abandoned;
     }
 
-    fn place_of_stall(&self) -> stalls::Place {
+    fn place_of_stall(&self) -> stalls::ScanPart {
         Some((self.job.part.collection, self.job.part.part))
     }
 

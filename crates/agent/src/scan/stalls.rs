@@ -10,19 +10,19 @@ use parking_lot::Mutex;
 use crate::source::SourceError;
 
 /// A part of a collection; `None` for the steps before and after the parts.
-pub(crate) type Place = Option<(CollectionUuid, u32)>;
+pub(crate) type ScanPart = Option<(CollectionUuid, u32)>;
 
 /// The stalls of one initial sync. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stalls(Arc<Mutex<BTreeMap<Place, StreamProblem>>>);
+pub(crate) struct Stalls(Arc<Mutex<BTreeMap<ScanPart, StreamProblem>>>);
 
 impl Stalls {
-    pub fn record(&self, place: Place, fault: StreamProblem) {
+    pub fn record(&self, place: ScanPart, fault: StreamProblem) {
         self.0.lock().insert(place, fault);
     }
 
     /// Records that a part has got further than ever, which also shows that the steps before the parts work.
-    pub fn progress(&self, place: Place) {
+    pub fn progress(&self, place: ScanPart) {
         self.0
             .lock()
             .retain(|stalled, _| stalled.is_some() && *stalled != place);
@@ -40,7 +40,7 @@ impl Stalls {
 }
 
 /// The fault of a collection whose reads always end with this error.
-pub(super) fn fault(collection: &str, error: &SourceError) -> StreamProblem {
+pub(super) fn problem(collection: &str, error: &SourceError) -> StreamProblem {
     let detail = format!("the initial sync makes no progress in {collection}: {error}");
     let cure = match error {
         _ if error.is_server_gone() => return StreamProblem::Unreachable { detail },

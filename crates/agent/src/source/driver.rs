@@ -51,7 +51,7 @@ impl Connect for Driver {
         let redactor = Arc::new(Redactor::of_uri(uri));
         let redacted = |e: mongodb::error::Error| SourceError::of_driver(&e, &redactor);
         let parsed = ConnectionString::parse(uri).map_err(SourceError::Uri)?;
-        for remark in parsed.remarks() {
+        for remark in parsed.warnings() {
             tracing::info!("the source's connection string: {remark}");
         }
         let mut options = parsed.options().await.map_err(redacted)?;

@@ -140,7 +140,7 @@ impl SourceError {
     }
 
     /// The fault to report when retries did not help.
-    pub fn fault(&self) -> StreamProblem {
+    pub fn to_problem(&self) -> StreamProblem {
         match self {
             SourceError::Login(_) => StreamProblem::Refused {
                 detail: self.to_string(),
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_lack_of_files_is_reported_with_its_cure() {
         let error = Error::from(std::io::Error::from_raw_os_error(24));
-        let fault = SourceError::of_driver(&error, &Redactor::of_uri("mongodb://h")).fault();
+        let fault = SourceError::of_driver(&error, &Redactor::of_uri("mongodb://h")).to_problem();
         assert!(fault.to_string().contains("LimitNOFILE"), "{fault}");
     }
 }

@@ -65,7 +65,7 @@ pub async fn missing(what: &str, node: &Member) -> StreamProblem {
     // Config servers can become a shard at any time.
     let is_shard = matches!(node.shard().await, Ok(Some(_))) || hello.is_some_and(|hello| hello.config_server);
     let version = node.version().await.unwrap_or_default();
-    fault(what, &status.unwrap_or_default(), &roles(is_shard, &version), is_atlas)
+    problem(what, &status.unwrap_or_default(), &roles(is_shard, &version), is_atlas)
 }
 
 /// The roles that the source must grant.
@@ -75,7 +75,7 @@ fn roles(is_shard: bool, server_version: &str) -> Vec<&'static str> {
 }
 
 /// `status` is the reply to `connectionStatus`.
-fn fault(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> StreamProblem {
+fn problem(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> StreamProblem {
     let users = status
         .get_document("authInfo")
         .and_then(|info| info.get_array("authenticatedUsers"));
@@ -125,7 +125,7 @@ mod tests {
             (true, "8.0.4", r#", { role: "directShardOperations", db: "admin" }"#),
             (true, "9.0.0", r#", { role: "directShardOperations", db: "admin" }"#),
         ] {
-            let refused = fault(
+            let refused = problem(
                 "list the collections of database shop",
                 &status,
                 &roles(is_shard, version),
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn a_source_on_atlas_gets_no_command_that_atlas_would_take_back() {
         for (hosts, has_command) in [("a.x1.MongoDB.net:27017,b:1", false), ("a.mongodb.net.example:1", true)] {
-            let said = fault("read the oplog", &doc! {}, &ROLES, is_atlas(hosts)).to_string();
+            let said = problem("read the oplog", &doc! {}, &ROLES, is_atlas(hosts)).to_string();
             assert_eq!(said.contains("createUser"), has_command, "{said}");
             assert!(said.contains("clusterMonitor"), "{said}");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use headwater_cluster::alerts::Problem;
 use headwater_cluster::times::rfc3339;
 use headwater_model::{BackupState, Optime};
-use headwater_protocol::admin::{Health, TroubleView};
+use headwater_protocol::admin::{Health, ProblemView};
 use headwater_protocol::agent::StreamProblem;
 use tokio::time::Instant;
 
@@ -197,12 +197,12 @@ pub fn of(mut problems: Vec<Problem>, is_complete: bool, now_ms: i64) -> Health 
 }
 
 /// Conditions in the form in which other daemons and users get them.
-pub fn views(problems: Vec<Problem>, now_ms: i64) -> Vec<TroubleView> {
+pub fn views(problems: Vec<Problem>, now_ms: i64) -> Vec<ProblemView> {
     problems.into_iter().map(|problem| view(problem, now_ms)).collect()
 }
 
-fn view(problem: Problem, now_ms: i64) -> TroubleView {
-    TroubleView {
+fn view(problem: Problem, now_ms: i64) -> ProblemView {
+    ProblemView {
         state: problem.state,
         kind: problem.kind.into(),
         since: problem.since_ms.map(rfc3339),
@@ -217,12 +217,12 @@ fn view(problem: Problem, now_ms: i64) -> TroubleView {
 const CLOCKS_AGREE_MS: i64 = 5_000;
 
 /// Conditions that another daemon reported.
-pub fn problems(views: &[TroubleView], now_ms: i64) -> Vec<Problem> {
+pub fn problems(views: &[ProblemView], now_ms: i64) -> Vec<Problem> {
     views.iter().map(|view| problem(view, now_ms)).collect()
 }
 
 /// One condition that another daemon reported. If the clocks of the two nodes differ, its duration counts and not its `since`.
-fn problem(view: &TroubleView, now_ms: i64) -> Problem {
+fn problem(view: &ProblemView, now_ms: i64) -> Problem {
     let reported: Option<jiff::Timestamp> = view.since.as_ref().and_then(|since| since.parse().ok());
     let lasts_ms = view
         .lasts_seconds

@@ -19,7 +19,7 @@ use crate::identity;
 type Document = (CollectionUuid, DocumentKey);
 
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct UncertainDocuments {
     /// Any document may contain the entries up to here.
     scanned_until: Option<Optime>,
     /// The documents that were fetched, each with the last entry that it may contain.
@@ -30,7 +30,7 @@ pub(super) struct Doubts {
     has_overflowed: bool,
 }
 
-impl Doubts {
+impl UncertainDocuments {
     /// Follows a change that the entry at `at` makes.
     pub fn follow(&mut self, at: Optime, uuid: CollectionUuid, key: &DocumentKey, change: &Change, source: Source) {
         let Some(scanned_until) = self.scanned_until else {

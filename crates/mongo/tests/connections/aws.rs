@@ -79,7 +79,7 @@ async fn a_key_of_aws_logs_in() {
         "mongodb://AKIATEST:se%2Fcret@{address}/shop?authMechanism=mongodb-aws&authMechanismProperties=AWS_SESSION_TOKEN:to%2Fken%3D"
     );
     let parsed = ConnectionString::parse(&uri).unwrap();
-    assert!(parsed.remarks().is_empty(), "{:?}", parsed.remarks());
+    assert!(parsed.warnings().is_empty(), "{:?}", parsed.warnings());
     let mut options = parsed.options().await.unwrap();
     // With an API version, the driver uses the newer protocol from the first message on.
     options.server_api = Some(ServerApi::builder().version(ServerApiVersion::V1).build());

@@ -45,7 +45,7 @@ pub type TransactionKey = (Vec<u8>, i64);
 #[derive(Clone, Debug, Default)]
 pub struct OpenTransactions {
     chains: BTreeMap<TransactionKey, Chain>,
-    /// Commits that were applied before their entries were reached; see [`super::outlook`].
+    /// Commits that were applied before their entries were reached; see [`super::lookahead`].
     early: BTreeMap<TransactionKey, (Optime, Bytes)>,
     term: i64,
 }

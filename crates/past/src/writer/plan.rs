@@ -212,7 +212,7 @@ impl Planner {
         }
         if needs.edges() > 0 {
             writes.units = writes.in_units(needs).await?;
-            writes.remarks = writes.remarks().await?;
+            writes.remarks = writes.warnings().await?;
         }
         Ok(writes)
     }
@@ -237,7 +237,7 @@ impl Writes {
         Ok(units.finish())
     }
 
-    async fn remarks(&self) -> Result<Vec<String>, RequestError> {
+    async fn warnings(&self) -> Result<Vec<String>, RequestError> {
         let (mut rows, mut remarks, mut previous) = (self.units.read(), BTreeSet::new(), Bytes::new());
         while let Some(Unit { key, writes, .. }) = Unit::read(&mut rows).await? {
             if key == previous {

@@ -82,7 +82,7 @@ impl Sender {
         self.left_out = reconcile(&old.planned, &written, left_out);
         self.remarks.extend(renamed_sets(routing, new));
         self.remarks.extend_from_slice(&old.planned.remarks);
-        self.remarks.extend(cluster.tables.remarks());
+        self.remarks.extend(cluster.tables.warnings());
         if cluster.compatibility.release < (8, 3) {
             self.remarks.push(NO_PLACEMENT_HISTORY.to_owned());
         }

@@ -56,7 +56,7 @@ impl LazyConnection {
 /// Reads a connection string; `Err` says what is wrong with it, without secrets.
 pub(super) async fn read(uri: &str) -> Result<ClientOptions, String> {
     let parsed = ConnectionString::parse(uri)?;
-    for remark in parsed.remarks() {
+    for remark in parsed.warnings() {
         tracing::info!("the target's connection string: {remark}");
     }
     // Only the DNS record of `mongodb+srv` can fail here, and errors about it contain no login.

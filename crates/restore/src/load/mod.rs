@@ -459,7 +459,7 @@ impl Load<'_> {
                 None => written.add(&index),
             }
         }
-        remarks.extend(self.ledger.remarks());
+        remarks.extend(self.ledger.warnings());
         Ok(Loaded {
             collections,
             remarks,

@@ -49,7 +49,7 @@ impl<'a> ProgressStore<'a> {
         self.state.lock().remarks.push(remark);
     }
 
-    pub fn remarks(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         self.state.lock().remarks.clone()
     }
 

@@ -54,7 +54,7 @@ pub(super) async fn write(
         }
         loaded.written.add(&rows.namespace);
     }
-    loaded.remarks.extend(change.remarks());
+    loaded.remarks.extend(change.warnings());
     loaded.left_out.extend(change.left_out());
     Ok(())
 }
@@ -171,7 +171,7 @@ impl Change {
     }
 
     /// What the user should know of the documents that were read.
-    pub fn remarks(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         self.remarks.lock().clone()
     }
 
@@ -302,7 +302,7 @@ mod tests {
         ] {
             assert_eq!(change.changed(table, from.clone(), &takes), to, "{table} {from}");
         }
-        assert_eq!(change.remarks().len(), 1, "{:?}", change.remarks);
+        assert_eq!(change.warnings().len(), 1, "{:?}", change.remarks);
         for (w, is_kept) in [
             (2.into(), true),
             ("majority".into(), true),

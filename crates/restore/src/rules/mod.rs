@@ -70,7 +70,7 @@ pub fn check(request: &RestoreRequest) -> Result<(), String> {
 }
 
 /// What a plan with rules says first.
-pub fn remarks(request: &RestoreRequest) -> Vec<String> {
+pub fn warnings(request: &RestoreRequest) -> Vec<String> {
     let mut remarks = Vec::new();
     if request.drop {
         remarks.push(

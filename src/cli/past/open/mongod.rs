@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::{Open, listen};
-use crate::cli::build_indexes::{build_pending, server_failure};
+use crate::cli::build_indexes::{build_pending, server_error};
 use crate::cli::deployment_name::Named;
 use crate::cli::mongod::Mongod;
 use crate::cli::progress::Progress;
@@ -78,7 +78,7 @@ impl Open {
         let password = password.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()).into());
         create_reader(&target, &self.user, &password)
             .await
-            .map_err(server_failure)?;
+            .map_err(server_error)?;
         drop((target, reserved));
         mongod.kill().await;
         let (ip, port) = (address.ip().to_string(), address.port().to_string());
@@ -102,7 +102,7 @@ impl Open {
 }
 
 async fn connect(uri: &str) -> Outcome<Target> {
-    Target::new(uri, CONNECTIONS).await.map_err(server_failure)
+    Target::new(uri, CONNECTIONS).await.map_err(server_error)
 }
 
 /// The running server with all data, and what it lacks.
@@ -168,14 +168,14 @@ async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> 
         })
         .await;
     progress.into_inner().end();
-    Ok((target, [done.left_out, left_out.map_err(server_failure)?].concat()))
+    Ok((target, [done.left_out, left_out.map_err(server_error)?].concat()))
 }
 
 async fn until_idle(server: &Target, timeout: Duration) -> Outcome {
     let (mut known, mut since) = (0, Instant::now());
     while since.elapsed() < timeout {
         tokio::time::sleep(timeout / 10).await;
-        let (begun, is_busy) = queries(server).await.map_err(server_failure)?;
+        let (begun, is_busy) = queries(server).await.map_err(server_error)?;
         if is_busy || begun != known {
             (known, since) = (begun, Instant::now());
         }

@@ -146,7 +146,7 @@ async fn prepared(
 
 async fn options(place: &MongodbStore, password: Option<&str>, shown: &str) -> Result<ClientOptions, StoreError> {
     let parsed = ConnectionString::parse(&place.connection).map_err(|message| refused(shown, message))?;
-    for remark in parsed.remarks() {
+    for remark in parsed.warnings() {
         tracing::info!("the store's connection string: {remark}");
     }
     let mut options = parsed
