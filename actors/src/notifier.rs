@@ -272,6 +272,7 @@ pub fn view(state: &State, id: &str, alert: &Alert) -> AlertView {
         pending: false,
         subject: alert.subject.clone(),
         text: redact::text(&alert.text),
+        reason: redact::text(alert.reason()),
         begun: rfc3339(alert.begun_ms),
         ended: alert.ended_ms.map(rfc3339),
         acknowledged: alert.acknowledged.clone(),

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 pub use super::alert_kind::AlertKind;
 
+/// Stands between the subject and the reason of a stored text.
+const SEPARATOR: &str = ": ";
+
 /// An alert, open or ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
@@ -13,7 +16,7 @@ pub struct Alert {
     pub kind: AlertKind,
     /// A replica set, a deployment or a node.
     pub subject: String,
-    /// For people, with the cure.
+    /// For people, with the fix. Every format stores the subject and the reason in this one field: see [`Alert::reason`].
     pub text: String,
     /// When it began, milliseconds since 1970.
     pub begun_ms: i64,
@@ -44,6 +47,20 @@ pub fn deployment_of_subject(subject: &str) -> &str {
 }
 
 impl Alert {
+    /// Encodes a subject and a reason as the stored text.
+    pub fn text_of(kind: &AlertKind, subject: &str, reason: &str) -> String {
+        match kind {
+            AlertKind::NodeDown => format!("{subject} {reason}"),
+            _ => format!("{subject}{SEPARATOR}{reason}"),
+        }
+    }
+
+    /// Decodes the reason of [`Alert::text_of`]. A text whose subject is part of its sentence is returned whole.
+    pub fn reason(&self) -> &str {
+        let rest = self.text.strip_prefix(&self.subject);
+        rest.and_then(|rest| rest.strip_prefix(SEPARATOR)).unwrap_or(&self.text)
+    }
+
     /// A new alert, about which no channel was notified yet.
     pub fn begun(kind: &AlertKind, subject: &str, text: &str, begun_ms: i64) -> Self {
         Alert {
@@ -59,5 +76,20 @@ impl Alert {
             told: BTreeMap::new(),
             earlier: Vec::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_text_gives_its_reason_back() {
+        let reason = |kind: AlertKind, subject: &str, reason: &str| {
+            let alert = Alert::begun(&kind, subject, &Alert::text_of(&kind, subject, reason), 0);
+            alert.reason().to_owned()
+        };
+        assert_eq!(reason(AlertKind::Damage, "a: b", "a: b: lost"), "a: b: lost");
+        assert_eq!(reason(AlertKind::NodeDown, "node 2", "is down"), "node 2 is down");
     }
 }

@@ -143,6 +143,10 @@ impl Alerts {
 
 /// The notification that shows users whether a channel works.
 fn test_alert(cluster: &str, now_ms: i64) -> AlertView {
+    let (subject, reason) = (
+        "notifications",
+        "this is a test from `headwater alerts test`; no action is needed",
+    );
     AlertView {
         id: TEST.to_owned(),
         event: AlertEvent::Begin,
@@ -150,8 +154,9 @@ fn test_alert(cluster: &str, now_ms: i64) -> AlertView {
         kind: TEST.to_owned(),
         state: None,
         pending: false,
-        subject: "notifications".to_owned(),
-        text: "notifications: this is a test from `headwater alerts test`; no action is needed".to_owned(),
+        subject: subject.to_owned(),
+        text: Alert::text_of(&TEST.to_owned().into(), subject, reason),
+        reason: reason.to_owned(),
         begun: rfc3339(now_ms),
         ended: None,
         acknowledged: None,

@@ -244,7 +244,13 @@ Cluster: c1
     #[test]
     fn line_breaks_in_texts_add_no_headers() {
         let mut alert = begin();
-        for text in [&mut alert.subject, &mut alert.text, &mut alert.id, &mut alert.cluster] {
+        for text in [
+            &mut alert.subject,
+            &mut alert.text,
+            &mut alert.reason,
+            &mut alert.id,
+            &mut alert.cluster,
+        ] {
             *text = "x\r\nBcc: thief@example.com\r\n\r\nbody\n.\n".to_owned();
         }
         let mail = written(&alert);

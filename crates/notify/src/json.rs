@@ -46,6 +46,7 @@ mod tests {
             "pending": false,
             "subject": "shop/rs0",
             "text": "shop/rs0: no agent <1> & *none*:\nstart `headwater agent`",
+            "reason": "no agent <1> & *none*:\nstart `headwater agent`",
             "begun": "2026-11-22T10:33:11Z",
             "ended": null,
             "acknowledged": null,

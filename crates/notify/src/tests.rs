@@ -30,6 +30,7 @@ pub fn begin() -> AlertView {
         pending: false,
         subject: "shop/rs0".to_owned(),
         text: "shop/rs0: no agent <1> & *none*:\nstart `headwater agent`".to_owned(),
+        reason: "no agent <1> & *none*:\nstart `headwater agent`".to_owned(),
         begun: "2026-11-22T10:33:11Z".to_owned(),
         ended: None,
         acknowledged: None,
@@ -54,6 +55,7 @@ pub fn test() -> AlertView {
         state: None,
         subject: "notifications".to_owned(),
         text: "notifications: this is a test from `headwater alerts test`; no action is needed".to_owned(),
+        reason: "this is a test from `headwater alerts test`; no action is needed".to_owned(),
         ..begin()
     }
 }

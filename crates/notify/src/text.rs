@@ -14,10 +14,7 @@ pub struct Notification {
 
 /// The text for the begin or the end of an alert.
 pub fn notification(alert: &AlertView) -> Notification {
-    let subject = one_line(&alert.subject);
-    let text = one_line(&alert.text);
-    // Texts of alerts begin with their subject, which the title contains already.
-    let what = text.strip_prefix(&format!("{subject}: ")).unwrap_or(&text);
+    let (subject, what) = (one_line(&alert.subject), one_line(&alert.reason));
     let title = match alert.event {
         _ if alert.kind == TEST => "Headwater test".to_owned(),
         AlertEvent::Begin => format!("Headwater alert: {subject}"),
@@ -25,7 +22,7 @@ pub fn notification(alert: &AlertView) -> Notification {
     };
     let body = match (alert.event, &alert.ended) {
         (AlertEvent::End, Some(ended)) => format!("It ended at {ended}. It was: {what}"),
-        _ => what.to_owned(),
+        _ => what,
     };
     Notification { title, body }
 }

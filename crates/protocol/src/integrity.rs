@@ -317,6 +317,9 @@ pub struct AlertView {
     pub subject: String,
     /// The trouble and its remedy, for people.
     pub text: String,
+    /// The text without the subject before it, for a display that shows the subject already. Empty from a daemon before 0.4.0.
+    #[serde(default)]
+    pub reason: String,
     /// When it began, as RFC 3339.
     pub begun: String,
     /// When it ended, as RFC 3339; `null` while it lasts.

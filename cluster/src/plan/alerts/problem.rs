@@ -88,10 +88,7 @@ impl Problem {
 
     /// The text of its alert, for people.
     pub fn text(&self) -> String {
-        match self.kind {
-            AlertKind::NodeDown => format!("{} {}", self.subject, self.reason),
-            _ => format!("{}: {}", self.subject, self.reason),
-        }
+        Alert::text_of(&self.kind, &self.subject, &self.reason)
     }
 
     /// The command that opens its alert.
@@ -147,11 +144,9 @@ pub fn open_problems(state: &State, subject: &str) -> Vec<Problem> {
         .iter()
         .filter(|(_, alert)| alert.ended_ms.is_none() && alert.subject == subject);
     open.filter_map(|(id, alert)| {
-        // Every release stores the subject before the reason, in one field.
-        let reason = alert.text.strip_prefix(&format!("{subject}: ")).unwrap_or(&alert.text);
         Some(Problem {
             kind: alert.kind.clone(),
-            ..Problem::new(state_of(id, alert)?, Some(alert.begun_ms), reason.to_owned())
+            ..Problem::new(state_of(id, alert)?, Some(alert.begun_ms), alert.reason().to_owned())
         })
     })
     .collect()

@@ -78,11 +78,8 @@ fn named(text: &str) -> Vec<&str> {
 /// Waits for an alert, and returns the commands that it names.
 async fn advised(headwater: &Headwater, kind: &str) -> Result<Vec<String>> {
     let of_kind = |alerts: &Value| {
-        alerts
-            .as_array()?
-            .iter()
-            .find(|one| one["kind"] == kind)
-            .map(Value::to_string)
+        let alert = alerts.as_array()?.iter().find(|one| one["kind"] == kind)?;
+        alert["text"].as_str().map(str::to_owned)
     };
     let alert = headwater.until(kind, &["alerts", "list"], of_kind).await?;
     ensure!(!named(&alert).is_empty(), "{alert}");
