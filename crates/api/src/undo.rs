@@ -1,8 +1,10 @@
-//! Takes back selected changes at the source. The order: the server is the source → the backup has caught up → plan → run recorded → first write.
+//! Takes back selected changes at the source. The order: the server is the source, and the backup has caught up → plan → run recorded → first write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::FutureExt;
+use futures::future::try_join;
 use headwater_backup::replica_set::catch_up::Patience;
 use headwater_model::{DeploymentName, Ts};
 use headwater_past::Lines;
@@ -86,17 +88,18 @@ impl Past {
         out: &Lines,
     ) -> Result<(), RequestError> {
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
-        let server = self
-            .identity
-            .require_source(name, &live, request.allow_other_server, out)
-            .await?;
         // The plan will have all writes of these runs.
         let known = self.runs(name);
         let mut ended: BTreeSet<RunId> = known
             .iter()
             .filter_map(|(run, age)| age.is_none().then_some(run.id))
             .collect();
-        let present = self.present.present(name, None, Patience::Long).await;
+        // Both wait for the agent.
+        let server = self
+            .identity
+            .require_source(name, &live, request.allow_other_server, out);
+        let present = self.present.present(name, None, Patience::Long);
+        let (server, present) = try_join(server, present.map(Ok)).await?;
         let reading = reading.of(self.subject(name, &request.options).await?);
         if let Some(behind) = present.behind(reading.subject.latest().await?) {
             let message = format!(

@@ -14,7 +14,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Buf;
-use crc_fast::{CrcAlgorithm, Digest};
+use crc::{CRC_64_NVME, Crc};
 use headwater_model::{Namespace, Ts, limits};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
@@ -130,7 +130,8 @@ fn scope(level: Level, name: &Namespace) -> u64 {
 
 /// A hash that no release may change.
 pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
-    let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
+    static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_NVME);
+    let mut digest = CRC.digest();
     for part in parts {
         digest.update(part);
         digest.update(&[0]);

@@ -88,15 +88,15 @@ impl<'a> Leftovers<'a> {
         }
     }
 
-    /// Takes a change of any collection that no run made.
-    pub fn add(&mut self, event: &Event, is_followed: bool, is_candidate: bool) {
+    /// Takes a change of any collection that no run made, with its kind if it is selected.
+    pub fn add(&mut self, event: &Event, is_followed: bool, selected: Option<Kind>) {
         let after = event.at.seconds().saturating_sub(self.until.seconds());
         self.begin = self.begin.min(event.at);
         if let Some(activity) = self.activity.as_mut().filter(|_| after < HISTORY_SECONDS) {
-            activity.add(event, is_candidate);
+            activity.add(event, selected.is_some());
         }
-        if is_candidate {
-            return count(&mut self.selected, Kind::of(event).0);
+        if let Some(kind) = selected {
+            return count(&mut self.selected, kind);
         }
         if let Some(id) = &self.intent.selector.incident {
             self.compare(event, id);

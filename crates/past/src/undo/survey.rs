@@ -102,15 +102,16 @@ impl<'a> Survey<'a> {
             self.spared.extend(run.map(|run| run.id.to_string()));
         }
         let is_followed = is_chosen || journal.follows(event.collection);
-        if run.is_none() && selector.written_by.is_empty() {
-            self.leftovers.add(&event, is_followed, is_candidate);
-        }
-        if is_candidate {
-            self.footprint.add_kind(&Kind::of(&event).0);
+        let selected = is_candidate.then(|| Kind::of(&event).0);
+        if let Some(kind) = &selected {
+            self.footprint.add_kind(kind);
             self.footprint.changes += u64::from(!selector.has_filter() && !selector.names_session());
             if self.sessions.len() <= SESSIONS_NAMED && event.operation.is_of_document() {
                 self.sessions.insert(event.origin.map(|origin| origin.session));
             }
+        }
+        if run.is_none() && selector.written_by.is_empty() {
+            self.leftovers.add(&event, is_followed, selected);
         }
         if event.at <= self.since || !is_followed {
             return Ok(());

@@ -24,8 +24,8 @@ pub(super) struct Command {
     room: usize,
 }
 
-/// Joins neighbouring statements of one kind, and plain updates into one statement. A router takes a change of the shard key only
-/// alone.
+/// Joins neighbouring statements of one kind, and the plain updates that need a pipeline into one statement. A router takes a change
+/// of the shard key only alone.
 pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result<Vec<Command>, RequestError> {
     let (mut commands, mut rest) = (Vec::<Command>::new(), writes);
     while let Some(write) = rest.first() {
@@ -34,33 +34,44 @@ pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result
             bytes += next.bytes();
             next.destination == destination && bytes <= limits::WRITE_BATCH_BYTES && next.is_plain_update(destinations)
         });
-        let joined;
-        (joined, rest) = rest.split_at(plain.count().max(1));
-        let number = (joined.len() == 1).then_some(write.number);
-        let mut add = |verb, statement: Bytes, is_alone| {
+        let neighbours;
+        (neighbours, rest) = rest.split_at(plain.count().max(1));
+        let mut add_for = |writes: &[&Write], verb, statement: Bytes, is_alone| {
             let size = if is_alone { usize::MAX } else { statement.len() };
+            let number = writes.first().filter(|_| writes.len() == 1).map(|only| only.number);
             match commands.last_mut() {
                 Some(last) if (last.destination, last.verb) == (destination, verb) && size <= last.room => {
                     last.room -= size;
                     last.statements.push(statement);
                     last.numbers.push(number);
-                    last.documents += joined.len();
+                    last.documents += writes.len();
                 }
                 _ => commands.push(Command {
                     destination,
                     verb,
                     statements: vec![statement],
                     numbers: vec![number],
-                    documents: joined.len(),
+                    documents: writes.len(),
                     room: limits::WRITE_BATCH_BYTES.saturating_sub(size),
                 }),
             }
         };
-        if joined.len() > 1 {
+        if neighbours.len() > 1 {
+            let mut joined = Vec::new();
+            for write in neighbours {
+                let states = write.present.as_ref().zip(write.wanted.as_ref());
+                match states.and_then(|(present, wanted)| batch::assignment(present, wanted)) {
+                    Some(statement) => add_for(&[write], Verb::Update, statement, false),
+                    None => joined.push(write),
+                }
+            }
             let documents: Vec<&[u8]> = joined.iter().filter_map(|write| write.wanted.as_deref()).collect();
-            add(Verb::Update, batch::replacements(&documents), false);
+            if !documents.is_empty() {
+                add_for(&joined, Verb::Update, batch::replacements(&documents), false);
+            }
             continue;
         }
+        let mut add = |verb, statement, is_alone| add_for(&[write], verb, statement, is_alone);
         let Some(wanted) = &write.wanted else {
             add(Verb::Delete, batch::deletion(&query(to, write.document())?), false);
             continue;
@@ -86,7 +97,7 @@ pub(super) fn commands(writes: &[Write], destinations: &[Destination]) -> Result
     Ok(commands)
 }
 
-pub(super) fn id_of(document: &[u8]) -> Result<Bson, RequestError> {
+fn id_of(document: &[u8]) -> Result<Bson, RequestError> {
     raw::id_of(document)
         .map(definitions::value)
         .map_err(RequestError::internal)

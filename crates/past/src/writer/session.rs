@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bson::{Bson, Document, RawDocumentBuf, doc};
+use bson::{Bson, Document, RawDocumentBuf};
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_mongo::message;
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::definitions;
 use headwater_restore::load::batch;
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::features::Features;
@@ -17,7 +16,7 @@ use mongodb::ClientSession;
 use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
 use mongodb::options::{Acknowledgment, ReadConcern, ReadPreference, WriteConcern};
 
-use super::commands::{Command, commands, id_of};
+use super::commands::{Command, commands};
 use super::plan::{Destination, Write};
 use crate::live::LiveDatabase;
 use crate::runs::RunId;
@@ -146,17 +145,14 @@ impl<'a> Session<'a> {
         writes: &[&Write],
         destinations: &[Destination],
     ) -> Result<Found, TransactionError> {
-        let (mut ids, mut found) = (BTreeMap::<usize, Vec<Bson>>::new(), Found::new());
+        let (mut wanted, mut found) = (BTreeMap::<usize, Vec<&[u8]>>::new(), Found::new());
         for write in writes {
-            ids.entry(write.destination).or_default().push(id_of(write.document())?);
+            wanted.entry(write.destination).or_default().push(write.document());
         }
-        for (destination, ids) in ids {
+        for (destination, wanted) in wanted {
             let name = &destinations[destination].name;
-            let find =
-                doc! { "find": &name.coll, "batchSize": ids.len() as i32 + 1, "filter": { "_id": { "$in": ids } } };
-            let documents = self
-                .find(&name.db, definitions::encode(&find).map_err(RequestError::internal)?)
-                .await;
+            let find = batch::find_by_ids(&name.coll, &wanted).map_err(RequestError::internal)?;
+            let documents = self.find(&name.db, find).await;
             for document in documents.map_err(|error| self.setback(&format!("reading {name}"), &error))? {
                 let key = DocumentKey::of_document(&document).map_err(RequestError::internal)?;
                 found.entry((destination, key)).or_default().push(document);

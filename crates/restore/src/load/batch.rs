@@ -3,7 +3,7 @@
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_model::limits;
-use headwater_oplog::raw;
+use headwater_oplog::raw::{self, kind};
 
 use super::data_collection::DataCollection;
 use super::target::MAJORITY_WITHIN;
@@ -14,6 +14,8 @@ use crate::source::Row;
 const TARGET_BYTES: usize = 2 * limits::MIB;
 /// The most documents that a server accepts in one insert command.
 const MAX_DOCUMENTS: usize = 100_000;
+/// The most fields in one `$set`. A server searches the document for each of them, so that a pipeline is cheaper for many.
+const ASSIGNED_FIELDS: usize = 8;
 
 /// Documents that are sent together, in their order.
 #[derive(Clone, Debug)]
@@ -109,6 +111,20 @@ impl Writer {
         self.out.extend_from_slice(raw);
     }
 
+    fn value(&mut self, name: &str, value: raw::Element<'_>) {
+        self.name(value.kind, name);
+        self.out.extend_from_slice(value.value);
+    }
+
+    /// An array of the `_id`s of documents.
+    fn ids<'a>(&mut self, name: &str, documents: impl Iterator<Item = &'a [u8]>) {
+        self.nest(kind::ARRAY, name);
+        for (n, id) in documents.flat_map(raw::id_of).enumerate() {
+            self.value(&n.to_string(), id);
+        }
+        self.end();
+    }
+
     fn end(&mut self) {
         self.out.push(0);
         if let Some(start) = self.open.pop() {
@@ -200,21 +216,32 @@ pub(super) fn count_there(to: &DataCollection, documents: &[Bytes]) -> bson::err
         writer.boolean("rawData", true);
     }
     writer.nest(0x04, "pipeline");
-    for (kind, name) in [(0x03, "0"), (0x03, "$match"), (0x03, "_id"), (0x04, "$in")] {
-        writer.nest(kind, name);
+    for name in ["0", "$match", "_id"] {
+        writer.nest(kind::DOCUMENT, name);
     }
-    for (n, document) in documents.iter().enumerate() {
-        if let Ok(id) = raw::id_of(document) {
-            writer.name(id.kind, &n.to_string());
-            writer.out.extend_from_slice(id.value);
-        }
-    }
-    for _ in 0..4 {
+    writer.ids("$in", documents.iter().map(|document| &document[..]));
+    for _ in 0..3 {
         writer.end();
     }
     writer.document("1", rawdoc! { "$count": "n" }.as_bytes());
     writer.end();
     writer.document("cursor", &raw::EMPTY_DOCUMENT);
+    writer.finish()
+}
+
+/// The command that reads the documents with the `_id`s of these in one batch, as far as a reply holds them.
+pub fn find_by_ids(collection: &str, documents: &[&[u8]]) -> bson::error::Result<RawDocumentBuf> {
+    let mut writer = Writer::new(32 * documents.len() + 128);
+    writer.text("find", collection);
+    writer.name(kind::INT32, "batchSize");
+    writer
+        .out
+        .extend_from_slice(&(documents.len() as i32 + 1).to_le_bytes());
+    writer.nest(kind::DOCUMENT, "filter");
+    writer.nest(kind::DOCUMENT, "_id");
+    writer.ids("$in", documents.iter().copied());
+    writer.end();
+    writer.end();
     writer.finish()
 }
 
@@ -246,22 +273,74 @@ pub fn replacement(query: &RawDocument, document: &[u8], upsert: bool) -> Bytes 
     writer.statement()
 }
 
+/// Like [`replacement`], by `$set`, which takes a server two thirds of the time of a pipeline. `None` unless the documents have the
+/// same fields in the same order, and differ only in a few values that `$set` writes byte for byte.
+pub fn assignment(present: &[u8], wanted: &[u8]) -> Option<Bytes> {
+    let (id, mut values) = (raw::id_of(present).ok()?, Vec::new());
+    differing_values(present, wanted, "", &mut values)?;
+    // The server's shortcut takes only a plain value, and rejects a new type for `_id`.
+    if !is_scalar(id.kind) || id != raw::id_of(wanted).ok()? || values.is_empty() || has_empty_timestamp(wanted) {
+        return None;
+    }
+    let mut writer = Writer::new(128);
+    writer.nest(kind::DOCUMENT, "q");
+    writer.value("_id", id);
+    writer.end();
+    writer.nest(kind::DOCUMENT, "u");
+    writer.nest(kind::DOCUMENT, "$set");
+    values.iter().for_each(|(path, value)| writer.value(path, *value));
+    writer.end();
+    writer.end();
+    Some(writer.statement())
+}
+
+/// Whether a value of this type means itself in a query and in an update.
+fn is_scalar(of: u8) -> bool {
+    use kind::{BINARY, BOOL, DATE, DECIMAL128, DOUBLE, INT32, INT64, NULL, OBJECT_ID, STRING};
+    matches!(
+        of,
+        DOUBLE | STRING | BINARY | OBJECT_ID | BOOL | DATE | NULL | INT32 | INT64 | DECIMAL128
+    )
+}
+
+/// Collects the paths whose values differ, with the wanted ones. `None` if a path could not name them, or anything else differs.
+fn differing_values<'a>(
+    present: &[u8],
+    wanted: &'a [u8],
+    prefix: &str,
+    values: &mut Vec<(String, raw::Element<'a>)>,
+) -> Option<()> {
+    let mut old = raw::elements(present);
+    for new in raw::elements(wanted) {
+        let (old, new) = (old.next()?.ok()?, new.ok()?);
+        if old.name != new.name || new.name.starts_with(b"$") {
+            return None;
+        }
+        if old == new {
+            continue;
+        }
+        let name = std::str::from_utf8(new.name).ok()?;
+        let namesakes = raw::elements(wanted).flatten().filter(|other| other.name == new.name);
+        if name.is_empty() || name.contains('.') || namesakes.count() > 1 || values.len() == ASSIGNED_FIELDS {
+            return None;
+        }
+        match (old.document(), new.document()) {
+            (Some(old), Some(new)) => differing_values(old, new, &format!("{prefix}{name}."), values)?,
+            _ if is_scalar(new.kind) => values.push(([prefix, name].concat(), new)),
+            _ => return None,
+        }
+    }
+    old.next().is_none().then_some(())
+}
+
 /// Like [`replacement`] for several documents, in any order. The server parses and plans one statement, and finds each `_id` in a
 /// hash table.
 pub fn replacements(documents: &[&[u8]]) -> Bytes {
     let mut writer = Writer::new(2 * documents.iter().map(|document| document.len()).sum::<usize>() + 256);
-    let list_ids = |writer: &mut Writer, name: &str| {
-        writer.nest(0x04, name);
-        for (n, id) in documents.iter().flat_map(|document| raw::id_of(document)).enumerate() {
-            writer.name(id.kind, &n.to_string());
-            writer.out.extend_from_slice(id.value);
-        }
-        writer.end();
-    };
     let nest = |writer: &mut Writer, path: &[(u8, &str)]| path.iter().for_each(|(kind, name)| writer.nest(*kind, name));
     let end = |writer: &mut Writer, levels: usize| (0..levels).for_each(|_| writer.end());
     nest(&mut writer, &[(0x03, "q"), (0x03, "_id")]);
-    list_ids(&mut writer, "$in");
+    writer.ids("$in", documents.iter().copied());
     end(&mut writer, 2);
     nest(&mut writer, &[(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")]);
     nest(&mut writer, &[(0x04, "$arrayElemAt"), (0x03, "0"), (0x04, "$literal")]);
@@ -270,7 +349,7 @@ pub fn replacements(documents: &[&[u8]]) -> Bytes {
     }
     end(&mut writer, 2);
     nest(&mut writer, &[(0x03, "1"), (0x04, "$indexOfArray"), (0x03, "0")]);
-    list_ids(&mut writer, "$literal");
+    writer.ids("$literal", documents.iter().copied());
     writer.end();
     writer.text("1", "$_id");
     end(&mut writer, 6);
@@ -287,8 +366,7 @@ pub(super) fn replace(
     let Ok(id) = raw::id_of(document) else { return Ok(None) };
     let mut query = Writer::new(64);
     query.nest(0x03, "_id");
-    query.name(id.kind, "$eq");
-    query.out.extend_from_slice(id.value);
+    query.value("$eq", id);
     query.end();
     let mut writer = command(to, Verb::Update, &[replacement(&query.finish()?, document, upsert)]);
     writer.majority();
@@ -402,5 +480,52 @@ mod tests {
         assert!(batcher.take().is_none());
         batcher.add(row(3, 1));
         assert_eq!(batcher.take().unwrap().number, 1);
+    }
+
+    #[test]
+    fn set_is_used_only_where_it_gives_exactly_the_wanted_bytes() {
+        let assigned = |present: RawDocumentBuf, wanted: RawDocumentBuf| {
+            let statement = assignment(present.as_bytes(), wanted.as_bytes())?;
+            Some(RawDocumentBuf::from_bytes(statement.to_vec()).unwrap())
+        };
+        assert_eq!(
+            assigned(
+                rawdoc! { "_id": 7, "a": 1, "same": [1], "d": { "x": [2], "y": 3 } },
+                rawdoc! { "_id": 7, "a": 1.0, "same": [1], "d": { "x": "two", "y": 3 } },
+            ),
+            Some(rawdoc! { "q": { "_id": 7 }, "u": { "$set": { "a": 1.0, "d.x": "two" } } })
+        );
+        let empty = bson::Timestamp { time: 0, increment: 0 };
+        for (present, wanted) in [
+            (rawdoc! { "_id": 7, "a": 1 }, rawdoc! { "_id": 7, "a": 1 }),
+            (rawdoc! { "_id": 7, "a": 1 }, rawdoc! { "_id": 7.0, "a": 2 }),
+            (rawdoc! { "_id": 7, "a": 1 }, rawdoc! { "_id": 7, "a": 2, "b": 1 }),
+            (rawdoc! { "_id": 7, "a": 1, "b": 1 }, rawdoc! { "_id": 7, "a": 2 }),
+            (
+                rawdoc! { "_id": 7, "a": 1, "b": 1 },
+                rawdoc! { "_id": 7, "b": 1, "a": 2 },
+            ),
+            (
+                rawdoc! { "_id": 7, "a": 1, "a": 1 },
+                rawdoc! { "_id": 7, "a": 1, "a": 2 },
+            ),
+            (rawdoc! { "_id": 7, "a": [1] }, rawdoc! { "_id": 7, "a": [2] }),
+            (rawdoc! { "_id": 7, "a.b": 1 }, rawdoc! { "_id": 7, "a.b": 2 }),
+            (rawdoc! { "_id": 7, "": 1 }, rawdoc! { "_id": 7, "": 2 }),
+            (
+                rawdoc! { "_id": 7, "$a": 1, "b": 1 },
+                rawdoc! { "_id": 7, "$a": 1, "b": 2 },
+            ),
+            (
+                rawdoc! { "_id": { "k": 7 }, "a": 1 },
+                rawdoc! { "_id": { "k": 7 }, "a": 2 },
+            ),
+            (
+                rawdoc! { "_id": 7, "t": empty, "a": 1 },
+                rawdoc! { "_id": 7, "t": empty, "a": 2 },
+            ),
+        ] {
+            assert_eq!(assigned(present, wanted.clone()), None, "{wanted:?}");
+        }
     }
 }

@@ -369,7 +369,7 @@ impl Target {
         }
     }
 
-    /// As [`Target::fault`], for a command that defines something.
+    /// As [`Target::error`], for a command that defines something.
     pub(super) fn definition_error(&self, what: &str, error: &Error) -> LoadError {
         let is_about_it = match error_code(error) {
             Some(code) if code >= code::ASSERTIONS_FROM => !code::OF_THE_PLACE.contains(&code),

@@ -278,6 +278,16 @@ async fn odd_documents_come_back(site: &Site<'_>) -> Result<()> {
     comes_back_both_ways(site, "odd", commands).await
 }
 
+/// These keep their fields, so that the writer can use `$set`.
+async fn values_come_back_with_their_types(site: &Site<'_>) -> Result<()> {
+    let product = |id: i32| doc! { "_id": id, "price": 1.0, "size": { "0": 7_i64, "unit": "CM" }, "tags": [id] };
+    site.collection("types.c").insert_many((0..6).map(product)).await?;
+    let commands =
+        "{update: 'c', updates: [{q: {}, u: {$set: {price: 1, 'size.0': 7, 'size.unit': 'cm'}}, multi: true}]}
+        {update: 'c', updates: [{q: {_id: {$in: [1, 4]}}, u: {$set: {tags: []}}, multi: true}]}";
+    comes_back_both_ways(site, "types", commands).await
+}
+
 async fn unique_values_come_back(site: &Site<'_>) -> Result<()> {
     site.collection("ranks.c")
         .insert_many((0..250).map(|id| doc! { "_id": id, "rank": id, "tags": [id, -id - 1] }))
@@ -299,6 +309,7 @@ async fn undo_and_rewind_write_the_bytes_that_they_read_and_move_unique_values()
     let site = Site::of(&shop);
     let outcomes = [
         odd_documents_come_back(&site).await,
+        values_come_back_with_their_types(&site).await,
         unique_values_come_back(&site).await,
     ];
     ensure!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
