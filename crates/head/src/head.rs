@@ -34,6 +34,7 @@ use crate::collection::{Collection, Definition, Tally};
 use crate::error::{ApplyError, HeadError};
 use crate::image::{self, Image};
 use crate::live::{Counts, Live};
+use crate::ranges::Ranges;
 use crate::repair::Corrections;
 use crate::scan::{self, Digest, Scan};
 use crate::stack;
@@ -380,6 +381,12 @@ impl Head {
     /// The same for a caller that reads to the end, so that many blocks are requested from the start.
     pub fn scan_to_end(&self, uuid: CollectionUuid, from: Option<DocumentKey>) -> Result<Scan, HeadError> {
         Ok(Scan::new(&self.blocks, self.known(uuid)?, from, Expected::All))
+    }
+
+    /// The same in ranges of about so many bytes, which can be decoded on any thread.
+    pub fn ranges(&self, uuid: CollectionUuid, from: Option<DocumentKey>, bytes: u64) -> Result<Ranges, HeadError> {
+        let scan = self.scan_to_end(uuid, from.clone())?;
+        Ok(scan.divided(self.blocks.clone(), from, bytes))
     }
 
     /// Counts and hashes a collection.

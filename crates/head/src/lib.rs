@@ -5,7 +5,7 @@
 //! - [`head`]: the head itself. It applies oplog entries, hands out jobs and takes back their results.
 //! - The jobs: [`flush`] writes changes as layers, [`compact`] merges layers, [`image`] writes an image.
 //! - [`build`]: the bottom layers of an initial sync.
-//! - [`scan`]: reading a collection. `audit`: verifying that its stored layers are complete.
+//! - [`scan`]: reading a collection, also in `ranges`. `audit`: verifying that its stored layers are complete.
 //! - [`difference`]: comparing two states of a collection.
 //! - [`loss`]: which documents a lost block costs.
 
@@ -26,6 +26,7 @@ pub mod live_blocks;
 pub mod loss;
 pub mod memtable;
 pub mod merge;
+mod ranges;
 pub mod repair;
 pub mod scan;
 mod sort_key;
@@ -45,6 +46,7 @@ pub use head::{Begin, Count, Head, Keep, Purges, UnknownCollection};
 pub use image::{Image, ImageJob, Totals};
 pub use live::Live;
 pub use loss::LostRange;
+pub use ranges::{Range, Ranges};
 pub use repair::Repair;
 pub use scan::{Digest, Lookup, Scan, Scanned};
 

@@ -13,6 +13,7 @@ use crate::collection::Collection;
 use crate::error::HeadError;
 use crate::loss::LostRange;
 use crate::merge::{Merge, Run, Step};
+use crate::ranges::Ranges;
 use crate::stack;
 use crate::tree::{self, Cursor, Expected};
 use crate::yield_budget::YieldBudget;
@@ -58,6 +59,19 @@ impl Scan {
             merge: Merge::new(runs(blocks, collection, from, expected)),
             pace: YieldBudget::default(),
         }
+    }
+
+    /// Divides a scan that has not begun into ranges of about so many bytes.
+    pub(crate) fn divided(self, blocks: Arc<dyn Blocks>, from: Option<DocumentKey>, bytes: u64) -> Ranges {
+        let (collection, namespace, has_omissions) = (self.collection, self.namespace, self.has_omissions);
+        let scan_of = move |runs| Scan {
+            collection,
+            namespace: namespace.clone(),
+            has_omissions,
+            merge: Merge::new(runs),
+            pace: YieldBudget::default(),
+        };
+        Ranges::new(blocks, self.merge.into_runs(), from, bytes, Box::new(scan_of))
     }
 
     /// The next documents, about a mebibyte of them; empty at the end. All documents before a lost range are returned before

@@ -14,7 +14,7 @@ mod read_ahead;
 mod without;
 mod writer;
 
-pub use cursor::{Cursor, Hole, Position};
+pub use cursor::{Cursor, Hole, Position, RawLeaf};
 pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeError};
 pub use read_ahead::{Expected, Leaves};
 pub use without::without;

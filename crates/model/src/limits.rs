@@ -168,6 +168,8 @@ pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
 pub const VALIDATE_BATCHES_AHEAD: usize = 4;
 /// A batch of a scan is closed at this size.
 pub const SCAN_BATCH_BYTES: usize = MIB;
+/// The batches of one collection that a restore decodes at once. Eight cores decode more than a disk or a network carries.
+pub const DECODED_AHEAD_BYTES: u64 = 8 * SCAN_BATCH_BYTES as u64;
 /// The leaves that a scan or a compaction requests ahead, in all layers together. At 40 ms for a request to a bucket, that
 /// gives 500 MB/s for each collection, which is more than a core decodes.
 pub const READ_AHEAD_BYTES: u64 = 24 * MIB as u64;

@@ -33,6 +33,11 @@ use crate::raw::{self, BsonError, kind};
 pub struct DocumentKey(pub Bytes);
 
 impl DocumentKey {
+    /// The least bytes after this key, at which a scan can go on.
+    pub fn successor(&self) -> DocumentKey {
+        DocumentKey([&self.0[..], &[0]].concat().into())
+    }
+
     /// The key of an `_id` with this type and these value bytes.
     pub fn of_id(kind: u8, value: &[u8]) -> Result<Self, BsonError> {
         if kind == kind::OBJECT_ID && value.len() == 12 {

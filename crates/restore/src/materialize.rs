@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
 use headwater_head::{ApplyError, CompactionJob, Count, Head, HeadError, Image, Keep};
+use headwater_host::spawn::Spawn;
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
 use headwater_oplog::interpret::Lookahead;
 use headwater_oplog::key::DocumentKey;
@@ -145,6 +146,7 @@ pub struct PointInTimeData {
     collections: Vec<PointInTimeCollection>,
     source_version: String,
     undecided: Option<Undecided>,
+    spawn: Option<Arc<dyn Spawn>>,
 }
 
 /// Transactions of a sharded cluster that were prepared by an instant and whose outcome is not in the stored oplog. The
@@ -311,6 +313,7 @@ pub async fn materialize(
         collections,
         source_version,
         undecided,
+        spawn: None,
     })
 }
 
@@ -429,6 +432,12 @@ pub fn described(
 }
 
 impl PointInTimeData {
+    /// Lets [`Source::rows`] decode large collections in parallel tasks.
+    pub fn decoding_in(self, spawn: Arc<dyn Spawn>) -> PointInTimeData {
+        let spawn = Some(spawn);
+        PointInTimeData { spawn, ..self }
+    }
+
     /// The last entry that is applied.
     pub fn at(&self) -> Optime {
         self.head.applied()
@@ -483,11 +492,8 @@ impl Source for PointInTimeData {
         if capped {
             return Ok(Box::new(CappedRows::new(&self.head, uuid, after)));
         }
-        let scan = self
-            .head
-            .scan_to_end(uuid, after.clone().map(DocumentKey))
-            .map_err(backup)?;
-        Ok(Box::new(KeyedRows::new(scan, after)))
+        let rows = KeyedRows::new(&self.head, uuid, after, self.spawn.as_deref());
+        Ok(Box::new(rows.map_err(backup)?))
     }
 }
 

@@ -26,7 +26,8 @@ pub async fn materialize(
     scratch: Arc<dyn Blocks>,
     extent: Extent,
 ) -> Result<PointInTimeData, RequestError> {
-    materialize_from(set, plan, blocks(set), scratch, extent).await
+    let data = materialize_from(set, plan, blocks(set), scratch, extent).await?;
+    Ok(data.decoding_in(set.ctx.host.spawn.clone()))
 }
 
 /// Like [`materialize`], and reads the blocks of the replica set through `repository`.

@@ -22,7 +22,12 @@ pub struct Cursor {
     ahead: Option<Box<ReadAhead>>,
     /// Subtrees that count as empty.
     omitted: Option<Arc<BTreeSet<BlockId>>>,
+    /// The bytes of all leaves, if the cursor was made of them.
+    given: Vec<Bytes>,
 }
+
+/// A leaf that was read, and is not decoded yet.
+pub type RawLeaf = (Entry, Bytes);
 
 /// The next item of a cursor.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +83,21 @@ impl Cursor {
             path,
             ahead: None,
             omitted: None,
+            given: Vec::new(),
         }
+    }
+
+    /// Like [`Cursor::new`] for consecutive leaves of a tree. It reads no block.
+    pub fn of_leaves(blocks: Arc<dyn Blocks>, leaves: Vec<RawLeaf>, from: Option<Bytes>) -> Self {
+        let (children, given) = leaves.into_iter().unzip();
+        let node = Interior { level: 1, children };
+        let mut cursor = Cursor {
+            path: vec![Open::Interior { node, at: 0 }],
+            given,
+            ..Cursor::new(blocks, None, from)
+        };
+        cursor.leave_ended();
+        cursor
     }
 
     /// Lets the cursor request up to so many bytes of the leaves that it is expected to open.
@@ -155,19 +174,19 @@ impl Cursor {
         self.leave_ended();
     }
 
-    /// Opens the next subtree; does nothing before a record or at the end.
-    pub async fn open(&mut self) -> Result<(), HeadError> {
+    /// Reads the block of the next subtree, and stays before it. `None` if there is none, or if it is omitted and was skipped.
+    async fn read(&mut self) -> Result<Option<(u8, BlockId, Bytes)>, HeadError> {
         let Some(Open::Interior { node, at }) = self.path.last() else {
-            return Ok(());
+            return Ok(None);
         };
         let (level, id) = (node.level - 1, node.children[*at].id);
         if self.omitted.as_ref().is_some_and(|omitted| omitted.contains(&id)) {
             self.skip();
-            return Ok(());
+            return Ok(None);
         }
-        let fault = |fault| HeadError::Node { id, fault };
         if self.path.len() > limits::TREE_MAX_LEVELS {
-            return Err(fault(NodeError::TooDeep));
+            let fault = NodeError::TooDeep;
+            return Err(HeadError::Node { id, fault });
         }
         let parents = match self.path.iter().nth_back(1) {
             Some(Open::Interior { node, at }) => Some(&node.children[*at..]),
@@ -175,11 +194,36 @@ impl Cursor {
         };
         // A root goes through the cache, since nothing can be read along with it.
         let raw = match (&mut self.ahead, parents, level) {
+            _ if let Some(raw) = self.given.get(*at) => raw.clone(),
             (Some(ahead), Some(parents), 0) => ahead.leaf(&*self.blocks, &node.children[*at..], parents).await?,
             (Some(ahead), _, 1) => ahead.parent(&*self.blocks, id).await?,
             _ => self.blocks.get(id).await?,
         };
-        let decoded = Node::decode(raw, level).map_err(fault)?;
+        Ok(Some((level, id, raw)))
+    }
+
+    /// Takes the next leaf; `None` at the end. The cursor must not have opened a leaf.
+    pub async fn next_leaf(&mut self) -> Result<Option<RawLeaf>, HeadError> {
+        while let Position::Subtree { level, entry } = self.position() {
+            if level > 0 {
+                self.open().await?;
+                continue;
+            }
+            let entry = entry.clone();
+            if let Some((.., raw)) = self.read().await? {
+                self.skip();
+                return Ok(Some((entry, raw)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Opens the next subtree; does nothing before a record or at the end.
+    pub async fn open(&mut self) -> Result<(), HeadError> {
+        let Some((level, id, raw)) = self.read().await? else {
+            return Ok(());
+        };
+        let decoded = Node::decode(raw, level).map_err(|fault| HeadError::Node { id, fault })?;
         if let Some(Open::Interior { at, .. }) = self.path.last_mut() {
             *at += 1;
         }

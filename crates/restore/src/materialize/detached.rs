@@ -118,5 +118,6 @@ fn over(data: &PointInTimeData, blocks: Arc<dyn Blocks>) -> Option<PointInTimeDa
         collections: data.collections.clone(),
         source_version: data.source_version.clone(),
         undecided: data.undecided,
+        spawn: None,
     })
 }

@@ -4,8 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use headwater_head::{Head, HeadError, Scan, Scanned};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use headwater_head::{Head, HeadError, Ranges, Scan, Scanned};
+use headwater_host::spawn::{Spawn, spawn};
 use headwater_model::{CollectionUuid, limits};
+use headwater_oplog::key::DocumentKey;
 use headwater_store::objects::StoreError;
 
 use crate::source::{Row, Rows, SourceError};
@@ -32,35 +36,104 @@ async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
     batch.map_err(backup)
 }
 
-/// Reads documents in the order of keys.
-pub(super) struct KeyedRows {
-    scan: Scan,
-    after: Option<Bytes>,
+/// A range that is being decoded: its last key, its size, and its documents.
+type Decoding = (Option<DocumentKey>, u64, BoxFuture<'static, Option<Vec<Scanned>>>);
+
+/// Decodes ranges in tasks, and returns them in their order.
+struct ParallelRanges<'a> {
+    spawn: &'a dyn Spawn,
+    ranges: Ranges,
+    decoding: VecDeque<Decoding>,
 }
 
-impl KeyedRows {
-    /// `scan` begins at the key `after`, or at the first document.
-    pub fn new(scan: Scan, after: Option<Bytes>) -> Self {
-        KeyedRows { scan, after }
+impl ParallelRanges<'_> {
+    /// The next range with its last key; `None` after an error.
+    async fn next(&mut self) -> Option<(Vec<Scanned>, Option<DocumentKey>)> {
+        while self.decoding.iter().map(|(_, bytes, _)| bytes).sum::<u64>() < limits::DECODED_AHEAD_BYTES
+            && let Some(range) = self.ranges.next().await.ok()?
+        {
+            let (last, bytes, documents) = (range.last.clone(), range.bytes, range.decode().map(Result::ok));
+            // Most collections have one range, which is not worth a task.
+            let documents = if last.is_none() {
+                documents.boxed()
+            } else {
+                spawn(self.spawn, documents).map(|ended| ended.ok()?).boxed()
+            };
+            self.decoding.push_back((last, bytes, documents));
+        }
+        let (last, _, documents) = self.decoding.pop_front()?;
+        Some((documents.await?, last))
+    }
+}
+
+enum Reader<'a> {
+    Parallel(ParallelRanges<'a>),
+    /// It also takes over after an error, since it names what is lost and goes on behind that.
+    Serial(Scan),
+    Ended,
+}
+
+/// Reads documents in the order of keys.
+pub(super) struct KeyedRows<'a> {
+    head: &'a Head,
+    uuid: CollectionUuid,
+    /// The first key that no range has returned.
+    from: Option<DocumentKey>,
+    reader: Reader<'a>,
+}
+
+impl<'a> KeyedRows<'a> {
+    /// The documents after a key, or all. With `spawn`, they are decoded on all cores.
+    pub fn new(
+        head: &'a Head,
+        uuid: CollectionUuid,
+        after: Option<Bytes>,
+        spawn: Option<&'a dyn Spawn>,
+    ) -> Result<Self, HeadError> {
+        let from = after.map(|after| DocumentKey(after).successor());
+        let reader = match spawn {
+            Some(spawn) => Reader::Parallel(ParallelRanges {
+                spawn,
+                ranges: head.ranges(uuid, from.clone(), limits::SCAN_BATCH_BYTES as u64)?,
+                decoding: VecDeque::new(),
+            }),
+            None => Reader::Serial(head.scan_to_end(uuid, from.clone())?),
+        };
+        Ok(KeyedRows {
+            head,
+            uuid,
+            from,
+            reader,
+        })
+    }
+
+    async fn next_documents(&mut self) -> Result<Vec<Scanned>, SourceError> {
+        loop {
+            let ranges = match &mut self.reader {
+                Reader::Parallel(ranges) => ranges,
+                Reader::Serial(scan) => return next_batch(scan).await,
+                Reader::Ended => return Ok(Vec::new()),
+            };
+            let Some((documents, last)) = ranges.next().await else {
+                self.reader = Reader::Serial(self.head.scan_to_end(self.uuid, self.from.clone()).map_err(backup)?);
+                continue;
+            };
+            match last {
+                Some(last) => self.from = Some(last.successor()),
+                None => self.reader = Reader::Ended,
+            }
+            if !documents.is_empty() {
+                return Ok(documents);
+            }
+        }
     }
 }
 
 #[async_trait]
-impl Rows for KeyedRows {
+impl Rows for KeyedRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        loop {
-            let batch = next_batch(&mut self.scan).await?;
-            let ended = batch.is_empty();
-            let rows: Vec<_> = batch
-                .into_iter()
-                // The scan begins at the key `after`, whose document the caller already has.
-                .filter(|(key, ..)| self.after.as_ref() != Some(&key.0))
-                .map(|(key, doc, _)| Row { key: key.0, doc })
-                .collect();
-            if ended || !rows.is_empty() {
-                return Ok(rows);
-            }
-        }
+        let documents = self.next_documents().await?.into_iter();
+        Ok(documents.map(|(key, doc, _)| Row { key: key.0, doc }).collect())
     }
 }
 

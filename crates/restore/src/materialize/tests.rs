@@ -2,6 +2,7 @@
 
 use bson::{Uuid, doc};
 use headwater_head::Begin;
+use headwater_head::tree::Cursor;
 use headwater_model::{DeploymentName, Incarnation, ReplicaSetId};
 use headwater_protocol::frame::{self, Frame, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
@@ -261,6 +262,57 @@ async fn rows_go_on_after_a_key() {
         let source = backup(options).await.at(Ts::new(20, 1)).await.unwrap();
         let first = source.rows(UUID, None).await.unwrap().next_batch().await.unwrap();
         assert_eq!(numbers(&source, Some(first[2].key.clone())).await, expected);
+    }
+}
+
+/// The key of each document that can be read, and the ranges that cannot, in their order.
+async fn read_despite_losses(data: &PointInTimeData) -> Vec<String> {
+    let (mut rows, mut found) = (data.rows(UUID, None).await.unwrap(), Vec::new());
+    loop {
+        match rows.next_batch().await {
+            Ok(batch) if batch.is_empty() => return found,
+            Ok(batch) => found.extend(batch.iter().map(|row| hex::encode(&row.key))),
+            Err(SourceError::Lost { range, .. }) => found.push(format!("{range:?}")),
+            Err(other) => panic!("{other}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parallel_ranges_give_the_documents_and_the_losses_of_one_scan() {
+    let (memory, host) = (Arc::new(MemoryBlocks::new()), headwater_host::Host::real().unwrap());
+    let begin = Begin {
+        tail_after: at(0),
+        begin_applying: at(0),
+    };
+    let mut head = Head::new(memory.clone(), "8.0.0", begin).unwrap();
+    head.apply(entry(1, "c", doc! { "create": "c" })).unwrap();
+    for n in 2..1502 {
+        let document = doc! { "_id": n as i32, "text": "x".repeat(10_000) };
+        head.apply(entry(n, "i", document)).unwrap();
+    }
+    head.set_consistent_from(at(1));
+    let image = head.image(&set(), Incarnation(1)).await.unwrap();
+    let root = &head.collection(UUID).unwrap().layers()[0].root;
+    let (mut cursor, mut leaves) = (Cursor::new(memory.clone(), Some(root), None), Vec::new());
+    while let Some((leaf, _)) = cursor.next_leaf().await.unwrap() {
+        leaves.push(leaf.id);
+    }
+    for lost in [None, Some(leaves.len() * 9 / 10), Some(3)] {
+        let instant = PointInTime {
+            image: image.clone(),
+            oplog: None,
+            until: image.applied.ts,
+            prepared: Prepared::AtEntry,
+            extent: Extent::Everything,
+        };
+        let data = materialize(memory.clone(), Arc::new(MemoryBlocks::new()), instant).await;
+        let data = data.unwrap();
+        lost.into_iter().for_each(|leaf| memory.lose(leaves[leaf]));
+        let serial = read_despite_losses(&data).await;
+        assert_eq!(serial.iter().any(|one| one.contains("LostRange")), lost.is_some());
+        assert!(serial.len() > 1400);
+        assert_eq!(read_despite_losses(&data.decoding_in(host.spawn.clone())).await, serial);
     }
 }
 

@@ -1,0 +1,166 @@
+//! Divides a scan into ranges of keys, so that several cores can merge the layers and apply the changes.
+//!
+//! One reader takes the leaves of all layers in the order of their last keys, so the store gets the same requests as from one scan.
+//! A range owns its leaves. One that reaches beyond its end belongs to the next range too.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::record::Record;
+use headwater_store::blocks::Blocks;
+
+use crate::error::HeadError;
+use crate::merge::Run;
+use crate::scan::{Scan, Scanned};
+use crate::tree::{Cursor, RawLeaf};
+
+type ScanOf = Box<dyn Fn(Vec<Run<Record>>) -> Scan + Send + Sync>;
+
+/// The ranges of a collection, in the order of keys. Only a [`Scan`] tells what an error has cost, and goes on behind it.
+pub struct Ranges {
+    blocks: Arc<dyn Blocks>,
+    /// Oldest first, each with its next leaf if that is read.
+    layers: Vec<(Cursor, Option<RawLeaf>)>,
+    /// They are newer than the layers.
+    tables: Vec<std::vec::IntoIter<(Bytes, Record)>>,
+    from: Option<Bytes>,
+    bytes: u64,
+    has_ended: bool,
+    scan_of: ScanOf,
+}
+
+/// The documents between two keys. Reading them needs no store.
+pub struct Range {
+    scan: Scan,
+    /// Its last key, which need not be that of a document; `None` for the last range.
+    pub last: Option<DocumentKey>,
+    /// The size of the leaves that end in it.
+    pub bytes: u64,
+}
+
+impl Ranges {
+    pub(crate) fn new(
+        blocks: Arc<dyn Blocks>,
+        runs: Vec<Run<Record>>,
+        from: Option<DocumentKey>,
+        bytes: u64,
+        scan_of: ScanOf,
+    ) -> Ranges {
+        let (mut layers, mut tables) = (Vec::new(), Vec::new());
+        for run in runs {
+            match run {
+                Run::Tree(cursor) => layers.push((cursor, None)),
+                Run::Memory(records) => tables.push(records),
+            }
+        }
+        Ranges {
+            blocks,
+            layers,
+            tables,
+            from: from.map(|key| key.0),
+            bytes,
+            has_ended: false,
+            scan_of,
+        }
+    }
+
+    /// Reads the leaves of the next range; `None` after the last.
+    pub async fn next(&mut self) -> Result<Option<Range>, HeadError> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let (mut leaves, mut bytes) = (vec![Vec::<RawLeaf>::new(); self.layers.len()], 0);
+        let last = loop {
+            let Some((layer, leaf)) = self.take_first_leaf().await? else {
+                break None;
+            };
+            let last = leaf.0.last.clone();
+            bytes += leaf.1.len() as u64;
+            leaves[layer].push(leaf);
+            if bytes >= self.bytes {
+                break Some(last);
+            }
+        };
+        let layers = leaves.into_iter().zip(&self.layers).map(|(mut leaves, (_, next))| {
+            leaves.extend(next.clone());
+            Run::Tree(Cursor::of_leaves(self.blocks.clone(), leaves, self.from.clone()))
+        });
+        let is_within = |(key, _): &(Bytes, Record)| last.as_ref().is_none_or(|last| key <= last);
+        let tables = self.tables.iter_mut().map(|records| {
+            let count = records.as_slice().partition_point(is_within);
+            Run::memory(records.take(count).collect())
+        });
+        let scan = (self.scan_of)(layers.chain(tables).collect());
+        let last = last.map(DocumentKey);
+        (self.from, self.has_ended) = (last.as_ref().map(|last| last.successor().0), last.is_none());
+        Ok(Some(Range { scan, last, bytes }))
+    }
+
+    /// The leaf of any layer that ends first.
+    async fn take_first_leaf(&mut self) -> Result<Option<(usize, RawLeaf)>, HeadError> {
+        for (cursor, next) in self.layers.iter_mut().filter(|(_, next)| next.is_none()) {
+            *next = cursor.next_leaf().await?;
+        }
+        let ends = self.layers.iter().enumerate();
+        let ends = ends.filter_map(|(layer, (_, next))| Some((&next.as_ref()?.0.last, layer)));
+        let first = ends.min().map(|(_, layer)| layer);
+        Ok(first.and_then(|layer| Some((layer, self.layers[layer].1.take()?))))
+    }
+}
+
+impl Range {
+    /// Its documents, in the order of keys.
+    pub async fn decode(mut self) -> Result<Vec<Scanned>, HeadError> {
+        let mut documents = Vec::new();
+        while let Some(document) = self.scan.next_up_to(self.last.as_ref()).await? {
+            documents.push(document);
+        }
+        Ok(documents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+    use headwater_store::memory_blocks::MemoryBlocks;
+
+    use super::*;
+    use crate::test_support::{apply, block_on, image_of, key_of, new_head, uuid};
+
+    #[test]
+    fn ranges_of_any_size_have_the_documents_of_a_scan() {
+        block_on(async {
+            let mut head = new_head(Arc::new(MemoryBlocks::new()), "8.0.0");
+            apply(&mut head, "c", doc! { "create": "c" }, doc! {});
+            for id in 0..4000 {
+                apply(&mut head, "i", doc! { "_id": 4 * id, "text": "x".repeat(300) }, doc! {});
+            }
+            // Two rounds become layers, and the last stays in memory.
+            for round in 1..=3 {
+                image_of(&mut head).await;
+                for id in (0..4000).step_by(10).map(|id| 4 * id) {
+                    let diff = doc! { "$v": 2, "diff": { "i": { "more": "y".repeat(round as usize * 99) } } };
+                    apply(&mut head, "u", diff, doc! { "o2": { "_id": id } });
+                    apply(&mut head, "i", doc! { "_id": 2 * id + round }, doc! {});
+                    apply(&mut head, "d", doc! { "_id": id + 4 * round }, doc! {});
+                }
+            }
+            assert!(head.collection(uuid(1)).unwrap().layers().len() > 1);
+            for from in [None, Some(key_of(7000)), Some(key_of(99_999))] {
+                let (mut scan, mut expected) = (head.scan(uuid(1), from.clone()).unwrap(), Vec::new());
+                while let Some(document) = scan.next_up_to(None).await.unwrap() {
+                    expected.push(document);
+                }
+                for bytes in [1, 200_000, u64::MAX] {
+                    let (mut ranges, mut found) = (head.ranges(uuid(1), from.clone(), bytes).unwrap(), Vec::new());
+                    while let Some(range) = ranges.next().await.unwrap() {
+                        found.push(range.decode().await.unwrap());
+                    }
+                    assert_eq!(found.len() > 3, bytes < u64::MAX && !expected.is_empty(), "{bytes}");
+                    assert!(found.concat() == expected, "{from:?}, {bytes}");
+                }
+            }
+        });
+    }
+}
