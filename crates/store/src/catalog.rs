@@ -6,18 +6,24 @@
 //! name is written once. So the names sort by age, a former leader never overwrites the catalog of its successor, and
 //! one of a cluster that was recovered elsewhere never sorts after that of its successor. Each is a record of kind
 //! `catalog`, `{"version":1,"catalog":…}`; the last [`KEPT`] are kept.
+//!
+//! In a bucket, `catalog-floor/<name>` says that the catalogs up to that one were deleted, so that a listing can begin behind their
+//! delete markers. It is only a hint: a listing that finds too few catalogs behind it is repeated without it.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, list_recent, tidied};
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, list_recent, tidied};
 
 /// The folder of the catalogs.
 pub const FOLDER: &str = "catalog/";
 /// How many catalogs are kept.
 pub const KEPT: usize = 8;
+const FLOORS: &str = "catalog-floor/";
+/// So many of 256 deleted catalogs become the floor. A listing then passes about 64 markers, and 45 a day of former floors.
+const FLOORS_IN_256: u8 = 4;
 const KIND: &str = "catalog";
 const VERSION: u32 = 1;
 
@@ -63,8 +69,17 @@ impl CatalogName {
     }
 }
 
-/// All catalogs, the newest first.
+/// The catalogs, the newest first. It may lack old ones that were put back after their deletion.
 pub async fn list(objects: &dyn Objects) -> Result<Vec<CatalogName>, StoreError> {
+    if objects.bills_requests(FOLDER)
+        && let Some(floor) = objects.list(FLOORS).await?.pop()
+    {
+        let start = floor.key.replacen(FLOORS, FOLDER, 1);
+        let names = newest_first(&objects.list_part(FOLDER, Part::After(&start)).await?);
+        if names.len() >= KEPT {
+            return Ok(names);
+        }
+    }
     Ok(newest_first(&objects.list(FOLDER).await?))
 }
 
@@ -125,6 +140,21 @@ async fn remove(objects: &dyn Objects, names: &[CatalogName]) -> Result<(), Stor
     // The oldest first: a retention rule releases them in this order.
     for name in names.iter().rev() {
         objects.delete(&name.key()).await?;
+    }
+    // Indexes may advance in regular steps, so they are hashed.
+    let is_floor = |name: &&CatalogName| blake3::hash(name.key().as_bytes()).as_bytes()[0] < FLOORS_IN_256;
+    match names.iter().find(is_floor) {
+        Some(floor) if objects.bills_requests(FOLDER) => raise_floor(objects, *floor).await,
+        _ => Ok(()),
+    }
+}
+
+async fn raise_floor(objects: &dyn Objects, floor: CatalogName) -> Result<(), StoreError> {
+    let key = floor.key().replacen(FOLDER, FLOORS, 1);
+    let text = Bytes::from_static(b"Headwater has deleted the catalogs up to the one with this name.\n");
+    objects.put_new(&key, text).await?;
+    for other in objects.list(FLOORS).await?.iter().filter(|other| other.key != key) {
+        objects.delete(&other.key).await?;
     }
     Ok(())
 }

@@ -192,6 +192,13 @@ async fn no_listing_passes_the_old_catalogs_and_markers_of_a_running_cluster() {
     }
     assert!(passed < 30, "{passed}");
     assert_eq!(markers::list(&*objects).await.unwrap().len(), 3);
+    service.take_deleted_passed();
+    assert_eq!(catalog::list(&*objects).await.unwrap().len(), catalog::KEPT);
+    let passed = service.take_deleted_passed();
+    assert!(passed < 150, "a reader that knows no number has passed {passed}");
+    // The floor of another history is ahead of all catalogs.
+    let foreign = "catalog-floor/00000009-0000000000000001";
+    objects.put_new(foreign, "text".into()).await.unwrap();
     assert_eq!(catalog::list(&*objects).await.unwrap().len(), catalog::KEPT);
     // The control state is ahead of a store that was set back.
     assert_eq!(markers::list_from(&*objects, "c", 1 << 30).await.unwrap().len(), 3);
