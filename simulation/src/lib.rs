@@ -37,6 +37,7 @@ pub mod http_client;
 pub mod http_server;
 pub mod locked_bucket;
 pub mod machine;
+pub mod many_shards;
 pub mod members;
 pub mod mongo;
 pub mod mutants;

@@ -94,6 +94,9 @@ struct Flags {
     /// The owner and the streaming agent are lost, and others must continue within seconds
     #[arg(long, group = "story")]
     failover: bool,
+    /// The restore of fifty shards is planned while the store takes seconds for each call
+    #[arg(long, group = "story")]
+    many_shards: bool,
     /// One daemon, all daemons, the store or the copy is set back, or a clone runs beside the cluster
     #[arg(long, group = "story")]
     set_back: bool,
@@ -156,6 +159,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.optional_actors, Drill::OptionalActors),
         (flags.uploads, Drill::Uploads),
         (flags.failover, Drill::Failover),
+        (flags.many_shards, Drill::ManyShards),
         (flags.set_back, Drill::SetBack),
         (flags.days.is_some(), Drill::Days(flags.days.unwrap_or_default())),
         (flags.costs.is_some(), Drill::Costs(flags.costs.unwrap_or_default())),
@@ -197,6 +201,7 @@ fn again(outcome: &Outcome, options: &Options) -> String {
         Some(Drill::RareMoments) => " --rare-moments",
         Some(Drill::OptionalActors) => " --optional-actors",
         Some(Drill::Failover) => " --failover",
+        Some(Drill::ManyShards) => " --many-shards",
         Some(Drill::SetBack) => " --set-back",
         Some(Drill::Days(days)) => &format!(" --days {days}"),
         Some(Drill::Costs(days)) => &format!(" --costs {days}"),

@@ -20,8 +20,8 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, calendar, chaos, cluster_restores, copy, divergence, drill, entropy, failover, members,
-    mutants_active, optional_actors, rare_moments, set_back, store_drill, time, trace, trash, user_actions,
+    alarm, bit_rot, calendar, chaos, cluster_restores, copy, divergence, drill, entropy, failover, many_shards,
+    members, mutants_active, optional_actors, rare_moments, set_back, store_drill, time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -64,6 +64,8 @@ pub enum Drill {
     OptionalActors,
     /// See [`failover`].
     Failover,
+    /// See [`many_shards`].
+    ManyShards,
     /// See [`set_back`].
     SetBack,
     /// So many days of [`calendar`].
@@ -175,6 +177,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
         Some(Drill::Failover) => failover::adapt(&mut draw),
+        Some(Drill::ManyShards) => many_shards::adapt(&mut draw),
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
         Some(Drill::Days(_)) => calendar::adapt(&mut draw, calendar::Aim::Promises),
         Some(Drill::Costs(_)) => calendar::adapt(&mut draw, calendar::Aim::Costs),
@@ -198,6 +201,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
         Some(Drill::Failover) => failover::drill(&world).await,
+        Some(Drill::ManyShards) => many_shards::drill(&world).await,
         Some(Drill::SetBack) => set_back::drill(&world).await,
         Some(Drill::Days(days)) => calendar::drill(&world, days, calendar::Aim::Promises).await,
         Some(Drill::Costs(days)) => calendar::drill(&world, days, calendar::Aim::Costs).await,

@@ -174,6 +174,12 @@ impl Store {
         self.lock().outage_until = Some(Instant::now() + span);
     }
 
+    /// Changes [`StoreDraw::latency_ms`], and returns what it was.
+    pub fn set_latency(&self, ms: u64) -> u64 {
+        trace::line(&format!("store: latency of {ms} ms"));
+        std::mem::replace(&mut self.lock().draw.latency_ms, ms)
+    }
+
     /// While the store hangs, no call ends.
     pub fn set_hanging(&self, hangs: bool) {
         trace::line(if hangs { "store: hangs" } else { "store: answers" });

@@ -237,6 +237,19 @@ fn a_lost_owner_or_agent_is_followed_within_seconds() {
     none_failed(&all(0..4, drill));
 }
 
+#[test]
+#[ignore = "takes minutes"]
+fn the_plan_of_fifty_shards_ends_however_slow_the_store_is() {
+    let drill = Options {
+        mode: Mode::Lite,
+        drill: Some(Drill::ManyShards),
+        ..SWARM
+    };
+    let outcomes = all(0..1, drill);
+    none_failed(&outcomes);
+    assert!(outcomes[0].summary.marks.contains_key("cut: cluster restored as one"));
+}
+
 fn days_pass(seeds: std::ops::Range<u64>, days: u32) {
     let drill = Some(Drill::Days(days));
     let outcomes = all(seeds, Options { drill, ..SWARM });
