@@ -351,7 +351,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 18] = [
+const BENCH_PARTS: [&str; 19] = [
     "sync",
     "limited",
     "large",
@@ -364,6 +364,7 @@ const BENCH_PARTS: [&str; 18] = [
     "restore",
     "dbpath",
     "distant",
+    "own",
     "requests",
     "oplog",
     "aged",

@@ -21,7 +21,7 @@ const CHAT: &str = "chat";
 const MESSAGES: f64 = 1_000_000.0;
 
 /// Every document is masked, and every filter keeps all, so the directory has as much to write.
-const RULES: &str = r#"
+pub const RULES: &str = r#"
 secretFile: rules.secret
 rules:
   - {ns: company.customers, mask: {_id: hash, email: email, name.last: hash, address.street: remove}}
@@ -33,7 +33,12 @@ rules:
 "#;
 
 /// Every target is a standalone server, which spares mongorestore the oplog.
-pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut Headwater) -> Result<()> {
+pub async fn measure(
+    env: &TestEnvironment,
+    source: &ReplicaSet,
+    headwater: &mut Headwater,
+    rules: Option<&str>,
+) -> Result<()> {
     let end = source.mark("end").await?;
     until_stored(headwater, end).await?;
     let peer = {
@@ -46,24 +51,17 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut
         format!("{peer:.1} s"),
     );
     let (mut restores, mut copies, mut with_rules) = (Vec::new(), Vec::new(), Vec::new());
-    let rules = env.path().join("rules.yaml");
-    std::fs::write(&rules, RULES)?;
+    let file = env.path().join("rules.yaml");
+    std::fs::write(&file, rules.unwrap_or_default())?;
     std::fs::write(env.path().join("rules.secret"), "a secret for the benchmark")?;
     for round in 1..=ROUNDS {
         let (restored, copied) = (tempfile::tempdir_in(env.path())?, tempfile::tempdir_in(env.path())?);
         let data = restored.path().join("data");
         let writing = write(headwater, &end.to_string(), &data, &[]).await?;
-        let masked = tempfile::tempdir_in(env.path())?;
-        with_rules.push(
-            write(
-                headwater,
-                &end.to_string(),
-                masked.path(),
-                &["--rules", &rules.to_string_lossy()],
-            )
-            .await?
-                / writing,
-        );
+        if rules.is_some() {
+            let (masked, options) = (tempfile::tempdir_in(env.path())?, ["--rules", &file.to_string_lossy()]);
+            with_rules.push(write(headwater, &end.to_string(), masked.path(), &options).await? / writing);
+        }
         let began = now();
         let script = [
             "-c",
@@ -86,10 +84,10 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet, headwater: &mut
             row("dbHash of source and directory", "equal".to_owned());
         }
     }
-    row(
-        "writing it with rules on every collection",
-        spread(with_rules, "× of the time without"),
-    );
+    if rules.is_some() {
+        let ratio = spread(with_rules, "× of the time without");
+        row("writing it with rules on every collection", ratio);
+    }
     for (what, mut seconds) in [("**data directory**", restores), ("plain copy of its files", copies)] {
         let (median, least, most) = (usage::median(&mut seconds), seconds[0], seconds[ROUNDS - 1]);
         row(

@@ -27,7 +27,8 @@ const FIGURES: [(&str, &str, f64); 4] = [
 /// The [`FIGURES`] of a dump or of an initial sync.
 type Cost = [f64; FIGURES.len()];
 
-/// Measures, and returns daemon and agent with the complete backup `bench`.
+/// Measures, and returns daemon and agent with the complete backup `bench`. The programs in `HEADWATER_BENCH_OTHERS`, such as older
+/// releases, take turns with it.
 pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headwater> {
     // The stored oplog begins with the newest entry, which would be a huge document.
     source.mark("filled").await?;
@@ -38,26 +39,28 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
         .run_command(doc! { "fsync": 1 })
         .await?;
     let content = content_of_source(source).await?;
+    let others = std::env::var("HEADWATER_BENCH_OTHERS").unwrap_or_default();
+    let mut others = Vec::from_iter(others.split_terminator(':').map(|program| (program, Vec::new())));
     let mut rounds = Vec::new();
     let (mut headwater, first) = loop {
         let dump = mongodump(env, source).await?;
+        for (program, rounds) in &mut others {
+            let mut other = env.headwater()?;
+            other.run_binary(program.as_ref());
+            rounds.push((sync(&mut other, source).await?.1, dump));
+            remove(other)?;
+        }
         let mut headwater = env.headwater()?;
         let (first, cost) = sync(&mut headwater, source).await?;
         rounds.push((cost, dump));
         if rounds.len() == ROUNDS {
             break (headwater, first);
         }
-        let folder = headwater.folder().to_owned();
-        drop(headwater);
-        std::fs::remove_dir_all(folder)?;
+        remove(headwater)?;
     };
-    for (n, (what, unit, aim)) in FIGURES.into_iter().enumerate() {
-        let own = spread(rounds.iter().map(|(own, _)| own[n]).collect(), unit);
-        let ratio = spread(
-            rounds.iter().map(|(own, dump)| own[n] / dump[n]).collect(),
-            "× mongodump",
-        );
-        row(what, format!("{own} = {ratio}; aim: {aim:.1} ×"));
+    report("", &rounds);
+    for (program, rounds) in others {
+        report(&format!("{program}: "), &rounds);
     }
     memory(&mut headwater, "peak of the sync")?;
     ensure!(
@@ -69,6 +72,24 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
         "equal".to_owned(),
     );
     Ok(headwater)
+}
+
+fn remove(headwater: Headwater) -> Result<()> {
+    let folder = headwater.folder().to_owned();
+    drop(headwater);
+    Ok(std::fs::remove_dir_all(folder)?)
+}
+
+/// Each round has the cost of a sync, and that of a dump.
+fn report(of: &str, rounds: &[(Cost, Cost)]) {
+    for (n, (what, unit, aim)) in FIGURES.into_iter().enumerate() {
+        let own = spread(rounds.iter().map(|(own, _)| own[n]).collect(), unit);
+        let ratio = spread(
+            rounds.iter().map(|(own, dump)| own[n] / dump[n]).collect(),
+            "× mongodump",
+        );
+        row(&format!("{of}{what}"), format!("{own} = {ratio}; aim: {aim:.1} ×"));
+    }
 }
 
 /// The same while the server runs for a quarter of the time only, so that it sets the pace as a remote one does.

@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::io::AsyncReadExt;
 
 use super::generated_agent::GeneratedAgent;
-use super::report::{gb, now, row, spread, timed, until_restorable};
+use super::report::{gb, now, row, spread, timed, ts, until_restorable};
 
 /// The default interval of snapshots.
 const SECONDS: f64 = 6.0 * 3600.0;
@@ -34,7 +34,7 @@ pub async fn measure(scale: f64) -> Result<()> {
     let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_AGENT_DOWN", "1d");
     headwater.start_daemon().await?;
     let seconds = (SECONDS * scale) as u32 / LOOKUPS * LOOKUPS;
-    let (probes, entries) = (
+    let ((probes, of_snapshot), entries) = (
         generate(&headwater, seconds).await?,
         2 * SLICE_ENTRIES as u64 * u64::from(seconds),
     );
@@ -43,8 +43,17 @@ pub async fn measure(scale: f64) -> Result<()> {
         "\n| {entries} entries | {:.2} GB in the store |\n|---|---|",
         gb(usage::stored_bytes(&store))
     );
+    let (groomed, _) = timed(&headwater, "groom run bench").await?;
+    let living = groomed[0]["last"]["living_bytes"]
+        .as_u64()
+        .with_context(|| groomed.to_string())?;
+    row(
+        "blocks of the snapshot; with the window images and the head",
+        format!("{} MB; {} MB", of_snapshot / 1_000_000, living / 1_000_000),
+    );
+    let worst = before_the_widest_gap(&headwater, &probes, seconds).await?;
     row("**store**", "a directory".to_owned());
-    read(&mut headwater, &probes, entries).await?;
+    read(&mut headwater, &probes, entries, worst).await?;
     headwater.daemon()?.kill()?;
     timed(
         &headwater,
@@ -57,16 +66,38 @@ pub async fn measure(scale: f64) -> Result<()> {
     .await?;
     let mut headwater = headwater.with_store(&bucket.uri());
     row("**store**", format!("a bucket {LATENCY:?} away"));
-    read(&mut headwater, &probes, entries).await
+    read(&mut headwater, &probes, entries, worst).await
 }
 
-async fn generate(headwater: &Headwater, seconds: u32) -> Result<Vec<Probe>> {
+/// The point in time with the longest replay: the last second before one of the window images.
+async fn before_the_widest_gap(headwater: &Headwater, probes: &[Probe], length_s: u32) -> Result<Ts> {
+    let (mut at, mut gaps) = (probes.last().context("no oplog")?.0, Vec::new());
+    loop {
+        let (plan, _) = timed(headwater, &format!("restore --at {at} --to-archive unused --dry-run")).await?;
+        let base = ts(&plan["base_at"]).with_context(|| plan.to_string())?;
+        gaps.push((at.seconds() - base.seconds(), at));
+        at = Ts::new(base.seconds() - 1, 1);
+        if gaps.iter().map(|(seconds, _)| seconds + 1).sum::<u32>() >= length_s {
+            break;
+        }
+    }
+    let (seconds, at) = gaps.iter().max().copied().context("no image")?;
+    row(
+        "window images; the longest time between two",
+        format!("{}; {seconds} s", gaps.len() - 1),
+    );
+    Ok(at)
+}
+
+/// Also returns the bytes of the store before the oplog.
+async fn generate(headwater: &Headwater, seconds: u32) -> Result<(Vec<Probe>, u64)> {
     let start = u32::try_from(jiff::Timestamp::now().as_second())? - seconds;
     let mut agent = GeneratedAgent::sync(headwater, start, COLLECTIONS, CUSTOMERS as u64).await?;
     let has_snapshot = |listed: &Value| listed.to_string().contains("\"complete\":true").then_some(());
     headwater
         .until("the first snapshot", &["snapshot", "list", "bench"], has_snapshot)
         .await?;
+    let of_snapshot = usage::stored_bytes(&headwater.node_folder().join("store"));
     let (mut random, mut probes) = (StdRng::seed_from_u64(1), Vec::new());
     // One more slice follows the last probe, so that the recovery image is of no use for that.
     for slice in 1..=2 * seconds + 1 {
@@ -76,10 +107,10 @@ async fn generate(headwater: &Headwater, seconds: u32) -> Result<Vec<Probe>> {
         probes.extend((slice % (2 * seconds / LOOKUPS) == 0).then_some((at, customers[0])));
     }
     tokio::time::sleep(SETTLED).await;
-    Ok(probes)
+    Ok((probes, of_snapshot))
 }
 
-async fn read(headwater: &mut Headwater, probes: &[Probe], entries: u64) -> Result<()> {
+async fn read(headwater: &mut Headwater, probes: &[Probe], entries: u64, worst: Ts) -> Result<()> {
     let (mut lookups, mut first) = (Vec::new(), Ts::ZERO);
     for (at, (collection, id)) in probes {
         headwater.daemon()?.kill()?;
@@ -110,7 +141,7 @@ async fn read(headwater: &mut Headwater, probes: &[Probe], entries: u64) -> Resu
         "changes",
         format!("{:.1?}, with {lines} lines of progress", began.elapsed()),
     );
-    restore(headwater, *last).await?;
+    restore(headwater, worst).await?;
     let peak = usage::memory_kib(headwater.daemon()?.id(), "VmHWM")?;
     row("peak memory of the daemon", format!("{} MiB", peak >> 10));
     Ok(())
@@ -132,7 +163,7 @@ async fn restore(headwater: &Headwater, at: Ts) -> Result<()> {
     let ended = child.wait_with_output().await?;
     ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
     row(
-        "restore to an archive: its first megabyte; its end",
+        "restore of the worst point in time to an archive: its first megabyte; its end",
         format!("{writes:.1?}; {:.1?}", began.elapsed()),
     );
     Ok(())

@@ -51,13 +51,18 @@ pub async fn run(arguments: &[String]) -> Result<()> {
     ] {
         if wanted(part) {
             let env = TestEnvironment::new().await?;
-            initial_sync::measure(&env, &written_source::start(&env, shape, scale).await?).await?;
+            let source = written_source::start(&env, shape, scale).await?;
+            let mut headwater = initial_sync::measure(&env, &source).await?;
+            if shape == Shape::TwoLoaders {
+                data_directory::measure(&env, &source, &mut headwater, None).await?;
+            }
         }
     }
     // These take long, and run only on request.
     for part in only {
         match part.as_str() {
             "aged" => aged::measure(scale).await?,
+            "own" => own_data().await?,
             "distant" => distant::measure(scale).await?,
             "requests" => distant::requests(scale).await?,
             "oplog" => long_oplog::measure(scale).await?,
@@ -68,6 +73,15 @@ pub async fn run(arguments: &[String]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The two headline figures for the database `company` in the data directory of a stopped standalone server.
+async fn own_data() -> Result<()> {
+    let data = std::env::var_os("HEADWATER_BENCH_DBPATH").context("name a data directory in HEADWATER_BENCH_DBPATH")?;
+    let env = TestEnvironment::new().await?;
+    let source = written_source::start_copy(&env, data.as_ref()).await?;
+    let mut headwater = initial_sync::measure(&env, &source).await?;
+    data_directory::measure(&env, &source, &mut headwater, None).await
 }
 
 /// A server with generated data.
@@ -96,7 +110,7 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
         protected(&env, &source).await?
     };
     if wanted("dbpath") {
-        data_directory::measure(&env, &source, &mut headwater).await?;
+        data_directory::measure(&env, &source, &mut headwater, Some(data_directory::RULES)).await?;
     }
     if wanted("snapshots") {
         snapshots(&source, &headwater).await?;

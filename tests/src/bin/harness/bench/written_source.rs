@@ -1,8 +1,9 @@
 //! A genuine server on a data directory that was written for it, which takes a tenth of the time of inserts.
 
 use std::path::Path;
+use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use bson::{RawBsonRef, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_dbpath::stream::{self, Batcher, Directory};
@@ -20,10 +21,25 @@ const DISTINCT_BYTES: usize = 32 << 20;
 
 /// Starts a replica set with the generated data.
 pub async fn start(env: &TestEnvironment, shape: Shape, scale: f64) -> Result<ReplicaSet> {
+    start_on(env, |data| write(data, shape, scale)).await
+}
+
+/// Starts a replica set on a copy of the data directory of a standalone server.
+pub async fn start_copy(env: &TestEnvironment, of: &Path) -> Result<ReplicaSet> {
+    println!("\n| {} | |\n|---|---|", of.display());
+    let copy = |data: &Path| {
+        let status = Command::new("cp").arg("-r").args([of, data]).status()?;
+        ensure!(status.success(), "{} cannot be copied", of.display());
+        Ok(())
+    };
+    start_on(env, copy).await
+}
+
+async fn start_on(env: &TestEnvironment, make: impl FnOnce(&Path) -> Result<()>) -> Result<ReplicaSet> {
     let folder = env.new_folder("source")?;
     std::fs::create_dir_all(folder.join("member-0"))?;
     let data = folder.join("member-0/data");
-    tokio::task::block_in_place(|| write(&data, shape, scale))?;
+    tokio::task::block_in_place(|| make(&data))?;
     ReplicaSet::start(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB), &folder).await
 }
 
