@@ -17,7 +17,7 @@ use rand::{Rng, RngCore};
 use tokio::time::sleep;
 
 use crate::costs::{self, Costs};
-use crate::mongo::set;
+use crate::mongo::{set, workload};
 use crate::names::deployment;
 use crate::oracle::Violation;
 use crate::scenario::Draw;
@@ -133,6 +133,8 @@ pub async fn drill(world: &Rc<World>, days: u32, aim: Aim) -> Result<(), Violati
         }
         let event = events.swap_remove(calendar.rng.gen_range(0..events.len()));
         trace::line(&format!("day {day} begins, with event {event}"));
+        // No server keeps a transaction open for a day. While one is prepared, a head answers no copy and no comparison.
+        workload::finish(&mut set::lock(&world.parts.oracle.sets()[0]));
         time::skip(Duration::from_secs(DAY_S.into()) - 2 * HALF);
         sleep(HALF).await;
         calendar.strike(event).await?;
