@@ -210,7 +210,7 @@ impl Outliner<'_> {
     }
 }
 
-/// Plans a restore, and again if an image expires while it is read.
+/// Plans a restore, and again if an image expires or a member moves to another daemon while it is read.
 pub async fn plan(
     subject: &Subject,
     request: &RestoreRequest,
@@ -219,13 +219,22 @@ pub async fn plan(
     // An invalid request is rejected before anything is waited for.
     selection(request)?;
     cluster::check(subject, request)?;
+    let mut reopened = None;
     for _ in 1..PLANS {
-        match plan_once(subject, request, progress).boxed().await {
-            Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
-            ended => return ended,
+        let subject = reopened.as_ref().unwrap_or(subject);
+        let error = match plan_once(subject, request, progress).boxed().await {
+            Err(error) => error,
+            planned => return planned,
+        };
+        match subject.reopened_if_moved().await? {
+            None if !is_overtaken(&error) => return Err(error),
+            moved => reopened = moved.or(reopened),
         }
+        tracing::debug!(%error.message, "planned again");
     }
-    plan_once(subject, request, progress).boxed().await
+    plan_once(reopened.as_ref().unwrap_or(subject), request, progress)
+        .boxed()
+        .await
 }
 
 async fn plan_once(

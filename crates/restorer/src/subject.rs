@@ -29,6 +29,15 @@ impl Subject {
         }
     }
 
+    /// The same subject without an owner's open stores, if this node has lost one of its replica sets since it opened them.
+    pub(super) async fn reopened_if_moved(&self) -> Result<Option<Subject>, RequestError> {
+        if self.sets().iter().all(|set| set.state().is_ok()) {
+            return Ok(None);
+        }
+        let anchor = ReplicaSetContext::open_to_read(self.anchor().ctx.clone(), self.anchor().id.clone()).await?;
+        Subject::of_restore(&anchor, self.is_cluster()).await.map(Some)
+    }
+
     /// The replica set, or the config servers.
     pub fn anchor(&self) -> &Arc<ReplicaSetContext> {
         match self {
