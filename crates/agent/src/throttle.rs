@@ -65,10 +65,15 @@ pub struct ServerLoad {
     /// The time for one MiB in the slowest of the first answers, in seconds.
     usual: f64,
     first_answers: u32,
+    /// The same for the last answers, the newest first.
+    recent: [f64; RECENT_ANSWERS],
 }
 
 /// How many answers show how fast the server usually is. The slowest counts, because some data may be in its cache.
 const FIRST_ANSWERS: u32 = 8;
+/// The fastest of so many answers counts. A server under load delays all of them, while an agent whose cores are busy with
+/// compression notices single ones late.
+const RECENT_ANSWERS: usize = 4;
 /// The times of smaller answers say more about the network than about the server.
 const LEAST_BYTES: u64 = MIB as u64;
 /// A server that needs less time for one MiB, in seconds, is not under load, however fast it was before.
@@ -90,7 +95,9 @@ impl ServerLoad {
             self.usual = self.usual.max(for_one);
             return Duration::ZERO;
         }
-        let slower = for_one / self.usual.max(FAST);
+        self.recent.rotate_right(1);
+        self.recent[0] = for_one;
+        let slower = self.recent.into_iter().fold(for_one, f64::min) / self.usual.max(FAST);
         took.mul_f64((slower / NORMAL - 1.0).clamp(0.0, LONGEST))
     }
 }
@@ -134,12 +141,17 @@ mod tests {
         for took in [40, 320, 200, 320, 40, 40, 40, 40] {
             assert_eq!(load.pause(ms(took), batch), ms(0));
         }
-        assert_eq!(load.pause(ms(4 * 320), batch), ms(0), "normal variation");
-        assert_eq!(load.pause(ms(8 * 320), batch), ms(8 * 320));
-        assert_eq!(load.pause(ms(12 * 320), batch), ms(2 * 12 * 320));
-        assert_eq!(load.pause(ms(60_000), batch), ms(4 * 60_000), "at most");
+        let mut after_several =
+            |took| [ms(took); RECENT_ANSWERS].map(|took| load.pause(took, batch))[RECENT_ANSWERS - 1];
+        assert_eq!(after_several(4 * 320), ms(0), "normal variation");
+        assert_eq!(after_several(8 * 320), ms(8 * 320));
+        assert_eq!(after_several(12 * 320), ms(2 * 12 * 320));
+        assert_eq!(after_several(60_000), ms(4 * 60_000), "at most");
         assert_eq!(load.pause(ms(60_000), LEAST_BYTES - 1), ms(0), "too small to judge");
         assert_eq!(load.pause(ms(320), batch), ms(0), "the load is over");
+        for took in [9000, 9000, 320, 9000] {
+            assert_eq!(load.pause(ms(took), batch), ms(0), "the agent itself was late");
+        }
 
         let mut load = ServerLoad::default();
         for _ in 0..FIRST_ANSWERS {
