@@ -151,23 +151,37 @@ impl Builder {
         let interleaved = overlapping(runs.to_vec())
             .into_iter()
             .filter(|group| group.len() > INTERLEAVED_OVER);
-        let sample = interleaved.flatten().max_by_key(|root| root.bytes);
-        let (mut cursor, mut keys) = (Cursor::new(self.blocks.clone(), sample.as_ref(), None), Vec::new());
-        while let Position::Subtree { level, entry } = cursor.position() {
-            if level == 0 {
-                keys.push(entry.last.clone());
-                cursor.skip();
-            } else {
-                cursor.open().await?;
-            }
-        }
-        let mut bounds =
-            Vec::from_iter((1..limits::MERGED_RANGES).filter_map(|n| keys.get(n * keys.len() / limits::MERGED_RANGES)));
+        // Runs of random ids each span all keys, while those of a writer that lags overlap only their neighbours. So many are asked.
+        let mut roots = Vec::from_iter(interleaved.flatten());
+        roots.sort_by(|one, other| one.last.cmp(&other.last));
+        let sample = roots.iter().step_by(roots.len().div_ceil(limits::MERGE_FAN_IN).max(1));
+        let mut subtrees = try_join_all(sample.map(|root| self.children(root))).await?.concat();
+        subtrees.sort();
+        let (total, mut before) = (subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>(), 0);
+        let range_at = |bytes: u64| bytes * limits::MERGED_RANGES as u64 / (total + 1);
+        let ends_range = |(_, bytes): &&(Bytes, u64)| {
+            before += bytes;
+            range_at(before - bytes) < range_at(before)
+        };
+        let mut bounds = Vec::from_iter(subtrees.iter().filter(ends_range).map(|(last, _)| last));
         bounds.dedup();
         let bound = |n: usize| bounds.get(n).copied().cloned();
         Ok((0..=bounds.len())
             .map(|n| KeyRange(n.checked_sub(1).and_then(bound), bound(n)))
             .collect())
+    }
+
+    /// The last key and the bytes of each child of a root.
+    async fn children(&self, root: &Root) -> Result<Vec<(Bytes, u64)>, HeadError> {
+        let (mut cursor, mut children) = (Cursor::new(self.blocks.clone(), Some(root), None), Vec::new());
+        if root.level > 0 {
+            cursor.open().await?;
+        }
+        while let Position::Subtree { entry, .. } = cursor.position() {
+            children.push((entry.last.clone(), entry.bytes));
+            cursor.skip();
+        }
+        Ok(children)
     }
 
     /// Like [`Builder::merge`] for a range of keys. The results for all [`Builder::ranges`] are runs that do not overlap.

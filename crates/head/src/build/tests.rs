@@ -285,6 +285,31 @@ fn interleaved_runs_are_merged_in_ranges_of_similar_size() {
 }
 
 #[test]
+fn runs_that_each_overlap_the_next_are_merged_in_ranges_of_similar_size() {
+    // Two loaders take turns, and one lags by two slices.
+    let documents: Vec<_> = (0..60_000).map(|n| document(n + n % 2 * 6000, n as usize)).collect();
+    block_on(async {
+        let (builder, mut runs, mut records) = (Builder::new(memory()), Vec::new(), Vec::new());
+        for slice in slices(&documents, 3000) {
+            runs.push(builder.run(&meta(doc! {}), &[slice]).await.unwrap());
+        }
+        for range in builder.ranges(&runs).await.unwrap() {
+            records.push(
+                builder
+                    .merge_range(runs.clone(), range)
+                    .await
+                    .unwrap()
+                    .root
+                    .unwrap()
+                    .records,
+            );
+        }
+        assert!(records.iter().all(|records| *records < 20_000), "{records:?}");
+        assert_eq!(records.iter().sum::<u64>(), 60_000);
+    });
+}
+
+#[test]
 fn an_early_merge_takes_no_more_runs_than_it_must() {
     let merges = [(64, 0), (65, 0), (200, 0), (74, 2), (100, 90), (70, 69)].map(|(runs, at)| next_merge(runs, at));
     assert_eq!(
