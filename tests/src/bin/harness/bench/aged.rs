@@ -1,4 +1,4 @@
-//! Scattered updates of data that is 50 times the default memtable, until they have changed a quarter of its documents.
+//! Scattered updates of a collection that is 50 times the default memtable, until they have changed a quarter of its documents.
 
 use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
@@ -10,9 +10,8 @@ use serde_json::Value;
 use super::generated_agent::GeneratedAgent;
 use super::report::{gb, now, row, timed, ts, until_status};
 
-/// The generated agent sends each collection in one slice, so it needs many.
-const COLLECTIONS: f64 = 170.0;
-const CUSTOMERS: i64 = 100_000;
+/// 5 GB of BSON.
+const CUSTOMERS: f64 = 17_000_000.0;
 /// One second of updates.
 const SLICE_ENTRIES: usize = 2000;
 
@@ -21,10 +20,10 @@ pub async fn measure(scale: f64) -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_AGENT_DOWN", "1d");
     headwater.start_daemon().await?;
-    let collections = (COLLECTIONS * scale).ceil() as u64;
-    let slices = (collections * CUSTOMERS as u64 / 40).div_ceil(SLICE_ENTRIES as u64) as u32;
+    let count = (CUSTOMERS * scale).ceil() as u64;
+    let slices = (count / 40).div_ceil(SLICE_ENTRIES as u64) as u32;
     let mut second = u32::try_from(jiff::Timestamp::now().as_second())? - 10 * slices;
-    let mut agent = GeneratedAgent::sync(&headwater, second, collections, CUSTOMERS as u64).await?;
+    let mut agent = GeneratedAgent::sync(&headwater, second, 1, count).await?;
     let (snapshot, _) = timed(&headwater, "snapshot take bench").await?;
     let data = until_complete(&headwater, &snapshot).await?["logical_bytes"].as_u64();
     println!("\n| {:.2} GB of BSON | |\n|---|---|", gb(data.context("no size")?));
@@ -32,7 +31,7 @@ pub async fn measure(scale: f64) -> Result<()> {
     for tenth in 1..=10 {
         let (before, mut last) = (written(&headwater).await?, (Ts::ZERO, (0, 0)));
         for _ in 0..slices {
-            let customer = |()| (random.gen_range(0..collections), random.gen_range(0..CUSTOMERS));
+            let customer = |()| (0, random.gen_range(0..count as i64));
             let customers = [(); SLICE_ENTRIES].map(customer);
             second += 1;
             last = (agent.update(&headwater, second, &customers).await?, customers[0]);

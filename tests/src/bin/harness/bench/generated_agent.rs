@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bson::{RawDocumentBuf, rawdoc};
-use headwater_block::leaves::LeafWriter;
+use headwater_block::leaves::{Finished, LeafWriter};
 use headwater_block::slice::LeafSlice;
 use headwater_block::sort::Window;
 use headwater_model::{CollectionUuid, Incarnation, Optime, ReplicaSetId, Ts};
@@ -110,40 +110,51 @@ impl GeneratedAgent {
         .map(drop)
     }
 
-    /// Sends every collection whole in common slices, and returns their number.
+    /// Sends small collections whole in common slices, and returns their number. A large one has slices of its own.
     async fn scan(&self, headwater: &Headwater, collections: u64, customers: u64) -> Result<u32> {
         let (mut random, mut leaves, mut count, mut number) = (StdRng::seed_from_u64(1), Vec::new(), 0, 0);
         for collection in 0..=collections {
-            let mut documents = Vec::new();
-            if collection < collections {
-                (0..customers).try_for_each(|id| corpus::customer(id, &mut random).to_writer(&mut documents))?
+            let finished = if collection == collections {
+                leaves_of(rawdoc! { "_id": "featureCompatibilityVersion", "version": "8.0" }.into_bytes())?
+            } else if customers <= SLICE_DOCUMENTS {
+                leaves_of(generated(0..customers, &mut random)?)?
             } else {
-                documents = rawdoc! { "_id": "featureCompatibilityVersion", "version": "8.0" }.into_bytes()
-            }
-            let (mut window, mut writer) = (Window::default(), LeafWriter::default());
-            window.push(documents.into())?;
-            writer.add(&window.take_all());
-            let finished = writer.finish();
+                for (number, first) in (0..).zip((0..customers).step_by(SLICE_DOCUMENTS as usize)) {
+                    let end = customers.min(first + SLICE_DOCUMENTS);
+                    let finished = leaves_of(generated(first..end, &mut random)?)?;
+                    let header = SyncSliceHeader {
+                        last: end == customers,
+                        ..self.header(uuid(collection), number, finished.documents)
+                    };
+                    let leaves = vec![(uuid(collection), finished.leaves)];
+                    send(headwater, "sync/slice", &LeafSlice { header, leaves }.seal()?).await?;
+                }
+                continue;
+            };
             count += finished.documents;
             leaves.push((uuid(collection), finished.leaves));
             if u64::from(count) >= SLICE_DOCUMENTS || collection == collections {
-                let header = SyncSliceHeader {
-                    replica_set: self.set.clone(),
-                    incarnation: self.incarnation,
-                    collection: SMALL_COLLECTIONS,
-                    part: 0,
-                    plan: "small".to_owned(),
-                    number,
-                    count: std::mem::take(&mut count),
-                    resume: bson::doc! {},
-                    last: false,
-                };
+                let header = self.header(SMALL_COLLECTIONS, number, std::mem::take(&mut count));
                 let leaves = std::mem::take(&mut leaves);
                 send(headwater, "sync/slice", &LeafSlice { header, leaves }.seal()?).await?;
                 number += 1;
             }
         }
         Ok(number)
+    }
+
+    fn header(&self, collection: CollectionUuid, number: u32, count: u32) -> SyncSliceHeader {
+        SyncSliceHeader {
+            replica_set: self.set.clone(),
+            incarnation: self.incarnation,
+            collection,
+            part: 0,
+            plan: "generated".to_owned(),
+            number,
+            count,
+            resume: bson::doc! {},
+            last: false,
+        }
     }
 
     /// Sends a slice of entries in one second, and returns the last position. Each sets `balance` of a customer, given by
@@ -166,6 +177,19 @@ impl GeneratedAgent {
         self.tip = serde_json::from_slice(&send(headwater, "oplog", &frame).await?)?;
         Ok(self.tip.tip.ts)
     }
+}
+
+fn generated(mut ids: std::ops::Range<u64>, random: &mut StdRng) -> Result<Vec<u8>> {
+    let mut documents = Vec::new();
+    ids.try_for_each(|id| corpus::customer(id, random).to_writer(&mut documents))?;
+    Ok(documents)
+}
+
+fn leaves_of(documents: Vec<u8>) -> Result<Finished> {
+    let (mut window, mut writer) = (Window::default(), LeafWriter::default());
+    window.push(documents.into())?;
+    writer.add(&window.take_all());
+    Ok(writer.finish())
 }
 
 fn entry(at: Ts, (collection, id): (u64, i64)) -> RawDocumentBuf {
