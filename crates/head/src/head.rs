@@ -385,8 +385,7 @@ impl Head {
 
     /// The same in ranges of about so many bytes, which can be decoded on any thread.
     pub fn ranges(&self, uuid: CollectionUuid, from: Option<DocumentKey>, bytes: u64) -> Result<Ranges, HeadError> {
-        let scan = self.scan_to_end(uuid, from.clone())?;
-        Ok(scan.divided(self.blocks.clone(), from, bytes))
+        Ok(Ranges::new(&self.blocks, self.known(uuid)?, from, bytes))
     }
 
     /// Counts and hashes a collection.

@@ -131,11 +131,6 @@ impl<M> Merge<M> {
         }
     }
 
-    /// The runs, oldest first.
-    pub(crate) fn into_runs(self) -> Vec<Run<M>> {
-        self.runs
-    }
-
     /// Where the last step failed. All keys before that hole were given, and none in it.
     pub fn hole(&self) -> Option<&Hole> {
         self.hole.as_ref()

@@ -10,12 +10,11 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
 use headwater_store::blocks::Blocks;
 
+use crate::collection::Collection;
 use crate::error::HeadError;
 use crate::merge::Run;
-use crate::scan::{Scan, Scanned};
-use crate::tree::{Cursor, RawLeaf};
-
-type ScanOf = Box<dyn Fn(Vec<Run<Record>>) -> Scan + Send + Sync>;
+use crate::scan::{self, Scan, Scanned, Source};
+use crate::tree::{Cursor, Expected, RawLeaf};
 
 /// The ranges of a collection, in the order of keys. Only a [`Scan`] tells what an error has cost, and goes on behind it.
 pub struct Ranges {
@@ -27,7 +26,7 @@ pub struct Ranges {
     from: Option<Bytes>,
     bytes: u64,
     has_ended: bool,
-    scan_of: ScanOf,
+    source: Source,
 }
 
 /// The documents between two keys. Reading them needs no store.
@@ -41,27 +40,26 @@ pub struct Range {
 
 impl Ranges {
     pub(crate) fn new(
-        blocks: Arc<dyn Blocks>,
-        runs: Vec<Run<Record>>,
+        blocks: &Arc<dyn Blocks>,
+        collection: &Collection,
         from: Option<DocumentKey>,
         bytes: u64,
-        scan_of: ScanOf,
     ) -> Ranges {
         let (mut layers, mut tables) = (Vec::new(), Vec::new());
-        for run in runs {
+        for run in scan::runs(blocks, collection, from.clone(), Expected::All) {
             match run {
                 Run::Tree(cursor) => layers.push((cursor, None)),
                 Run::Memory(records) => tables.push(records),
             }
         }
         Ranges {
-            blocks,
+            blocks: blocks.clone(),
             layers,
             tables,
             from: from.map(|key| key.0),
             bytes,
             has_ended: false,
-            scan_of,
+            source: Source::of(collection),
         }
     }
 
@@ -91,7 +89,7 @@ impl Ranges {
             let count = records.as_slice().partition_point(is_within);
             Run::memory(records.take(count).collect())
         });
-        let scan = (self.scan_of)(layers.chain(tables).collect());
+        let scan = Scan::of_runs(self.source.clone(), layers.chain(tables).collect());
         let last = last.map(DocumentKey);
         (self.from, self.has_ended) = (last.as_ref().map(|last| last.successor().0), last.is_none());
         Ok(Some(Range { scan, last, bytes }))

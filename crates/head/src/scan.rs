@@ -13,7 +13,6 @@ use crate::collection::Collection;
 use crate::error::HeadError;
 use crate::loss::LostRange;
 use crate::merge::{Merge, Run, Step};
-use crate::ranges::Ranges;
 use crate::stack;
 use crate::tree::{self, Cursor, Expected};
 use crate::yield_budget::YieldBudget;
@@ -23,12 +22,28 @@ use crate::yield_budget::YieldBudget;
 /// Holds some leaves of each layer in memory, and keeps the tables alive that existed when it began. Flush before a
 /// long scan, or their memory is not freed until it ends.
 pub struct Scan {
-    collection: CollectionUuid,
+    source: Source,
+    merge: Merge<Record>,
+    pace: YieldBudget,
+}
+
+/// What a scan needs of its collection, apart from the records.
+#[derive(Clone)]
+pub(crate) struct Source {
+    uuid: CollectionUuid,
     namespace: Namespace,
     /// See [`Collection::omitted`].
     has_omissions: bool,
-    merge: Merge<Record>,
-    pace: YieldBudget,
+}
+
+impl Source {
+    pub(crate) fn of(collection: &Collection) -> Source {
+        Source {
+            uuid: collection.uuid(),
+            namespace: collection.namespace().clone(),
+            has_omissions: collection.omitted.is_some(),
+        }
+    }
 }
 
 /// A document of a scan: its key, its BSON, and its place in natural order (0 if the collection is not capped).
@@ -52,26 +67,15 @@ impl Scan {
         from: Option<DocumentKey>,
         expected: Expected,
     ) -> Scan {
-        Scan {
-            collection: collection.uuid(),
-            namespace: collection.namespace().clone(),
-            has_omissions: collection.omitted.is_some(),
-            merge: Merge::new(runs(blocks, collection, from, expected)),
-            pace: YieldBudget::default(),
-        }
+        Scan::of_runs(Source::of(collection), runs(blocks, collection, from, expected))
     }
 
-    /// Divides a scan that has not begun into ranges of about so many bytes.
-    pub(crate) fn divided(self, blocks: Arc<dyn Blocks>, from: Option<DocumentKey>, bytes: u64) -> Ranges {
-        let (collection, namespace, has_omissions) = (self.collection, self.namespace, self.has_omissions);
-        let scan_of = move |runs| Scan {
-            collection,
-            namespace: namespace.clone(),
-            has_omissions,
+    pub(crate) fn of_runs(source: Source, runs: Vec<Run<Record>>) -> Scan {
+        Scan {
+            source,
             merge: Merge::new(runs),
             pace: YieldBudget::default(),
-        };
-        Ranges::new(blocks, self.merge.into_runs(), from, bytes, Box::new(scan_of))
+        }
     }
 
     /// The next documents, about a mebibyte of them; empty at the end. All documents before a lost range are returned before
@@ -125,18 +129,18 @@ impl Scan {
     }
 
     fn named(&self, error: HeadError) -> HeadError {
-        error.at(self.collection, &self.namespace, self.merge.hole())
+        error.at(self.source.uuid, &self.source.namespace, self.merge.hole())
     }
 
     fn document(&self, step: Step<Record>) -> Result<Option<Scanned>, HeadError> {
         let Step::Record { key, oldest, newer } = step else {
             return Ok(None);
         };
-        let record = stack::composed(self.collection, &key, oldest.1, newer);
-        match record.and_then(|record| stack::settled(self.collection, &key, record)) {
+        let record = stack::composed(self.source.uuid, &key, oldest.1, newer);
+        match record.and_then(|record| stack::settled(self.source.uuid, &key, record)) {
             Ok(ResolvedRecord::Document { doc, place }) => Ok(Some((DocumentKey(key), doc, place))),
             Ok(_) => Ok(None),
-            Err(HeadError::Change { .. }) if self.has_omissions => Ok(None),
+            Err(HeadError::Change { .. }) if self.source.has_omissions => Ok(None),
             Err(error) => Err(error),
         }
     }
