@@ -84,15 +84,20 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, U
         return Err(Unreadable::Newer(writer));
     }
     let mut rest = &bytes[HEADER_BYTES..];
-    let value = T::deserialize(&mut rmp_serde::Deserializer::new(&mut rest));
+    let value = value(&mut rest);
     let newer = writer > Version::OWN;
     match value {
         Err(_) if newer => Err(Unreadable::Newer(writer)),
-        Err(error) => Err(broken(error.to_string())),
+        Err(reason) => Err(broken(reason)),
         Ok(_) if !rest.is_empty() => Err(broken(format!("{} bytes are left over", rest.len()))),
         Ok(value) if newer && loses(&value, bytes) => Err(Unreadable::Newer(writer)),
         Ok(value) => Ok(value),
     }
+}
+
+/// Takes a value from the front of MessagePack.
+pub(crate) fn value<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, String> {
+    T::deserialize(&mut rmp_serde::Deserializer::new(rest)).map_err(|error| error.to_string())
 }
 
 /// Whether `bytes` hold more than `value`, which was read from them. Without a field that is unknown here, the value is

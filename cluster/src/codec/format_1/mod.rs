@@ -76,12 +76,6 @@ impl fmt::Display for Misfit {
 
 impl std::error::Error for Misfit {}
 
-impl serde::de::Error for Misfit {
-    fn custom<T: fmt::Display>(message: T) -> Self {
-        Misfit(message.to_string())
-    }
-}
-
 impl serde::ser::Error for Misfit {
     fn custom<T: fmt::Display>(message: T) -> Self {
         Misfit(message.to_string())

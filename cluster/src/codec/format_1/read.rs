@@ -1,240 +1,121 @@
-//! Format 1 → values of today's types, by the names of fields and variants.
+//! Format 1 → MessagePack with the names of fields and variants, from which today's types are read as in format 2.
+//!
+//! A deserializer of its own would save that step, but every stored type would be compiled for it too: 3 MB of the program.
 
-use serde::de::value::BorrowedStrDeserializer;
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
-};
-use serde::forward_to_deserialize_any;
+use rmp::encode::{self, ByteBuf};
+use serde::de::DeserializeOwned;
 
-use super::{Misfit, Named, Shape, config, misfit};
+use super::{Misfit, Shape, config, misfit};
+use crate::codec::format_2;
 
 /// The value of shape `shape` that `bytes` hold, to the last byte.
-pub(crate) fn read<T: DeserializeOwned>(shape: &'static Shape, mut bytes: &[u8]) -> Result<T, Misfit> {
-    let value = T::deserialize(Reader {
-        shape,
-        bytes: &mut bytes,
-    })?;
-    match bytes.len() {
-        0 => Ok(value),
+pub(crate) fn read<T: DeserializeOwned>(shape: &'static Shape, bytes: &[u8]) -> Result<T, Misfit> {
+    let mut reader = Reader {
+        bytes,
+        out: ByteBuf::new(),
+    };
+    reader.value(shape)?;
+    match reader.bytes.len() {
+        0 => format_2::value(&mut reader.out.as_slice()).map_err(misfit),
         left => Err(misfit(format!("{left} bytes are left over"))),
     }
 }
 
-/// Reads one value of one shape from the front of the bytes.
-struct Reader<'a, 'de> {
-    shape: &'static Shape,
-    bytes: &'a mut &'de [u8],
+/// Takes values from the front of the bytes, and appends them to `out`.
+struct Reader<'a> {
+    bytes: &'a [u8],
+    out: ByteBuf,
 }
 
-impl<'de> Reader<'_, 'de> {
+/// Writing to memory cannot fail.
+fn written<T, E>(outcome: Result<T, E>) -> Result<(), Misfit> {
+    outcome.map(drop).map_err(|_| misfit("MessagePack cannot be written"))
+}
+
+impl Reader<'_> {
     fn take<T: bincode::Decode<()>>(&mut self) -> Result<T, Misfit> {
         let (value, read) =
             bincode::decode_from_slice(self.bytes, config()).map_err(|error| misfit(error.to_string()))?;
-        *self.bytes = &self.bytes[read..];
+        self.bytes = &self.bytes[read..];
         Ok(value)
     }
 
     /// A length. Every element takes at least a byte, so that a length above the number of bytes left is refused.
     fn length(&mut self) -> Result<usize, Misfit> {
         let length: u64 = self.take()?;
-        usize::try_from(length)
+        u32::try_from(length)
+            .map(|length| length as usize)
             .ok()
             .filter(|length| *length <= self.bytes.len())
             .ok_or_else(|| misfit(format!("{length} elements in {} bytes", self.bytes.len())))
     }
 
-    fn text(&mut self) -> Result<&'de str, Misfit> {
-        let length = self.length()?;
-        let bytes: &'de [u8] = self.bytes;
-        let (text, rest) = bytes.split_at(length);
-        *self.bytes = rest;
-        std::str::from_utf8(text).map_err(Misfit::custom)
+    fn unsigned<T: bincode::Decode<()> + Into<u64>>(&mut self) -> Result<(), Misfit> {
+        let number = self.take::<T>()?.into();
+        written(encode::write_uint(&mut self.out, number))
     }
 
-    fn next(&mut self, shape: &'static Shape) -> Reader<'_, 'de> {
-        Reader {
-            shape,
-            bytes: self.bytes,
-        }
+    fn signed<T: bincode::Decode<()> + Into<i64>>(&mut self) -> Result<(), Misfit> {
+        let number = self.take::<T>()?.into();
+        written(encode::write_sint(&mut self.out, number))
     }
-}
 
-impl<'de> Deserializer<'de> for Reader<'_, 'de> {
-    type Error = Misfit;
+    fn elements(&mut self, mut shapes: impl ExactSizeIterator<Item = &'static Shape>) -> Result<(), Misfit> {
+        written(encode::write_array_len(&mut self.out, shapes.len() as u32))?;
+        shapes.try_for_each(|shape| self.value(shape))
+    }
 
-    fn deserialize_any<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Misfit> {
-        match self.shape {
-            Shape::Unit => visitor.visit_unit(),
-            Shape::Bool => visitor.visit_bool(self.take()?),
-            Shape::U8 => visitor.visit_u8(self.take()?),
-            Shape::U16 => visitor.visit_u16(self.take()?),
-            Shape::U32 => visitor.visit_u32(self.take()?),
-            Shape::U64 => visitor.visit_u64(self.take()?),
-            Shape::I16 => visitor.visit_i16(self.take()?),
-            Shape::I64 => visitor.visit_i64(self.take()?),
-            Shape::Str | Shape::ReplicaSetId => visitor.visit_borrowed_str(self.text()?),
+    fn named(&mut self, fields: &[(&str, &'static Shape)]) -> Result<(), Misfit> {
+        written(encode::write_map_len(&mut self.out, fields.len() as u32))?;
+        fields.iter().try_for_each(|(name, shape)| {
+            written(encode::write_str(&mut self.out, name))?;
+            self.value(shape).map_err(|error| misfit(format!("{name}: {error}")))
+        })
+    }
+
+    fn value(&mut self, shape: &'static Shape) -> Result<(), Misfit> {
+        match shape {
+            Shape::Unit => written(encode::write_nil(&mut self.out)),
+            Shape::Bool => {
+                let truth = self.take()?;
+                written(encode::write_bool(&mut self.out, truth))
+            }
+            Shape::U8 => self.unsigned::<u8>(),
+            Shape::U16 => self.unsigned::<u16>(),
+            Shape::U32 => self.unsigned::<u32>(),
+            Shape::U64 => self.unsigned::<u64>(),
+            Shape::I16 => self.signed::<i16>(),
+            Shape::I64 => self.signed::<i64>(),
+            Shape::Str | Shape::ReplicaSetId => {
+                let length = self.length()?;
+                let text;
+                (text, self.bytes) = self.bytes.split_at(length);
+                let text = std::str::from_utf8(text).map_err(|error| misfit(error.to_string()))?;
+                written(encode::write_str(&mut self.out, text))
+            }
+            // No shape has an option of something that can itself be nothing.
             Shape::Option(inner) => {
-                if !self.take()? {
-                    visitor.visit_none()
-                } else {
-                    visitor.visit_some(self.next(inner))
-                }
+                let is_some: bool = self.take()?;
+                self.value(if is_some { inner } else { &Shape::Unit })
             }
             Shape::List(element) => {
-                let left = self.length()?;
-                let shapes = std::iter::repeat_n(*element, left);
-                visitor.visit_seq(Elements { shapes, reader: self })
+                let length = self.length()?;
+                self.elements(std::iter::repeat_n(*element, length))
             }
-            Shape::Array(length, element) => {
-                let shapes = std::iter::repeat_n(*element, *length);
-                visitor.visit_seq(Elements { shapes, reader: self })
-            }
-            Shape::Tuple(elements) => {
-                let shapes = elements.iter().copied();
-                visitor.visit_seq(Elements { shapes, reader: self })
-            }
+            Shape::Array(length, element) => self.elements(std::iter::repeat_n(*element, *length)),
+            Shape::Tuple(elements) => self.elements(elements.iter().copied()),
             Shape::Map(key, value) => {
-                let left = self.length()?;
-                visitor.visit_map(Pairs {
-                    key,
-                    value,
-                    left,
-                    reader: self,
-                })
+                let length = self.length()?;
+                written(encode::write_map_len(&mut self.out, length as u32))?;
+                (0..length).try_for_each(|_| self.value(key).and_then(|()| self.value(value)))
             }
-            Shape::Struct(fields) => visitor.visit_map(Fields { fields, reader: self }),
-            Shape::Enum(variants) => visitor.visit_enum(Variant { variants, reader: self }),
+            Shape::Struct(fields) => self.named(fields),
+            Shape::Enum(variants) => {
+                let number: u32 = self.take()?;
+                let variant = variants.get(number as usize);
+                let variant = variant.ok_or_else(|| misfit(format!("there is no variant {number}")))?;
+                self.named(std::slice::from_ref(variant))
+            }
         }
-    }
-
-    /// A field that was always present may have become optional since.
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Misfit> {
-        match self.shape {
-            Shape::Option(_) => self.deserialize_any(visitor),
-            _ => visitor.visit_some(self),
-        }
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Misfit> {
-        visitor.visit_newtype_struct(self)
-    }
-
-    fn is_human_readable(&self) -> bool {
-        false
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct enum identifier ignored_any
-    }
-}
-
-struct Elements<'a, 'de, I> {
-    shapes: I,
-    reader: Reader<'a, 'de>,
-}
-
-impl<'de, I: ExactSizeIterator<Item = &'static Shape>> SeqAccess<'de> for Elements<'_, 'de, I> {
-    type Error = Misfit;
-
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Misfit> {
-        let shape = self.shapes.next();
-        shape.map(|shape| seed.deserialize(self.reader.next(shape))).transpose()
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.shapes.len())
-    }
-}
-
-struct Pairs<'a, 'de> {
-    key: &'static Shape,
-    value: &'static Shape,
-    left: usize,
-    reader: Reader<'a, 'de>,
-}
-
-impl<'de> MapAccess<'de> for Pairs<'_, 'de> {
-    type Error = Misfit;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Misfit> {
-        let Some(left) = self.left.checked_sub(1) else {
-            return Ok(None);
-        };
-        self.left = left;
-        seed.deserialize(self.reader.next(self.key)).map(Some)
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Misfit> {
-        seed.deserialize(self.reader.next(self.value))
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.left)
-    }
-}
-
-struct Fields<'a, 'de> {
-    fields: Named,
-    reader: Reader<'a, 'de>,
-}
-
-impl<'de> MapAccess<'de> for Fields<'_, 'de> {
-    type Error = Misfit;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Misfit> {
-        let name = self.fields.first().map(|(name, _)| BorrowedStrDeserializer::new(name));
-        name.map(|name| seed.deserialize(name)).transpose()
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Misfit> {
-        let ((name, shape), rest) = self.fields.split_first().ok_or_else(|| misfit("no field is left"))?;
-        self.fields = rest;
-        seed.deserialize(self.reader.next(shape))
-            .map_err(|error| misfit(format!("{name}: {error}")))
-    }
-}
-
-struct Variant<'a, 'de> {
-    variants: Named,
-    reader: Reader<'a, 'de>,
-}
-
-impl<'a, 'de> EnumAccess<'de> for Variant<'a, 'de> {
-    type Error = Misfit;
-    type Variant = Reader<'a, 'de>;
-
-    fn variant_seed<V: DeserializeSeed<'de>>(mut self, seed: V) -> Result<(V::Value, Reader<'a, 'de>), Misfit> {
-        let number: u32 = self.reader.take()?;
-        let (name, shape) = self
-            .variants
-            .get(number as usize)
-            .ok_or_else(|| misfit(format!("there is no variant {number}")))?;
-        let variant = seed.deserialize(BorrowedStrDeserializer::<Misfit>::new(name))?;
-        self.reader.shape = shape;
-        Ok((variant, self.reader))
-    }
-}
-
-impl<'de> VariantAccess<'de> for Reader<'_, 'de> {
-    type Error = Misfit;
-
-    fn unit_variant(self) -> Result<(), Misfit> {
-        match self.shape {
-            Shape::Unit => Ok(()),
-            _ => Err(misfit("a variant that held something holds nothing now")),
-        }
-    }
-
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Misfit> {
-        seed.deserialize(self)
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Misfit> {
-        self.deserialize_any(visitor)
-    }
-
-    fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value, Misfit> {
-        self.deserialize_any(visitor)
     }
 }
