@@ -2,11 +2,17 @@
 
 use std::path::Path;
 
+use futures::future::LocalBoxFuture;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 
 /// Runs a command to its end. The remaining tasks are then dropped, which removes their temporary files.
 pub fn on_runtime(work: impl Future<Output = Outcome>) -> Outcome {
+    run(Box::pin(work))
+}
+
+/// It is not generic, so that the runtime is not compiled for each command.
+fn run(work: LocalBoxFuture<'_, Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|e| CommandError::new(Exit::Failed, format!("cannot start threads: {e}")))?;
     // The engine's actors run only inside an actix system.

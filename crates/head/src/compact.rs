@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use headwater_model::{CollectionUuid, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{Record, ResolvedRecord};
@@ -152,34 +153,36 @@ impl CompactionJob {
     }
 
     /// Runs the compaction. After an error the head is unchanged.
-    pub async fn run(self, blocks: Arc<dyn Blocks>) -> Result<CompactionResult, HeadError> {
-        let mut missing = Vec::new();
-        let merged = match self.compacted(&blocks, &mut missing).await {
-            // A lost block must not stop the head. The layers stay until its range was read from the source again.
-            Err(error) if error.is_loss() && self.scope != Scope::Forced => {
-                missing.clear();
-                None
-            }
-            merged => merged?,
-        };
-        let from = match (&merged, self.scope) {
-            (&Some((from, _)), _) | (None, Scope::Tier { from }) => from,
-            (None, _) => 0,
-        };
-        let costly_bytes = match self.scope {
-            Scope::Tier { .. } => None,
-            _ if matches!(merged, Some((0, _))) => Some(0),
-            Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
-            _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
-        };
-        Ok(CompactionResult {
-            collection: self.collection,
-            generation: self.generation,
-            before: self.layers[from..].to_vec(),
-            has_bottom: from == 0,
-            after: merged.map(|(_, after)| after),
-            costly_bytes,
-            missing,
+    pub fn run(self, blocks: Arc<dyn Blocks>) -> BoxFuture<'static, Result<CompactionResult, HeadError>> {
+        Box::pin(async move {
+            let mut missing = Vec::new();
+            let merged = match self.compacted(&blocks, &mut missing).await {
+                // A lost block must not stop the head. The layers stay until its range was read from the source again.
+                Err(error) if error.is_loss() && self.scope != Scope::Forced => {
+                    missing.clear();
+                    None
+                }
+                merged => merged?,
+            };
+            let from = match (&merged, self.scope) {
+                (&Some((from, _)), _) | (None, Scope::Tier { from }) => from,
+                (None, _) => 0,
+            };
+            let costly_bytes = match self.scope {
+                Scope::Tier { .. } => None,
+                _ if matches!(merged, Some((0, _))) => Some(0),
+                Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
+                _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
+            };
+            Ok(CompactionResult {
+                collection: self.collection,
+                generation: self.generation,
+                before: self.layers[from..].to_vec(),
+                has_bottom: from == 0,
+                after: merged.map(|(_, after)| after),
+                costly_bytes,
+                missing,
+            })
         })
     }
 

@@ -1,5 +1,6 @@
 //! Submits commands to the control state, and turns refusals into those of the API.
 
+use futures::future::BoxFuture;
 use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::trash::{Requester, TrashCommand};
 use headwater_cluster::{Command, Control, ControlError, Level, Response, State};
@@ -9,9 +10,11 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use crate::context::NodeContext;
 
 /// Sends a command to the leader. When this returns, the command is durable and applied on this node.
-pub async fn submit(control: &Control, command: Command) -> Result<Response, RequestError> {
-    let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
-    accepted(response)
+pub fn submit(control: &Control, command: Command) -> BoxFuture<'_, Result<Response, RequestError>> {
+    Box::pin(async move {
+        let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
+        accepted(response)
+    })
 }
 
 /// Submits a user's command that may leave an entry in the trash, which then names the user's key.

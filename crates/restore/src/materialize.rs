@@ -13,6 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bson::{Bson, Document};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use headwater_head::{ApplyError, CompactionJob, Count, Head, HeadError, Image, Keep};
 use headwater_host::spawn::Spawn;
 use headwater_model::{BlockId, CollectionUuid, Namespace, NamespaceFilter, Optime, Ts, limits};
@@ -224,7 +225,15 @@ pub struct PointInTime<'a> {
 }
 
 /// Builds the collections at an instant. Data that do not fit into memory are written to `scratch`.
-pub async fn materialize(
+pub fn materialize(
+    repository: Arc<dyn Blocks>,
+    scratch: Arc<dyn Blocks>,
+    instant: PointInTime<'_>,
+) -> BoxFuture<'_, Result<PointInTimeData, MaterializeError>> {
+    Box::pin(materialize_unboxed(repository, scratch, instant))
+}
+
+async fn materialize_unboxed(
     repository: Arc<dyn Blocks>,
     scratch: Arc<dyn Blocks>,
     instant: PointInTime<'_>,

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use headwater_cluster::{ImageRef, ReplicaSet, State};
 use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId};
 use headwater_node::context::NodeContext;
@@ -101,30 +102,33 @@ const COMMANDS_ARRIVE_WITHIN: Duration = Duration::from_secs(60);
 
 impl ReplicaSetContext {
     /// Opens the repository for writing under `epoch`. The store refuses writers with a lower epoch from then on.
-    pub async fn open(ctx: NodeContext, id: ReplicaSetId, epoch: Epoch) -> Result<Arc<ReplicaSetContext>, StoreError> {
-        history::require_writable(&ctx).await?;
-        let state = ctx.control.state();
-        let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
-        let condemned = condemned.unwrap_or_default();
-        let location = Location::of(&state, &id)?;
-        let objects = location.objects_in(&ctx, &ctx.objects, Purpose::Write).await?;
-        let settings = PackSettings {
-            cache_bytes: ctx.tuning.block_cache_bytes,
-            ..PackSettings::default()
-        };
-        let prefix = repository::prefix(&location.id);
-        let fence = match state.replica_sets.get(&id).map(|record| record.phase) {
-            Some(Phase::Complete) => Fence::claim_or_defer(objects.clone(), &prefix, epoch).await?,
-            _ => Fence::claim(objects.clone(), &prefix, epoch).await?,
-        };
-        let repository = Repository::open_fenced(objects, &ctx.host, &location.id, fence, &condemned, settings).await?;
-        let integrity = state.integrity_of(&id);
-        for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
-            if damage.kind.is_of_blocks() {
-                repository.blocks().load_lost_blocks(object).await?;
+    pub fn open(ctx: NodeContext, id: ReplicaSetId, epoch: Epoch) -> BoxFuture<'static, Result<Arc<Self>, StoreError>> {
+        Box::pin(async move {
+            history::require_writable(&ctx).await?;
+            let state = ctx.control.state();
+            let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
+            let condemned = condemned.unwrap_or_default();
+            let location = Location::of(&state, &id)?;
+            let objects = location.objects_in(&ctx, &ctx.objects, Purpose::Write).await?;
+            let settings = PackSettings {
+                cache_bytes: ctx.tuning.block_cache_bytes,
+                ..PackSettings::default()
+            };
+            let prefix = repository::prefix(&location.id);
+            let fence = match state.replica_sets.get(&id).map(|record| record.phase) {
+                Some(Phase::Complete) => Fence::claim_or_defer(objects.clone(), &prefix, epoch).await?,
+                _ => Fence::claim(objects.clone(), &prefix, epoch).await?,
+            };
+            let repository =
+                Repository::open_fenced(objects, &ctx.host, &location.id, fence, &condemned, settings).await?;
+            let integrity = state.integrity_of(&id);
+            for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
+                if damage.kind.is_of_blocks() {
+                    repository.blocks().load_lost_blocks(object).await?;
+                }
             }
-        }
-        Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, Some(epoch))))
+            Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, Some(epoch))))
+        })
     }
 
     /// Opens the repository for reading, as it is now, whichever node owns it.
@@ -241,29 +245,31 @@ impl ReplicaSetContext {
     }
 
     /// The stores of an incarnation; those of the current one are opened once. It fails if the oplog cannot be continued.
-    pub async fn stores(&self, incarnation: Incarnation) -> Result<Stores, StoreError> {
-        let mut cached = self.stores.lock().await;
-        if let Some(stores) = cached.as_ref().filter(|s| s.incarnation == incarnation) {
-            return Ok(stores.clone());
-        }
-        let oplog = self.open_oplog(incarnation).await?;
-        if let Some((_, tip)) = oplog
-            .range()
-            .filter(|_| self.epoch.is_some() && oplog.broken_end().is_some())
-            && let Some(key) = oplog.heal(tip, touched::keys).await?
-        {
-            tracing::error!("damage, repaired: the store had lost {key}; repaired from a second copy");
-        }
-        oplog.require_intact_end()?;
-        let opened = Stores {
-            incarnation,
-            oplog,
-            sync: Arc::new(self.repository.sync(incarnation).await?),
-        };
-        let newer = cached.as_ref().is_none_or(|s| s.incarnation < incarnation);
-        if newer {
-            *cached = Some(opened.clone());
-        }
-        Ok(opened)
+    pub fn stores(&self, incarnation: Incarnation) -> BoxFuture<'_, Result<Stores, StoreError>> {
+        Box::pin(async move {
+            let mut cached = self.stores.lock().await;
+            if let Some(stores) = cached.as_ref().filter(|s| s.incarnation == incarnation) {
+                return Ok(stores.clone());
+            }
+            let oplog = self.open_oplog(incarnation).await?;
+            if let Some((_, tip)) = oplog
+                .range()
+                .filter(|_| self.epoch.is_some() && oplog.broken_end().is_some())
+                && let Some(key) = oplog.heal(tip, touched::keys).await?
+            {
+                tracing::error!("damage, repaired: the store had lost {key}; repaired from a second copy");
+            }
+            oplog.require_intact_end()?;
+            let opened = Stores {
+                incarnation,
+                oplog,
+                sync: Arc::new(self.repository.sync(incarnation).await?),
+            };
+            let newer = cached.as_ref().is_none_or(|s| s.incarnation < incarnation);
+            if newer {
+                *cached = Some(opened.clone());
+            }
+            Ok(opened)
+        })
     }
 }

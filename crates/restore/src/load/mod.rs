@@ -49,6 +49,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use headwater_model::Namespace;
 use tokio::sync::Semaphore;
@@ -187,7 +188,18 @@ pub struct LoadedCollection {
 
 /// Restores `chosen` of `source` into `target`. `cursor` is empty, or the last one that an earlier attempt with exactly the same
 /// plan saved.
-pub async fn load(
+pub fn load<'a>(
+    source: &'a dyn Source,
+    chosen: &'a Chosen,
+    target: &'a Target,
+    settings: &'a Settings,
+    cursor: Cursor,
+    observer: &'a dyn Observer,
+) -> BoxFuture<'a, Result<Loaded, LoadError>> {
+    Box::pin(load_unboxed(source, chosen, target, settings, cursor, observer))
+}
+
+async fn load_unboxed(
     source: &dyn Source,
     chosen: &Chosen,
     target: &Target,

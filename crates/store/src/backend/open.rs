@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use headwater_host::Host;
 use headwater_model::StoreUri;
 
@@ -101,27 +102,33 @@ impl OpenedStores {
 }
 
 /// Opens all stores; fails if one of them does not keep its promises.
-pub async fn open(places: &StoreUris, access: Access, host: &Host) -> Result<OpenedStores, StoreError> {
-    let mut findings = Findings::default();
-    let blocks = open_one(&places.blocks, access, host, &mut findings).await?;
-    let mut stores = vec![(places.blocks.clone(), blocks.clone())];
-    let mut apart = [None, None];
-    for (opened, uri) in apart.iter_mut().zip([&places.oplog, &places.sync]) {
-        if let Some(uri) = uri.as_ref().filter(|uri| **uri != places.blocks) {
-            let objects = open_one(uri, access, host, &mut findings).await?;
-            stores.push((uri.clone(), objects.clone()));
-            *opened = Some(objects);
+pub fn open<'a>(
+    places: &'a StoreUris,
+    access: Access,
+    host: &'a Host,
+) -> BoxFuture<'a, Result<OpenedStores, StoreError>> {
+    Box::pin(async move {
+        let mut findings = Findings::default();
+        let blocks = open_one(&places.blocks, access, host, &mut findings).await?;
+        let mut stores = vec![(places.blocks.clone(), blocks.clone())];
+        let mut apart = [None, None];
+        for (opened, uri) in apart.iter_mut().zip([&places.oplog, &places.sync]) {
+            if let Some(uri) = uri.as_ref().filter(|uri| **uri != places.blocks) {
+                let objects = open_one(uri, access, host, &mut findings).await?;
+                stores.push((uri.clone(), objects.clone()));
+                *opened = Some(objects);
+            }
         }
-    }
-    let objects = match apart {
-        [None, None] => blocks,
-        [oplog, sync] => Arc::new(SplitObjects { blocks, oplog, sync }),
-    };
-    Ok(OpenedStores {
-        objects,
-        stores,
-        backing_sets: findings.backing_sets,
-        without_conditions: findings.without_conditions,
+        let objects = match apart {
+            [None, None] => blocks,
+            [oplog, sync] => Arc::new(SplitObjects { blocks, oplog, sync }),
+        };
+        Ok(OpenedStores {
+            objects,
+            stores,
+            backing_sets: findings.backing_sets,
+            without_conditions: findings.without_conditions,
+        })
     })
 }
 

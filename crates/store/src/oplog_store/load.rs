@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use headwater_model::{Optime, Ts};
 use headwater_protocol::frame::{Frame, FrameKind};
 use headwater_protocol::slices::OplogSliceHeader;
@@ -73,51 +74,53 @@ impl Opened {
 
 impl OplogStore {
     /// Reads what other processes have written since.
-    pub async fn refresh(&self) -> Result<(), StoreError> {
-        let mut before = None;
-        for _ in 0..ATTEMPTS {
-            let is_recent = self.refreshed.lock().is_some_and(|at| at.elapsed() < FLOOR_KNOWN_FOR);
-            let known = self.index().as_ref().map(|index| index.manifest.floor().after);
-            let from = match known.filter(|_| is_recent) {
-                Some(floor) => floor,
-                None => match self.newest_manifest().await? {
-                    Some(number) => self.floor_of(number).await?,
-                    None => return Ok(()),
-                },
-            };
-            let listing = self.listing_without_holes(from).await?;
-            let Some(newest) = listing.newest() else { return Ok(()) };
-            let loaded = self.load(newest, listing.slices).await;
-            if loaded.as_ref().is_ok_and(|index| index.manifest.floor().after < from) {
-                // The store was set back, so the listing lacks slices that count.
-                *self.refreshed.lock() = None;
-                continue;
-            }
-            // A listed object is gone, or the slices do not begin where the manifest says: the manifest may have been
-            // replaced meanwhile. If the next look shows the same, the damage is real.
-            let fault = match &loaded {
-                Ok(index) if index.broken.is_empty() => None,
-                Ok(index) => Some((newest, Ok(index.broken.clone()))),
-                Err(error @ (StoreError::NotFound(_) | StoreError::Damaged { .. })) => {
-                    Some((newest, Err(error.to_string())))
+    pub fn refresh(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let mut before = None;
+            for _ in 0..ATTEMPTS {
+                let is_recent = self.refreshed.lock().is_some_and(|at| at.elapsed() < FLOOR_KNOWN_FOR);
+                let known = self.index().as_ref().map(|index| index.manifest.floor().after);
+                let from = match known.filter(|_| is_recent) {
+                    Some(floor) => floor,
+                    None => match self.newest_manifest().await? {
+                        Some(number) => self.floor_of(number).await?,
+                        None => return Ok(()),
+                    },
+                };
+                let listing = self.listing_without_holes(from).await?;
+                let Some(newest) = listing.newest() else { return Ok(()) };
+                let loaded = self.load(newest, listing.slices).await;
+                if loaded.as_ref().is_ok_and(|index| index.manifest.floor().after < from) {
+                    // The store was set back, so the listing lacks slices that count.
+                    *self.refreshed.lock() = None;
+                    continue;
                 }
-                Err(_) => None,
-            };
-            if fault.is_none() || fault == before {
-                let index = loaded?;
-                match &mut *self.index() {
-                    Some(known) => known.replace(index),
-                    known => *known = Some(index),
+                // A listed object is gone, or the slices do not begin where the manifest says: the manifest may have been
+                // replaced meanwhile. If the next look shows the same, the damage is real.
+                let fault = match &loaded {
+                    Ok(index) if index.broken.is_empty() => None,
+                    Ok(index) => Some((newest, Ok(index.broken.clone()))),
+                    Err(error @ (StoreError::NotFound(_) | StoreError::Damaged { .. })) => {
+                        Some((newest, Err(error.to_string())))
+                    }
+                    Err(_) => None,
+                };
+                if fault.is_none() || fault == before {
+                    let index = loaded?;
+                    match &mut *self.index() {
+                        Some(known) => known.replace(index),
+                        known => *known = Some(index),
+                    }
+                    *self.refreshed.lock() = Some(Instant::now());
+                    return Ok(());
                 }
-                *self.refreshed.lock() = Some(Instant::now());
-                return Ok(());
+                before = fault;
             }
-            before = fault;
-        }
-        Err(StoreError::unavailable(
-            &self.folder,
-            "the oplog's slices are being merged too often; try again",
-        ))
+            Err(StoreError::unavailable(
+                &self.folder,
+                "the oplog's slices are being merged too often; try again",
+            ))
+        })
     }
 
     /// A listing during concurrent appends may show a later slice without an earlier one. A slice is written only once
