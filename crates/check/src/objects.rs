@@ -21,6 +21,7 @@ impl Run {
     pub async fn packs(&mut self) -> Result<(), WorkError> {
         let is_scrub = self.kind == CheckKind::Scrub;
         let store = self.set.repository.blocks().clone();
+        store.load_all_packs().await?;
         let listed = store.packs().await?;
         let all: u64 = listed.iter().map(|pack| pack.size).sum();
         let mut budget = u64::MAX;

@@ -118,6 +118,7 @@ impl Pair {
     /// Reads a share of the packs. Returns the damaged ones, whose blocks are then in other packs as far as either store has them.
     pub async fn scrub(&self, share: &Share, done: &mut Maintained) -> Result<Vec<String>, StoreError> {
         let (store, mut damaged) = (self.copy.blocks(), Vec::new());
+        store.load_all_packs().await?;
         let unreadable = store.damaged_packs();
         let is_due = |pack: &ObjectMeta| share.has(&pack.key) && !unreadable.contains(&pack.key);
         for pack in store.packs().await?.into_iter().filter(is_due) {
@@ -159,7 +160,7 @@ impl Pair {
         done: &mut Maintained,
     ) -> Result<(), HeadError> {
         let store = self.copy.blocks();
-        let Some(mut scan) = store.begin_live_scan() else {
+        let Some(mut scan) = store.begin_live_scan().await? else {
             return Ok(());
         };
         done.counts.images = images.len() as u64;

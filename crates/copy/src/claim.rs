@@ -61,7 +61,7 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
         (None, None) if had_backups => Err(rejected(
             "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
         )),
-        (_, None) if !objects.list_part("rs/", objects::Part::WithoutSlices).await?.is_empty() => Err(rejected(
+        (_, None) if !objects.list_part("rs/", objects::Part::Outline).await?.is_empty() => Err(rejected(
             "the store has backups but no readable catalog: give the copy an empty store",
         )),
         (None, None) => Ok(Claim::Missing),

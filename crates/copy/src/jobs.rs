@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use headwater_cluster::State;
 use headwater_cluster::copies::Reach;
+use headwater_cluster::{Level, State};
 use headwater_head::HeadError;
 use headwater_model::{Epoch, ReplicaSetId};
 use headwater_node::context::NodeContext;
@@ -111,6 +111,9 @@ impl Job {
             let damaged = pair.scrub(&share, &mut done).await?;
             pair.groom(&images, tuning.groom.thresholds, &mut done).await?;
             done.condemned.extend(damaged);
+            if done.damage.is_empty() && self.ctx.control.state().level >= Level::FOURTH {
+                pair.copy.blocks().save_listing(&done.condemned).await?;
+            }
             let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
             let share = reach.damage.map_or(share, |_| Share::all());
             let oplogs = Oplogs::open(&pair.copy, state, newest).await?;

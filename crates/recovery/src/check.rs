@@ -32,7 +32,11 @@ pub async fn check_store(
         // The second listing has the packs into which a running cluster has moved blocks during the first.
         packs.load_new_packs().await?;
         packs.load_new_packs().await?;
-        let known = |id| if packs.contains(id) { Known::Whole } else { Known::Lost };
+        let known = |id| match (packs.contains(id), packs.may_lack_packs()) {
+            (true, _) => Known::Whole,
+            (false, true) => Known::Doubtful,
+            (false, false) => Known::Lost,
+        };
         let mut survey = Survey::new(packs.clone(), known);
         for (incarnation, contents) in &mut there.incarnations {
             for (name, described) in contents.images.iter_mut().filter(|(_, described)| described.is_ok()) {

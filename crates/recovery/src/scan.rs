@@ -5,23 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use headwater_backup::replica_set::blocks::{epoch_of, reference};
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories};
 use headwater_cluster::codec::Version;
+use headwater_cluster::history::EPOCH_GAP;
 use headwater_cluster::{ImageRef, Level};
 use headwater_head::{Image, LostRange};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, WrappedKey};
 use headwater_store::catalog::{self, CatalogName};
-use headwater_store::images::ImageStore;
+use headwater_store::images::{ImageStore, position_of};
+use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::oplog_store::{OplogStore, Walked, slices_from};
 use headwater_store::repository::prefix;
+use headwater_store::saved_listing::Extent;
 use headwater_store::sealed::{Keyring, SealedObjects, record};
-use headwater_store::{markers, ownership, release};
+use headwater_store::{ownership, release};
 use tokio::time::Instant;
 
 use crate::catalog::format::StoredCatalog;
+use crate::plan::plan_recovery;
 
 /// How often to check whether the store changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,9 +113,12 @@ pub async fn scan_store(
         || "rs/".to_owned(),
         |name| format!("rs/{}/", Directories::of(pieces).directory(name)),
     );
-    for object in objects.list_part(&folder, Part::WithoutSlices).await? {
-        record_object(&mut found.sets, &object.key);
-    }
+    let outline = objects.list_part(&folder, Part::Outline).await?;
+    let saved = Vec::from_iter(
+        outline
+            .iter()
+            .filter_map(|object| record_object(&mut found.sets, &object.key)),
+    );
     for piece in pieces {
         if let CatalogEntry::Erasing { directory, .. } = piece {
             found.sets.retain(|set, _| set.deployment() != directory);
@@ -121,16 +129,53 @@ pub async fn scan_store(
         let key = key_of(objects.as_ref(), &found, &name).await?;
         found.keys.extend(key.map(|wrapped| (name, wrapped)));
     }
-    for (set, there) in &mut found.sets {
-        let objects = &objects_of(host, objects, keyring, &found.keys, set).await?;
-        for (incarnation, contents) in &mut there.incarnations {
-            fill(objects, set, *incarnation, contents).await?;
+    for extent in [Extent::Recent, Extent::Whole] {
+        for (set, there) in &mut found.sets {
+            let objects = &objects_of(host, objects, keyring, &found.keys, set).await?;
+            for (incarnation, contents) in &mut there.incarnations {
+                let images = ImageStore::new(objects.clone(), &prefix(set), set, *incarnation, None);
+                if extent == Extent::Recent {
+                    fill(objects, &images, set, *incarnation, contents).await?;
+                }
+                if saved.contains(&(set.clone(), *incarnation)) {
+                    add_listed_images(&images, extent, contents).await?;
+                }
+            }
+            let images = there.incarnations.values().flat_map(|contents| contents.images.keys());
+            let epochs = images.filter_map(|name| epoch_of(name));
+            there.epoch = epochs.fold(there.epoch, Epoch::max);
         }
-        let images = there.incarnations.values().flat_map(|contents| contents.images.keys());
-        let epochs = images.filter_map(|name| epoch_of(name));
-        there.epoch = epochs.fold(there.epoch, Epoch::max);
+        if saved.is_empty() || is_as_catalogued(&found) {
+            break;
+        }
     }
     Ok(found)
+}
+
+/// Whether the images that were found suffice: nothing is lost, and no daemon has worked on without writing catalogs.
+fn is_as_catalogued(found: &StoreContents) -> bool {
+    let Some((_, Ok(catalog))) = found.catalogs.first() else {
+        return false;
+    };
+    let is_known = |there: &FoundReplicaSet| there.epoch.0 <= catalog.last_epoch.0.saturating_add(EPOCH_GAP);
+    found.sets.values().all(is_known) && plan_recovery(found, 0).is_ok_and(|plan| plan.report.losses.is_empty())
+}
+
+/// Adds the images of an incarnation that has a saved listing, since the outline of the store may lack them.
+async fn add_listed_images(
+    images: &ImageStore,
+    extent: Extent,
+    contents: &mut FoundIncarnation,
+) -> Result<(), StoreError> {
+    for name in images.listing(extent).await?.names() {
+        if !contents.images.contains_key(name) {
+            match images.get(name).await {
+                Err(StoreError::NotFound(_)) => {}
+                read => _ = contents.images.insert(name.to_owned(), described(name, read)?),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The objects of a replica set, decrypted if its deployment has one of these keys.
@@ -217,45 +262,42 @@ pub(super) fn separate_damage<T>(read: Result<T, StoreError>) -> Result<Result<T
     }
 }
 
-/// Records what the name of an object shows.
-fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) {
-    let mut parts = key.split('/');
-    let (Some("rs"), Some(deployment), Some(set), Some(kind), Some(name)) =
-        (parts.next(), parts.next(), parts.next(), parts.next(), parts.next())
-    else {
-        return;
-    };
-    let Ok(id) = format!("{deployment}/{set}").parse::<ReplicaSetId>() else {
-        return;
-    };
-    let there = sets.entry(id).or_default();
-    let number = u64::from_str_radix(name, 16).ok();
-    match (kind, number) {
-        ("fence", Some(epoch)) => there.epoch = there.epoch.max(Epoch(epoch)),
-        ("images" | "oplog" | "sync", Some(incarnation)) => {
-            let contents = there.incarnations.entry(Incarnation(incarnation)).or_default();
+/// Records what the name of an object shows. If it is the saved listing of the images of an incarnation, it returns that.
+fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) -> Option<(ReplicaSetId, Incarnation)> {
+    let mut parts = key.strip_prefix("rs/")?.split('/');
+    let (deployment, set, kind, name) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let id: ReplicaSetId = format!("{deployment}/{set}").parse().ok()?;
+    let there = sets.entry(id.clone()).or_default();
+    let number = |name: &str| u64::from_str_radix(name, 16).ok();
+    match kind {
+        "fence" => there.epoch = there.epoch.max(Epoch(number(name)?)),
+        "images" | "oplog" | "sync" => {
+            let contents = there.incarnations.entry(Incarnation(number(name)?)).or_default();
             if let ("images", Some(image)) = (kind, parts.next()) {
                 contents
                     .images
                     .insert(image.to_owned(), Err("it was not read".to_owned()));
             }
         }
+        "listings" => {
+            let incarnation = Incarnation(number(name.strip_prefix("images-")?)?);
+            there.incarnations.entry(incarnation).or_default();
+            return Some((id, incarnation));
+        }
         _ => {}
     }
+    None
 }
 
 async fn fill(
     objects: &Arc<dyn Objects>,
+    images: &ImageStore,
     set: &ReplicaSetId,
     incarnation: Incarnation,
     contents: &mut FoundIncarnation,
 ) -> Result<(), StoreError> {
-    let images = ImageStore::new(objects.clone(), &prefix(set), set, incarnation, None);
     for (name, image) in &mut contents.images {
-        *image = match separate_damage(images.get(name).await)? {
-            Ok(manifest) => described(name, &manifest),
-            Err(fault) => Err(fault),
-        };
+        *image = described(name, images.get(name).await)?;
     }
     let oplog = OplogStore::open(objects.clone(), &prefix(set), set, incarnation).await;
     match separate_damage(oplog)? {
@@ -268,13 +310,14 @@ async fn fill(
     Ok(())
 }
 
-fn described(name: &str, manifest: &[u8]) -> Result<FoundImage, String> {
-    let image = Image::decode(manifest).map_err(|e| e.to_string())?;
-    Ok(FoundImage {
+/// What a manifest says; the inner error says what is wrong with it.
+fn described(name: &str, manifest: Result<Bytes, StoreError>) -> Result<Result<FoundImage, String>, StoreError> {
+    let image = separate_damage(manifest)?.and_then(|manifest| Image::decode(&manifest).map_err(|e| e.to_string()));
+    Ok(image.map(|image| FoundImage {
         image: reference(name.to_owned(), &image),
         consistent_from: image.consistent_from,
         source_version: image.source_version,
-    })
+    }))
 }
 
 /// Watches the store for `patience`, and returns the first object that another process writes meanwhile: then the
@@ -302,20 +345,26 @@ pub async fn detect_running_cluster(
 
 /// The names of the objects that a running cluster writes all the time.
 async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Result<BTreeSet<String>, StoreError> {
-    let mut folders = vec![catalog::FOLDER.to_owned(), markers::FOLDER.to_owned()];
+    let mut keys = BTreeSet::from_iter(catalog::list(objects).await?.into_iter().map(CatalogName::key));
+    let markers = match found.claimed.as_ref().zip(found.catalogs.first()) {
+        Some((cluster, (catalog, _))) => markers::list_from(objects, cluster, catalog.index).await?,
+        None => markers::list(objects).await?,
+    };
+    keys.extend(markers.iter().map(Marker::key));
     let mut listed = Vec::new();
     for (set, there) in &found.sets {
-        folders.push(format!("{}fence/", prefix(set)));
+        listed.extend(objects.list(&format!("{}fence/", prefix(set))).await?);
         if let Some((newest, contents)) = there.incarnations.last_key_value() {
             let [images, sync, oplog] =
                 ["images", "sync", "oplog"].map(|kind| format!("{}{kind}/{:016x}/", prefix(set), newest.0));
-            folders.extend([images, sync]);
+            listed.extend(objects.list(&sync).await?);
+            let last_image = contents.images.keys().filter_map(|name| position_of(name)).max();
+            let start = format!("{images}{:016x}", last_image.map_or(0, |at| at.0));
+            listed.extend(objects.list_part(&images, Part::After(&start)).await?);
             let start = slices_from(&oplog, contents.oplog.map_or(0, |(_, tip)| tip.ts.seconds()));
             listed.extend(objects.list_part(&oplog, Part::After(&start)).await?);
         }
     }
-    for folder in folders {
-        listed.extend(objects.list(&folder).await?);
-    }
-    Ok(listed.into_iter().map(|object| object.key).collect())
+    keys.extend(listed.into_iter().map(|object| object.key));
+    Ok(keys)
 }

@@ -92,7 +92,10 @@ async fn measure(blocks: u64, percent: u64, run: u64, thresholds: (&str, Thresho
     objects.written.store(0, Ordering::Relaxed);
     objects.read.store(0, Ordering::Relaxed);
     let began = tokio::time::Instant::now();
-    let live_bytes = store.begin_live_scan().ok_or("live bytes are already being counted")?;
+    let live_bytes = store
+        .begin_live_scan()
+        .await?
+        .ok_or("live bytes are already being counted")?;
     for (_, id) in (0..).zip(&ids).filter(|(n, _)| lives(*n, percent, run)) {
         live_bytes.mark(*id)?;
     }

@@ -9,12 +9,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{Incarnation, ReplicaSetId};
+use headwater_model::{Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::frame::{self, Frame, FrameKind};
 use serde::{Deserialize, Serialize};
 
 use crate::fence::Fence;
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, put_unless_same};
+use crate::objects::{Objects, Put, StoreError, put_unless_same};
+use crate::saved_listing::{Extent, Listed, SavedListing};
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -27,7 +28,38 @@ pub struct ImageStore {
     objects: Arc<dyn Objects>,
     replica_set: ReplicaSetId,
     folder: String,
+    listing: SavedListing,
     fence: Option<Arc<Fence>>,
+}
+
+/// The images that a listing has found.
+pub struct ImageListing {
+    folder: String,
+    listed: Listed,
+}
+
+impl ImageListing {
+    /// Their names, sorted.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let objects = self.listed.objects.iter();
+        objects.filter_map(|object| object.key.strip_prefix(&self.folder))
+    }
+
+    /// The images before this position come from a [saved listing](crate::saved_listing). `None` if none was used.
+    pub fn saved_before(&self) -> Option<Ts> {
+        position_of(self.listed.saved_before.as_deref()?)
+    }
+
+    /// Leaves out an image that was deleted.
+    pub fn remove(&mut self, name: &str) {
+        let objects = &mut self.listed.objects;
+        objects.retain(|object| object.key.strip_prefix(&self.folder) != Some(name));
+    }
+}
+
+/// The position with which the name of an image begins.
+pub fn position_of(name: &str) -> Option<Ts> {
+    u64::from_str_radix(name.split('-').next()?, 16).ok().map(Ts)
 }
 
 impl ImageStore {
@@ -41,6 +73,7 @@ impl ImageStore {
     ) -> ImageStore {
         let folder = format!("{prefix}images/{:016x}/", incarnation.0);
         ImageStore {
+            listing: SavedListing::new(&objects, prefix, &folder),
             objects,
             replica_set: replica_set.clone(),
             folder,
@@ -113,9 +146,25 @@ impl ImageStore {
     /// Names of all images, sorted. For diagnosis and recovery only; the control state says which images exist for the
     /// cluster.
     pub async fn list(&self) -> Result<Vec<String>, StoreError> {
-        let objects = self.objects.list(&self.folder).await?;
-        let name = |object: ObjectMeta| object.key.strip_prefix(&self.folder).map(str::to_owned);
-        Ok(objects.into_iter().filter_map(name).collect())
+        Ok(self.listing(Extent::Whole).await?.names().map(str::to_owned).collect())
+    }
+
+    /// Like [`ImageStore::list`], and it may use the saved listing.
+    pub async fn listing(&self, extent: Extent) -> Result<ImageListing, StoreError> {
+        Ok(ImageListing {
+            folder: self.folder.clone(),
+            listed: self.listing.list(extent).await?,
+        })
+    }
+
+    /// In a bucket, saves the images of a listing that are before a position. The caller knows that no more are written there.
+    pub async fn save_listing(&self, images: &ImageListing, before: Ts) -> Result<(), StoreError> {
+        if self.listing.is_useful() {
+            self.writable().await?;
+            let before = format!("{:016x}", before.0);
+            self.listing.save(&images.listed.objects, &before).await;
+        }
+        Ok(())
     }
 
     /// Removes an image; it is no error if there is none.

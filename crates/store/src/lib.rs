@@ -35,6 +35,7 @@ pub mod release;
 pub mod repository;
 mod request_error;
 mod revisions;
+pub mod saved_listing;
 pub mod sealed;
 mod slice_error;
 pub mod store_move;

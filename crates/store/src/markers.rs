@@ -37,7 +37,8 @@ pub struct Marker {
 }
 
 impl Marker {
-    fn key(&self) -> String {
+    /// Its key.
+    pub fn key(&self) -> String {
         format!("{FOLDER}{}-{:016x}-{:016x}", self.cluster, self.number, self.token)
     }
 

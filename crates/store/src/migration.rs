@@ -27,7 +27,8 @@ pub struct CopyPlan {
 
 /// Whether an object can change without changing its length. Almost all keys are written only once.
 fn may_change(key: &str) -> bool {
-    revisions::is_of(release::KEY, key) || key.starts_with("keys/") || key.contains("/restores/")
+    let is_replaced = key.contains("/restores/") || key.split('/').nth(3) == Some("listings");
+    revisions::is_of(release::KEY, key) || key.starts_with("keys/") || is_replaced
 }
 
 impl CopyPlan {

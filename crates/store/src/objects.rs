@@ -178,8 +178,9 @@ pub enum Part<'a> {
     All,
     /// Those whose key sorts after this one, which need not exist.
     After(&'a str),
-    /// All but the slices of oplogs, which the store may leave out if the oplog has other objects.
-    WithoutSlices,
+    /// Enough to find every replica set and incarnation. The store may leave out the slices of an oplog that has other objects, and
+    /// a directory that has a [saved listing](crate::saved_listing).
+    Outline,
     /// All, but the store may begin each oplog at a slice before which all were merged and deleted. That misses the rare one that
     /// a paused writer stores under a freed name.
     Live,
@@ -234,6 +235,8 @@ pub trait Objects: Send + Sync + 'static {
             .map(|object| object.size)
             .ok_or_else(|| StoreError::NotFound(key.to_owned()))
     }
+    /// Tells the store a length that was listed earlier, which may save it a request when a part of that object is read.
+    fn note_size(&self, _object: &ObjectMeta) {}
     /// Makes an object durable that this process has only read. In a directory an object can be read before its writer's
     /// fsync has ended, and after it has failed; elsewhere what can be read is durable. An object that is deleted meanwhile
     /// may come back. A wrapper passes the call on.

@@ -79,7 +79,7 @@ pub async fn traces(objects: &dyn Objects) -> Result<ClusterTraces, StoreError> 
             Err(error) => return Err(error),
         }
     }
-    if objects.list_part(REPLICA_SETS, Part::WithoutSlices).await?.is_empty() {
+    if objects.list_part(REPLICA_SETS, Part::Outline).await?.is_empty() {
         Ok(ClusterTraces::None)
     } else {
         Ok(ClusterTraces::Unknown)

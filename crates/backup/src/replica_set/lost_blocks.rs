@@ -24,7 +24,9 @@ pub async fn survey(set: &ReplicaSetContext) -> Result<Survey<impl Fn(BlockId) -
     };
     Ok(Survey::new(blocks(set), move |id| match store.pack_of(&id) {
         Some(pack) if damaged.contains(&pack) => Known::Doubtful,
-        None if !store.contains(id) => unknown,
-        _ => Known::Whole,
+        None if store.contains(id) => Known::Whole,
+        None if store.may_lack_packs() => Known::Doubtful,
+        None => unknown,
+        Some(_) => Known::Whole,
     }))
 }

@@ -133,9 +133,16 @@ impl Drop for LiveBlockScan {
 impl PackStore {
     /// Begins a scan for living blocks: from now on, every block that is put or looked up counts as alive. `None` while
     /// another one runs.
-    pub fn begin_live_scan(self: &Arc<Self>) -> Option<LiveBlockScan> {
+    pub async fn begin_live_scan(self: &Arc<Self>) -> Result<Option<LiveBlockScan>, StoreError> {
+        self.load_all_packs().await?;
         let begun = self.inner.state().begin_live_scan();
-        begun.then(|| LiveBlockScan { store: self.clone() })
+        Ok(begun.then(|| LiveBlockScan { store: self.clone() }))
+    }
+
+    /// The stored bytes of the packs in use. This makes no request.
+    pub fn known_bytes(&self) -> u64 {
+        let packs = self.inner.state().packs_with_sizes();
+        packs.iter().map(|(_, size)| size).sum()
     }
 
     /// The number of packs, and their stored bytes.

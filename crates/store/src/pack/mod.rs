@@ -42,6 +42,7 @@ use crate::block_id::BlockNaming;
 use crate::blocks::{Blocks, Reading};
 use crate::fence::Fence;
 use crate::objects::{Objects, StoreError};
+use crate::saved_listing::{Extent, SavedListing};
 use cache::BlockCache;
 pub use repair::RepairPlan;
 use state::State;
@@ -78,6 +79,7 @@ struct Inner {
     naming: BlockNaming,
     /// `…/blocks/`
     folder: String,
+    listing: SavedListing,
     /// `None` if opened for reading.
     epoch: Option<Epoch>,
     /// Checked before every pack is written.
@@ -111,8 +113,10 @@ pub struct PackStore {
     /// Writes of closed packs. Locked while finished ones are collected or failed ones are retried, so that no pack is
     /// written twice at once.
     in_flight: tokio::sync::Mutex<FuturesUnordered<Task<()>>>,
-    /// Locked while a reader reads indexes, so that several requests do not read the same ones.
+    /// Locked while indexes are read, so that several requests do not read the same ones.
     loading: tokio::sync::Mutex<()>,
+    /// Read-locked while a pack is written whose blocks are not pending, since the state does not know its sequence number.
+    writing_alone: tokio::sync::RwLock<()>,
 }
 
 impl PackStore {
@@ -173,7 +177,7 @@ impl PackStore {
         settings: PackSettings,
     ) -> Result<Arc<PackStore>, StoreError> {
         let store = Self::unread(objects, host, prefix, writer, condemned, settings);
-        open::load(&store.inner).await?;
+        open::load(&store.inner, Extent::Recent).await?;
         Ok(store)
     }
 
@@ -185,10 +189,12 @@ impl PackStore {
         condemned: &BTreeSet<String>,
         settings: PackSettings,
     ) -> Arc<PackStore> {
+        let folder = format!("{prefix}blocks/");
         let inner = Arc::new(Inner {
             naming: objects.naming(),
+            listing: SavedListing::new(&objects, prefix, &folder),
             objects,
-            folder: format!("{prefix}blocks/"),
+            folder,
             epoch,
             fence,
             state: Mutex::new(State::without(condemned)),
@@ -200,6 +206,7 @@ impl PackStore {
             settings,
             in_flight: tokio::sync::Mutex::default(),
             loading: tokio::sync::Mutex::default(),
+            writing_alone: tokio::sync::RwLock::default(),
         })
     }
 
@@ -209,7 +216,53 @@ impl PackStore {
             return Ok(());
         }
         let _one_at_a_time = self.loading.lock().await;
-        open::load(&self.inner).await
+        open::load(&self.inner, Extent::Recent).await
+    }
+
+    /// Whether an unknown block may yet be in the store, since the packs are known from a saved listing. Reading the block finds out.
+    pub fn may_lack_packs(&self) -> bool {
+        self.inner.state().may_lack_packs()
+    }
+
+    /// Loads the packs that the saved listing lacks, if one was used. Whoever takes an unknown block for lost calls this first.
+    pub async fn load_all_packs(&self) -> Result<(), StoreError> {
+        let _one_at_a_time = self.loading.lock().await;
+        if self.may_lack_packs() {
+            open::load(&self.inner, Extent::Whole).await?;
+        }
+        Ok(())
+    }
+
+    /// In a bucket, saves a listing of the packs for the next opening, without those that are about to be deleted.
+    pub async fn save_listing(&self, condemned: &[String]) -> Result<(), StoreError> {
+        let Some(epoch) = self.inner.epoch.filter(|_| self.inner.listing.is_useful()) else {
+            return Ok(());
+        };
+        let before = {
+            let _none_is_written = self.writing_alone.write().await;
+            open::stem(epoch, self.inner.state().first_unwritten_sequence())
+        };
+        let (mut packs, condemned) = (self.packs().await?, BTreeSet::from_iter(condemned));
+        packs.retain(|pack| !condemned.contains(&pack.key) && !self.inner.state().condemned.contains(&pack.key));
+        self.inner.check_fence().await?;
+        self.inner.listing.save(&packs, &before).await;
+        Ok(())
+    }
+
+    /// Reads a block from its pack, which may be one that a user has undeleted.
+    async fn read(&self, id: BlockId) -> Result<Bytes, StoreError> {
+        // Another read may load all packs while this one fails.
+        let mut may_lack_packs = self.may_lack_packs();
+        let mut read = verify::read(&self.inner, id).await;
+        if self.inner.epoch.is_none() && matches!(read, Err(StoreError::NotFound(_))) {
+            read = self.read_moved(id).await;
+            may_lack_packs = true;
+        }
+        if may_lack_packs && matches!(read, Err(StoreError::NotFound(_))) {
+            self.load_all_packs().await?;
+            read = verify::read(&self.inner, id).await;
+        }
+        read
     }
 
     /// Reads a block that is not where a reader's index says: another process wrote it, or a groom moved it.
@@ -232,12 +285,13 @@ impl PackStore {
             objects: self.inner.objects.clone(),
             naming: self.inner.naming.clone(),
             folder: self.inner.folder.clone(),
+            listing: self.inner.listing.clone(),
             epoch: None,
             fence: None,
             state: Mutex::default(),
             cache: Mutex::new(BlockCache::new(0)),
         });
-        open::load(&fresh).await?;
+        open::load(&fresh, Extent::Recent).await?;
         let state = std::mem::take(&mut *fresh.state());
         *self.inner.state() = state;
         Ok(())
@@ -289,6 +343,7 @@ impl PackStore {
             seen.insert(*id) && !(state.contains(id) && state.table.number(id).is_some())
         });
         if !blocks.is_empty() {
+            let _writing = self.writing_alone.read().await;
             write::write_alone(&self.inner, blocks).await?;
         }
         self.inner.check_fence().await
@@ -370,8 +425,7 @@ impl Blocks for PackStore {
         if let Some(raw) = self.inner.cache().get(&id) {
             return Ok(raw);
         }
-        let raw = match verify::read(&self.inner, id).await {
-            Err(StoreError::NotFound(_)) if self.inner.epoch.is_none() => self.read_moved(id).await?,
+        let raw = match self.read(id).await {
             Err(StoreError::Damaged { key, detail }) => match self.read_from_other_pack(id, &key).await? {
                 Some(raw) => raw,
                 None => return Err(StoreError::Damaged { key, detail }),

@@ -1,5 +1,6 @@
 //! Opening a pack store: reads the end of every pack, several at once, and adds the indexes in the order of their keys.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -8,6 +9,7 @@ use headwater_model::Epoch;
 use super::Inner;
 use super::format::{self, Entry, PackIndex};
 use crate::objects::{ObjectMeta, StoreError};
+use crate::saved_listing::Extent;
 
 /// Enough for the index of a pack of 700 blocks, which is more than a usual pack has.
 const END_GUESS: u64 = 32 << 10;
@@ -18,34 +20,57 @@ const LISTINGS: usize = 4;
 
 /// The key of a pack.
 pub fn key(folder: &str, epoch: Epoch, sequence: u64) -> String {
-    format!("{folder}{:016x}-{sequence:08x}.pack", epoch.0)
+    format!("{folder}{}.pack", stem(epoch, sequence))
 }
 
-/// Epoch and sequence number from a key; `None` if it is not that of a pack.
-fn parse(folder: &str, key: &str) -> Option<(Epoch, u64)> {
-    let (epoch, sequence) = key.strip_prefix(folder)?.strip_suffix(".pack")?.split_once('-')?;
+/// What the name of a pack begins with. It sorts before that pack, and after all earlier ones.
+pub fn stem(epoch: Epoch, sequence: u64) -> String {
+    format!("{:016x}-{sequence:08x}", epoch.0)
+}
+
+/// Epoch and sequence number from a [`stem`].
+fn parse(stem: &str) -> Option<(Epoch, u64)> {
+    let (epoch, sequence) = stem.split_once('-')?;
     Some((
         Epoch(u64::from_str_radix(epoch, 16).ok()?),
         u64::from_str_radix(sequence, 16).ok()?,
     ))
 }
 
-/// Lists all packs and adds those not known yet. If a groom deletes one meanwhile, its living blocks are in a pack that only
+/// Lists the packs and adds those not known yet. If a groom deletes one meanwhile, its living blocks are in a pack that only
 /// the next listing has.
-pub async fn load(inner: &Arc<Inner>) -> Result<(), StoreError> {
+pub async fn load(inner: &Arc<Inner>, extent: Extent) -> Result<(), StoreError> {
+    let (mut gone, mut is_whole) = (BTreeSet::new(), true);
     for _ in 0..LISTINGS {
-        if load_listed(inner).await? {
+        let (listed, gone_before) = (inner.listing.list(extent).await?, gone.len());
+        is_whole = listed.saved_before.is_none();
+        if let Some((epoch, sequence)) = listed.saved_before.as_deref().and_then(parse)
+            && Some(epoch) == inner.epoch
+        {
+            inner.state().sequence_taken(sequence);
+        }
+        load_listed(inner, listed.objects, &mut gone).await?;
+        if gone.len() == gone_before {
             break;
         }
     }
+    inner.state().listed(is_whole);
     Ok(())
 }
 
-/// Returns whether every listed pack was still there.
-async fn load_listed(inner: &Arc<Inner>) -> Result<bool, StoreError> {
-    let (mut fresh, mut all_there) = (Vec::new(), true);
-    for pack in inner.objects.list(&inner.folder).await? {
-        let Some((epoch, sequence)) = parse(&inner.folder, &pack.key) else {
+/// Adds the packs that are no longer there to `gone`.
+async fn load_listed(
+    inner: &Arc<Inner>,
+    listed: Vec<ObjectMeta>,
+    gone: &mut BTreeSet<String>,
+) -> Result<(), StoreError> {
+    let mut fresh = Vec::new();
+    for pack in listed {
+        let stem = pack
+            .key
+            .strip_prefix(&inner.folder)
+            .and_then(|name| name.strip_suffix(".pack"));
+        let Some((epoch, sequence)) = stem.and_then(parse) else {
             continue;
         };
         if let Some(ours) = inner.epoch {
@@ -60,7 +85,7 @@ async fn load_listed(inner: &Arc<Inner>) -> Result<bool, StoreError> {
                 inner.state().sequence_taken(sequence);
             }
         }
-        if !inner.state().knows(&pack.key) {
+        if inner.state().is_new(&pack.key) && !gone.contains(&pack.key) {
             fresh.push(pack);
         }
     }
@@ -68,14 +93,14 @@ async fn load_listed(inner: &Arc<Inner>) -> Result<bool, StoreError> {
         .map(|pack| read_index(inner, pack))
         .buffered(READS_AT_ONCE);
     while let Some((key, entries)) = ends.try_next().await? {
-        all_there &= entries.as_ref().is_none_or(|entries| !entries.is_empty());
         let mut state = inner.state();
         match entries {
+            Some(entries) if entries.is_empty() => _ = gone.insert(key),
             Some(entries) => state.load(key, &entries),
             None => _ = state.damaged.insert(key),
         }
     }
-    Ok(all_there)
+    Ok(())
 }
 
 /// The index of a pack; `None` if it is damaged. One damaged pack must not prevent the others from being read.

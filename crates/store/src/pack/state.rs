@@ -41,6 +41,9 @@ pub struct State {
     pub damaged: BTreeSet<String>,
     /// Packs that a former owner condemned and may delete at any moment: their blocks count as absent.
     pub(super) condemned: BTreeSet<String>,
+    /// `Some` while the packs are known from a saved listing, which may lack some. It has the packs that this process has deleted
+    /// since: a later listing may still show one, and must not bring its blocks back.
+    deleted_since_saved: Option<BTreeSet<String>>,
     pub(super) pending: HashMap<BlockId, Bytes>,
     open: Vec<BlockId>,
     open_bytes: usize,
@@ -117,6 +120,25 @@ impl State {
         self.damaged.remove(key);
         self.superseded.remove(key);
         self.condemned.remove(key);
+        if let Some(deleted) = &mut self.deleted_since_saved {
+            deleted.insert(key.to_owned());
+        }
+    }
+
+    /// Records that the packs of a listing are loaded, and whether that was one of the whole directory.
+    pub(super) fn listed(&mut self, is_whole: bool) {
+        self.deleted_since_saved = (!is_whole).then(BTreeSet::new);
+    }
+
+    /// Whether the store may have packs that no listing has shown.
+    pub(super) fn may_lack_packs(&self) -> bool {
+        self.deleted_since_saved.is_some()
+    }
+
+    /// Whether a listed pack is to be loaded.
+    pub(super) fn is_new(&self, key: &str) -> bool {
+        let deleted = self.deleted_since_saved.as_ref();
+        !self.knows(key) && deleted.is_none_or(|deleted| !deleted.contains(key))
     }
 
     /// The number of a known pack.
@@ -168,6 +190,12 @@ impl State {
     /// Sequence numbers up to this one are in use.
     pub fn sequence_taken(&mut self, sequence: u64) {
         self.next_sequence = self.next_sequence.max(sequence + 1);
+    }
+
+    /// The lowest sequence number that a closed or a later pack can get.
+    pub(super) fn first_unwritten_sequence(&self) -> u64 {
+        let closed = self.closed.values().map(|closed| closed.sequence);
+        closed.fold(self.next_sequence, u64::min)
     }
 
     /// Packs that are closed but not durable, oldest first.
@@ -241,12 +269,7 @@ impl State {
         }
         let pack = self.packs.len() as u32;
         self.packs.push(key);
-        // A pack that was groomed while the store was opened has no entries; no check may miss it.
-        self.sizes.push(if entries.is_empty() {
-            0
-        } else {
-            super::format::pack_len(entries)
-        });
+        self.sizes.push(super::format::pack_len(entries));
         for entry in entries {
             let location = Location {
                 pack,
@@ -302,7 +325,7 @@ impl State {
     /// Known packs with their lengths.
     pub(super) fn packs_with_sizes(&self) -> Vec<(String, u64)> {
         let all = self.packs.iter().zip(&self.sizes);
-        all.filter(|(key, size)| **size > 0 && self.known.contains(*key))
+        all.filter(|(key, _)| self.known.contains(*key))
             .map(|(key, size)| (key.clone(), *size))
             .collect()
     }

@@ -20,7 +20,7 @@ impl PackStore {
             for &id in ids {
                 let read = match ahead.next().flatten() {
                     Some(raw) => Ok(raw),
-                    None if source.contains(id) => source.get(id).await,
+                    None if source.contains(id) || source.may_lack_packs() => source.get(id).await,
                     // `get` would list all packs again for each such block.
                     None => Err(StoreError::NotFound(id.to_string())),
                 };

@@ -50,6 +50,7 @@ impl PackVerdict {
 impl PackStore {
     /// Access to the stored blocks, by a listing made now.
     pub async fn read_stored(self: &Arc<Self>) -> Result<Unsound, StoreError> {
+        self.load_all_packs().await?;
         // Collect the known packs before listing: a pack that is written in between is then not reported.
         let known = self.inner.state().packs_with_sizes();
         let listed: BTreeMap<String, u64> = self.packs().await?.into_iter().map(|p| (p.key, p.size)).collect();

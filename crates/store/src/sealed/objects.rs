@@ -163,6 +163,10 @@ impl Objects for SealedObjects {
         Ok(format::plain_len(self.length(key).await?).unwrap_or(0))
     }
 
+    fn note_size(&self, object: &ObjectMeta) {
+        self.remember(&object.key, format::sealed_len(object.size));
+    }
+
     async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
         self.objects.make_durable(key).await
     }

@@ -329,7 +329,7 @@ async fn the_next_owner_of_a_repaired_pack_keeps_the_intact_copies() {
     drop(former);
     let next = open(&objects, 3).await;
     next.blocks().load_lost_blocks(&pack).await.unwrap();
-    let live_bytes = next.blocks().begin_live_scan().unwrap();
+    let live_bytes = next.blocks().begin_live_scan().await.unwrap().unwrap();
     for id in wanted.blocks.keys() {
         live_bytes.mark(*id).unwrap();
     }
@@ -356,7 +356,7 @@ async fn a_pack_that_a_groom_could_not_empty_is_repaired_from_its_memory() {
         blocks.get(id).await.unwrap();
     }
     damage(&objects, &pack, 230).await;
-    let live_bytes = blocks.begin_live_scan().unwrap();
+    let live_bytes = blocks.begin_live_scan().await.unwrap().unwrap();
     for id in wanted.blocks.keys() {
         live_bytes.mark(*id).unwrap();
     }
@@ -398,7 +398,7 @@ async fn a_new_owner_does_not_trust_a_repaired_pack_that_a_former_one_may_still_
     let next = Repository::open_fenced(store, &host, &replica_set(), fence, &condemned, PackSettings::default())
         .await
         .unwrap();
-    let live_bytes = next.blocks().begin_live_scan().unwrap();
+    let live_bytes = next.blocks().begin_live_scan().await.unwrap().unwrap();
     for id in wanted.blocks.keys() {
         live_bytes.mark(*id).unwrap();
     }

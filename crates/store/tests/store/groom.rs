@@ -60,7 +60,7 @@ fn stored_bytes(objects: &MemoryObjects) -> u64 {
 
 /// A complete groom in which every third block is alive.
 async fn groom_to_a_third(store: &Arc<PackStore>, ids: &[BlockId]) -> Result<(), StoreError> {
-    let live_bytes = store.begin_live_scan().unwrap();
+    let live_bytes = store.begin_live_scan().await.unwrap().unwrap();
     for id in ids.iter().step_by(3) {
         live_bytes.mark(*id)?;
     }
@@ -100,8 +100,8 @@ async fn dead_blocks_are_removed_and_live_blocks_stay() {
 async fn blocks_put_or_read_while_live_bytes_are_counted_stay() {
     let objects = MemoryObjects::new();
     let (store, ids) = filled(&objects, 60).await;
-    let live_bytes = store.begin_live_scan().unwrap();
-    assert!(store.begin_live_scan().is_none(), "one at a time");
+    let live_bytes = store.begin_live_scan().await.unwrap().unwrap();
+    assert!(store.begin_live_scan().await.unwrap().is_none(), "one at a time");
     store.put(block(7)).await.unwrap();
     assert!(store.contains(ids[8]));
     let fresh = store.put(block(1000)).await.unwrap();
@@ -127,7 +127,7 @@ async fn blocks_put_or_read_while_live_bytes_are_counted_stay() {
 async fn a_block_that_is_not_known_ends_the_groom() {
     let objects = MemoryObjects::new();
     let (store, _) = filled(&objects, 5).await;
-    let live_bytes = store.begin_live_scan().unwrap();
+    let live_bytes = store.begin_live_scan().await.unwrap().unwrap();
     assert!(matches!(
         live_bytes.mark(BlockId([9; 32])),
         Err(StoreError::NotFound(_))
@@ -138,7 +138,7 @@ async fn a_block_that_is_not_known_ends_the_groom() {
 async fn a_pack_with_living_blocks_is_never_removed() {
     let objects = MemoryObjects::new();
     let (store, ids) = filled(&objects, 20).await;
-    let live_bytes = store.begin_live_scan().unwrap();
+    let live_bytes = store.begin_live_scan().await.unwrap().unwrap();
     for id in &ids {
         live_bytes.mark(*id).unwrap();
     }
@@ -199,7 +199,7 @@ async fn a_groom_that_failed_is_done_again_by_the_same_process_and_everything_li
 async fn a_new_owner_does_not_trust_a_pack_that_a_former_one_may_still_delete() {
     let objects = MemoryObjects::new();
     let (store, ids) = filled(&objects, 30).await;
-    let live_bytes = store.begin_live_scan().unwrap();
+    let live_bytes = store.begin_live_scan().await.unwrap().unwrap();
     for id in ids.iter().step_by(3) {
         live_bytes.mark(*id).unwrap();
     }

@@ -9,6 +9,7 @@ use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_store::backend::bucket::S3Bucket;
 use headwater_store::backend::open::{Access, StoreUris, open};
+use headwater_store::json_record;
 use headwater_store::objects::StoreError;
 use headwater_tests::s3::elements;
 use headwater_tests::{Headwater, S3, TestEnvironment, until};
@@ -183,6 +184,51 @@ async fn the_past_needs_versioning_and_is_listed_without_the_slices_that_were_me
         "the first page has 500 slices and 20 are needed, but {keys} were listed"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listings_are_saved_and_what_they_lack_is_found_all_the_same() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let (source, service) = tokio::try_join!(shop::source(&env), S3::start_versioned())?;
+    let store = with_policy(&env, &service, "Daemons").await?;
+    let mut headwater = env.headwater()?.with_store(&store);
+    protect(&mut headwater, &source, &[]).await?;
+    let (at, wanted) = (change(&headwater, &source).await?, held(&source).await?);
+    change(&headwater, &source).await?;
+    ask(&headwater, "snapshot take default --wait").await?;
+    let objects = &opened(&store).await?;
+    let stored = objects.list("rs/").await?;
+    let image = stored.iter().find_map(|object| object.key.split_once("/images/"));
+    let (set, incarnation) = image.map(|(set, rest)| (set, &rest[..16])).context("no image")?;
+    let [images, blocks] = [&format!("images-{incarnation}"), "blocks"].map(|name| format!("{set}/listings/{name}"));
+    // The listing is saved once an image is deleted.
+    let unused = format!("{set}/images/{incarnation}/{:016x}-1-1", 1);
+    objects.put(&unused, "unused".into()).await?;
+    ask(&headwater, "groom run default").await?;
+    until("the listing to be saved", || async {
+        Ok(objects.get(&images).await.ok())
+    })
+    .await?;
+    headwater.daemon()?.kill()?;
+    let from_store = ["--store", &store, "--at", &at];
+    is_restored(&env, &headwater, &from_store, &wanted).await?;
+
+    // As if a user had undeleted every pack and image since.
+    let nothing = json_record::seal("listing", &serde_json::json!({ "before": "f", "objects": [] }))?;
+    for key in [&images, &blocks] {
+        objects.put(key, nothing.clone()).await?;
+    }
+    is_restored(&env, &headwater, &from_store, &wanted).await?;
+    let dir = env.new_folder("recovered")?;
+    let recover = format!(
+        "cluster recover --store {store} --dir {} --dry-run --force",
+        dir.display()
+    );
+    let report = ask(&headwater, &recover).await?;
+    ensure!(report["losses"] == serde_json::json!([]), "{report}");
+    headwater.start_daemon().await?;
+    is_restored(&env, &headwater, &["--at", &at], &wanted).await?;
+    ask(&headwater, "verify data default").await.map(drop)
 }
 
 /// Gives the bucket a default retention, and starts the daemon again so that it sees that at once.

@@ -7,16 +7,18 @@
 //!
 //! A control state that was set back does not name the later snapshots either, so the history is checked after the listing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::history::{DisagreementKind, StoreName};
-use headwater_cluster::{ReplicaSet, State, retention};
-use headwater_model::{Incarnation, Phase, ReplicaSetId};
+use headwater_cluster::{Level, ReplicaSet, State, retention};
+use headwater_model::{Incarnation, Phase, ReplicaSetId, Ts};
 use headwater_node::history;
 use headwater_node::work::WorkError;
+use headwater_store::images::{ImageListing, position_of};
 use headwater_store::objects::{StoreError, unless_immutable};
+use headwater_store::saved_listing::Extent;
 
 use super::report_removed;
 use crate::replica_set::ReplicaSetContext;
@@ -24,6 +26,11 @@ use crate::replica_set::blocks::epoch_of;
 
 /// An image, by its incarnation and name.
 pub type ImageName = (Incarnation, String);
+/// The images of each incarnation.
+pub type Listings = BTreeMap<Incarnation, ImageListing>;
+
+/// A listing then passes the markers of 60 recovery images, which takes two milliseconds.
+const SAVE_EVERY_SECONDS: u32 = 3600;
 
 /// The images that may be removed: listed, not known to the control state, and not about to be published. An image that
 /// a former owner wrote is never about to be published, since a command with its epoch is refused.
@@ -49,25 +56,73 @@ pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
         .collect()
 }
 
-/// The stored images that this owner may remove. Images with a later epoch belong to a successor, even if this process
-/// has not heard of it yet.
-pub async fn listed(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, WorkError> {
+/// The stored images of each incarnation.
+pub async fn listings(set: &ReplicaSetContext, extent: Extent) -> Result<Listings, WorkError> {
     let (state, record) = set.record()?;
-    let mut listed = BTreeSet::new();
+    let mut listings = Listings::new();
     for incarnation in (1..=record.incarnation.0).map(Incarnation) {
         if set.without_images.lock().contains(&incarnation) {
             continue;
         }
-        let names = set.repository.images(incarnation).list().await?;
-        if names.is_empty() && retention::is_long_expired(&state, &set.id, incarnation) {
+        let listing = set.repository.images(incarnation).listing(extent).await?;
+        if listing.names().next().is_none() && retention::is_long_expired(&state, &set.id, incarnation) {
             set.without_images.lock().insert(incarnation);
         }
-        let ours = names
-            .into_iter()
-            .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= record.epoch));
-        listed.extend(ours.map(|name| (incarnation, name)));
+        listings.insert(incarnation, listing);
     }
-    Ok(listed)
+    Ok(listings)
+}
+
+/// The listed images that this owner may remove. Images with a later epoch belong to a successor, even if this process
+/// has not heard of it yet.
+pub fn ours(set: &ReplicaSetContext, listings: &Listings) -> Result<BTreeSet<ImageName>, WorkError> {
+    let (own, mut ours) = (set.record()?.1.epoch, BTreeSet::new());
+    for (incarnation, listing) in listings {
+        let names = listing
+            .names()
+            .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= own));
+        ours.extend(names.map(|name| (*incarnation, name.to_owned())));
+    }
+    Ok(ours)
+}
+
+/// Whether a listing is saved again after the deletion of images from `first_deleted` on: it would name one of them, or it ends
+/// so long before `settled` that later listings pass many markers.
+fn should_save(saved_before: Option<Ts>, first_deleted: Ts, settled: Ts) -> bool {
+    saved_before.is_none_or(|before| {
+        first_deleted < before || settled.seconds().saturating_sub(before.seconds()) >= SAVE_EVERY_SECONDS
+    })
+}
+
+/// Saves the listings of the incarnations in which images were deleted. `record` must be older than the listings.
+async fn save(
+    set: &ReplicaSetContext,
+    record: &ReplicaSet,
+    listings: Listings,
+    deleted: &[ImageName],
+) -> Result<(), WorkError> {
+    for (incarnation, mut listing) in listings {
+        let own = || {
+            deleted
+                .iter()
+                .filter(|(of, _)| *of == incarnation)
+                .map(|(_, name)| name)
+        };
+        own().for_each(|name| listing.remove(name));
+        // No head goes back before its recovery image.
+        let settled = if incarnation == record.incarnation {
+            record.recovery_image.as_ref().map(|image| image.at.ts)
+        } else {
+            Some(listing.names().filter_map(position_of).max().unwrap_or(Ts::ZERO))
+        };
+        if let Some((first, settled)) = own().find_map(|name| position_of(name)).zip(settled)
+            && should_save(listing.saved_before(), first, settled)
+        {
+            let images = set.repository.images(incarnation);
+            images.save_listing(&listing, settled).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether an image was written after a disagreement with the store began, so that it is no snapshot of the other history.
@@ -78,14 +133,20 @@ fn is_of_own_history(state: &State, name: &str) -> bool {
 }
 
 /// Removes unreferenced images and slices. `emptied` lists the ended incarnations whose sync slices are known to be gone.
-pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarnation>) -> Result<(), WorkError> {
-    {
+pub async fn remove(
+    set: &Arc<ReplicaSetContext>,
+    emptied: &mut BTreeSet<Incarnation>,
+    extent: Extent,
+) -> Result<(), WorkError> {
+    let ((state, record), mut deleted) = (set.record()?, Vec::new());
+    let listings = {
         // No image is between its writing and its publishing while this lock is held, so an image is either known by
         // now or not needed.
         let _gate = set.images.write().await;
         // The order matters: list first, then read the control state. Otherwise an image that is published in between
         // would look unreferenced.
-        let listed = listed(set).await?;
+        let listings = listings(set, extent).await?;
+        let listed = ours(set, &listings)?;
         let on_their_way = set.recent_images();
         let left_over = || -> Result<Vec<ImageName>, WorkError> {
             let state = set.state()?;
@@ -101,8 +162,13 @@ pub async fn remove(set: &Arc<ReplicaSetContext>, emptied: &mut BTreeSet<Incarna
                 if unless_immutable(set.repository.images(incarnation).delete(&name).await)?.is_none() {
                     break;
                 }
+                deleted.push((incarnation, name));
             }
         }
+        listings
+    };
+    if state.level >= Level::FOURTH {
+        save(set, &record, listings, &deleted).await?;
     }
     let (_, record) = set.record()?;
     for incarnation in (1..record.incarnation.0).map(Incarnation) {
@@ -139,6 +205,15 @@ mod tests {
 
     fn set(positions: &[u64]) -> BTreeSet<ImageName> {
         positions.iter().map(|at| (Incarnation(1), at.to_string())).collect()
+    }
+
+    #[test]
+    fn a_listing_is_saved_when_it_names_a_deleted_image_or_is_an_hour_old() {
+        let at = |seconds| Ts::new(seconds, 1);
+        assert!(should_save(None, at(10), at(70)));
+        assert!(should_save(Some(at(70)), at(10), at(130)));
+        assert!(!should_save(Some(at(70)), at(70), at(3669)));
+        assert!(should_save(Some(at(70)), at(3610), at(3670)));
     }
 
     #[test]

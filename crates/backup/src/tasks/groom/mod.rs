@@ -19,11 +19,15 @@ use headwater_node::history;
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_store::pack::groom::Thresholds;
+use headwater_store::saved_listing::Extent;
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::HeadOwner;
 use when::{Decision, GroomInputs};
+
+/// Until then, images that a saved listing lacks only take space, and retention rules count in days.
+const WHOLE_LISTING_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// The actor that removes what nothing of a replica set refers to.
 pub struct GroomActor {
@@ -34,6 +38,8 @@ pub struct GroomActor {
     emptied: BTreeSet<Incarnation>,
     /// When condemned packs are deleted next. They rest after the store has rejected a deletion.
     next_removal: Instant,
+    /// When all images are listed next. That finds those which a former owner stored late, or which a user has undeleted.
+    next_whole_listing: Instant,
 }
 
 impl GroomActor {
@@ -46,6 +52,7 @@ impl GroomActor {
             next,
             emptied: BTreeSet::new(),
             next_removal: Instant::now(),
+            next_whole_listing: Instant::now(),
         }
     }
 
@@ -65,16 +72,15 @@ impl GroomActor {
         Ok(())
     }
 
-    async fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Result<Decision, WorkError> {
+    fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Decision {
         if record.phase != Phase::Complete {
             let why = format!(
                 "packs are groomed once the initial sync is complete; it is {}",
                 record.phase.text()
             );
-            return Ok(Decision::Wait { why });
+            return Decision::Wait { why };
         }
-        let (_, packs_bytes) = self.set.repository.blocks().stored_size().await?;
-        Ok(when::decide(
+        when::decide(
             &self.set.ctx.tuning.groom,
             &GroomInputs {
                 asked: asked.is_some(),
@@ -82,11 +88,11 @@ impl GroomActor {
                     .grooms
                     .get(&self.set.id)
                     .and_then(|grooming| grooming.last.as_ref()),
-                packs_bytes,
+                packs_bytes: self.set.repository.blocks().known_bytes(),
                 is_full: self.set.ctx.store_health.is_full(),
                 now_ms: self.set.ctx.now_ms(),
             },
-        ))
+        )
     }
 
     async fn run(&self, why: String, asked: Option<Asked>, record: &ReplicaSet) -> Result<(), WorkError> {
@@ -158,15 +164,20 @@ impl Work for GroomActor {
             return Ok(NextStep::After(self.next - now));
         }
         self.remove_condemned(&state, &record).await?;
-        leftovers::remove(&self.set, &mut self.emptied).await?;
+        if asked.is_some() || self.next_whole_listing <= now {
+            leftovers::remove(&self.set, &mut self.emptied, Extent::Whole).await?;
+            self.next_whole_listing = now + WHOLE_LISTING_EVERY;
+        } else {
+            leftovers::remove(&self.set, &mut self.emptied, Extent::Recent).await?;
+        }
         self.next = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
-        match self.decide(&state, &record, asked).await? {
+        match self.decide(&state, &record, asked) {
             Decision::Wait { why } => self.set.live_status.set_groom_decision(why),
             Decision::Run { why } => {
                 self.set.live_status.set_groom_decision(format!("running now: {why}"));
                 self.run(why, asked, &record).await?;
                 let (state, record) = self.set.record()?;
-                if let Decision::Wait { why } = self.decide(&state, &record, None).await? {
+                if let Decision::Wait { why } = self.decide(&state, &record, None) {
                     self.set.live_status.set_groom_decision(why);
                 }
             }

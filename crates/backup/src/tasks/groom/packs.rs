@@ -12,14 +12,13 @@
 //! In a full store the head cannot write that image, and fails. The groom then takes its place too, and begins with the packs that
 //! have no live block, which needs no write.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
-use headwater_cluster::{Command, GroomReport, ReplicaSet};
+use headwater_cluster::{Command, GroomReport, Level, ReplicaSet};
 use headwater_head::Image;
 use headwater_head::live_blocks::visit;
 use headwater_model::{Phase, Ts, limits};
@@ -27,9 +26,10 @@ use headwater_node::history::require_agreement;
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
+use headwater_store::saved_listing::Extent;
 use tokio::sync::OwnedMutexGuard;
 
-use super::leftovers::{known, listed};
+use super::leftovers::{known, listings, ours};
 use super::report_removed;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest};
@@ -51,7 +51,7 @@ pub async fn groom(
 ) -> Result<(), WorkError> {
     require_agreement(&set.ctx).await?;
     let store = set.repository.blocks();
-    let live_bytes = store.begin_live_scan();
+    let live_bytes = store.begin_live_scan().await?;
     let mut live_bytes =
         live_bytes.ok_or_else(|| WorkError::Retry("another count of live blocks is running".to_owned()))?;
     // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
@@ -105,6 +105,9 @@ pub async fn groom(
         }
     }
     (_, report.bytes_after) = store.stored_size().await?;
+    if report.packs_removed > 0 && set.state()?.level >= Level::FOURTH {
+        store.save_listing(&[]).await?;
+    }
     match set.ctx.store_health.rejection().filter(|_| undeleted > 0) {
         Some(why) => Err(WorkError::Retry(format!("{undeleted} packs stay in the store: {why}"))),
         None => Ok(()),
@@ -175,7 +178,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
 async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &mut LiveBlockScan) -> Result<(), WorkError> {
     // List the store first, then read the control state. An image that is published in between is then in one of the
     // two, or younger than the count.
-    let mut images: BTreeSet<_> = listed(set).await?;
+    let mut images = ours(set, &listings(set, Extent::Whole).await?)?;
     let state = set.state()?;
     images.extend(known(&state, &set.id));
     let blocks = blocks(set);

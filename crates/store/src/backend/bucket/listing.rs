@@ -1,4 +1,4 @@
-//! Listings of a bucket that avoid the delete markers of oplog slices; see [`Part`].
+//! Listings of a bucket that avoid the delete markers of oplog slices, packs and images; see [`Part`].
 
 use futures::{StreamExt, TryStreamExt, stream};
 use headwater_model::limits;
@@ -9,6 +9,7 @@ use super::BucketObjects;
 use super::failure::failure;
 use crate::objects::{ObjectMeta, Part, StoreError};
 use crate::oplog_store::{after_all_slices, before_live_slices};
+use crate::saved_listing;
 
 /// The objects that a listing has found, and the directories that are still to be listed.
 type Level = (Vec<ObjectMeta>, Vec<String>);
@@ -28,7 +29,7 @@ impl BucketObjects {
         let directory = self.location(prefix.rsplit_once('/').map_or("", |(directory, _)| directory))?;
         let found = match part {
             Part::After(start) => self.store.list_with_offset(Some(&directory), &self.location(start)?),
-            Part::All | Part::WithoutSlices | Part::Live => self.store.list(Some(&directory)),
+            Part::All | Part::Outline | Part::Live => self.store.list(Some(&directory)),
         };
         let listed = found.try_filter_map(|meta| {
             let object = self.object(&meta);
@@ -57,15 +58,9 @@ impl BucketObjects {
     async fn level(&self, prefix: String, part: Part<'_>) -> Result<Level, StoreError> {
         let whole = async || Ok((self.list_prefix(&prefix, Part::All).await?, Vec::new()));
         match prefix.split('/').collect::<Vec<_>>()[..] {
+            ["rs", _, _, ""] if part == Part::Outline => self.without_saved(&prefix).await,
             [""] | ["rs", ""] | ["rs", _, ""] | ["rs", _, _, ""] | ["rs", _, _, "oplog", ""] => {
-                let directory = self.location(&prefix)?;
-                let found = self.store.list_with_delimiter(Some(&directory)).await;
-                let found = found.map_err(|e| listing_failure(&prefix, &e))?;
-                let below = found.common_prefixes.iter().filter_map(|path| self.key_of(path));
-                Ok((
-                    found.objects.iter().filter_map(|meta| self.object(meta)).collect(),
-                    below.map(|key| format!("{key}/")).collect(),
-                ))
+                self.one_level(&prefix).await
             }
             ["rs", _, _, "oplog", _, ""] => {
                 let others = self
@@ -82,6 +77,33 @@ impl BucketObjects {
             }
             _ => whole().await,
         }
+    }
+
+    /// The level of a replica set, with each saved listing in place of its directory.
+    async fn without_saved(&self, prefix: &str) -> Result<Level, StoreError> {
+        let (mut objects, mut below) = self.one_level(prefix).await?;
+        let [listings, images] = [saved_listing::DIRECTORY, "images/"].map(|name| format!("{prefix}{name}"));
+        if below.contains(&listings) {
+            let (strays, incarnations) = self.one_level(&images).await?;
+            objects.extend(strays);
+            objects.extend(self.list_prefix(&listings, Part::All).await?);
+            below.extend(incarnations);
+            below.retain(|directory| {
+                let saved = saved_listing::key(prefix, directory);
+                ![&listings, &images].contains(&directory) && objects.iter().all(|object| object.key != saved)
+            });
+        }
+        Ok((objects, below))
+    }
+
+    async fn one_level(&self, prefix: &str) -> Result<Level, StoreError> {
+        let found = self.store.list_with_delimiter(Some(&self.location(prefix)?)).await;
+        let found = found.map_err(|e| listing_failure(prefix, &e))?;
+        let below = found.common_prefixes.iter().filter_map(|path| self.key_of(path));
+        Ok((
+            found.objects.iter().filter_map(|meta| self.object(meta)).collect(),
+            below.map(|key| format!("{key}/")).collect(),
+        ))
     }
 
     fn location(&self, name: &str) -> Result<Path, StoreError> {

@@ -1,6 +1,7 @@
 //! Buckets in use: how many requests are made, with which key, and through which proxy.
 
 mod own_environment;
+mod saved_listings;
 mod service;
 
 use std::sync::Arc;
@@ -149,7 +150,7 @@ async fn no_listing_passes_the_slices_that_were_merged_or_trimmed() {
     store.trim(at(2004)).await.unwrap();
     let reopened = oplog(&objects).await;
     assert_eq!(reopened.range(), store.range());
-    let outline = objects.list_part("rs/", Part::WithoutSlices).await.unwrap();
+    let outline = objects.list_part("rs/", Part::Outline).await.unwrap();
     assert_eq!(outline.len(), 2, "the manifest and a segment: {outline:?}");
     let live = objects.list_part("", Part::Live).await.unwrap();
     assert!(service.take_deleted_passed() < 200);
@@ -268,7 +269,8 @@ async fn small_sealed_packs_are_opened_with_one_listing() {
     service.take_requests();
     assert_eq!(open(2).await.unwrap().stats().packs, 50);
     let counts = service.take_counts();
-    assert_eq!((counts["LIST"], counts["GET"]), (1, 50), "{counts:?}");
+    // One request looks for a saved listing.
+    assert_eq!((counts["LIST"], counts["GET"]), (1, 51), "{counts:?}");
     assert!(counts["HEAD"] <= 50, "{counts:?}");
 }
 
