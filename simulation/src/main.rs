@@ -186,34 +186,6 @@ fn arguments(flags: Flags) -> Arguments {
     }
 }
 
-fn again(outcome: &Outcome, options: &Options) -> String {
-    let lite = if options.mode == Mode::Lite { " --lite" } else { "" };
-    let drill = match options.drill {
-        Some(Drill::Ransom) => " --drill",
-        Some(Drill::Divergence) => " --diverge",
-        Some(Drill::Trash) => " --trash",
-        Some(Drill::Copy) => " --copy",
-        Some(Drill::Alarm) => " --alarm",
-        Some(Drill::Store) => " --store",
-        Some(Drill::HalfBegun) => " --half-begun",
-        Some(Drill::OldDamage) => " --old-damage",
-        Some(Drill::Uploads) => " --uploads",
-        Some(Drill::RareMoments) => " --rare-moments",
-        Some(Drill::OptionalActors) => " --optional-actors",
-        Some(Drill::Failover) => " --failover",
-        Some(Drill::ManyShards) => " --many-shards",
-        Some(Drill::SetBack) => " --set-back",
-        Some(Drill::Days(days)) => &format!(" --days {days}"),
-        Some(Drill::Costs(days)) => &format!(" --costs {days}"),
-        None => "",
-    };
-    let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
-    format!(
-        "cargo run -p simulation -- --seed {}{lite}{drill}{plant} --trace",
-        outcome.seed
-    )
-}
-
 fn one(arguments: &Arguments) -> ExitCode {
     let outcome = run(arguments.from, arguments.options);
     if !arguments.options.print && outcome.violation.is_some() {
@@ -230,14 +202,14 @@ fn one(arguments: &Arguments) -> ExitCode {
         outcome.summary.lines,
         outcome.summary.hash
     );
-    report(&outcome, &arguments.options)
+    report(&outcome)
 }
 
-fn report(outcome: &Outcome, options: &Options) -> ExitCode {
+fn report(outcome: &Outcome) -> ExitCode {
     match &outcome.violation {
         None => ExitCode::SUCCESS,
         Some(violation) => {
-            let (seed, again) = (outcome.seed, again(outcome, options));
+            let (seed, again) = (outcome.seed, &outcome.command);
             println!("seed {seed} FAILED at commit {}: {violation}\n{again}", *COMMIT);
             ExitCode::FAILURE
         }
@@ -292,7 +264,7 @@ fn many(arguments: &Arguments) -> ExitCode {
         sums.failed.len()
     );
     for outcome in &sums.failed {
-        report(outcome, &arguments.options);
+        report(outcome);
     }
     if sums.failed.is_empty() {
         ExitCode::SUCCESS

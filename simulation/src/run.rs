@@ -79,6 +79,8 @@ pub enum Drill {
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
+    /// The command that repeats this run.
+    pub command: String,
     /// The violated invariant, as text.
     pub violation: Option<String>,
     /// The virtual duration, in milliseconds.
@@ -108,6 +110,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         Ok(Ok(outcome)) => outcome,
         _ => Outcome {
             seed,
+            command: command(seed, &options),
             violation: Some("the simulation itself panicked".to_owned()),
             virtual_ms: 0,
             summary: RunSummary::default(),
@@ -127,6 +130,31 @@ fn hook() {
             }
         }));
     });
+}
+
+fn command(seed: u64, options: &Options) -> String {
+    let lite = if options.mode == Mode::Lite { " --lite" } else { "" };
+    let drill = match options.drill {
+        Some(Drill::Ransom) => " --drill",
+        Some(Drill::Divergence) => " --diverge",
+        Some(Drill::Trash) => " --trash",
+        Some(Drill::Copy) => " --copy",
+        Some(Drill::Alarm) => " --alarm",
+        Some(Drill::Store) => " --store",
+        Some(Drill::HalfBegun) => " --half-begun",
+        Some(Drill::OldDamage) => " --old-damage",
+        Some(Drill::Uploads) => " --uploads",
+        Some(Drill::RareMoments) => " --rare-moments",
+        Some(Drill::OptionalActors) => " --optional-actors",
+        Some(Drill::Failover) => " --failover",
+        Some(Drill::ManyShards) => " --many-shards",
+        Some(Drill::SetBack) => " --set-back",
+        Some(Drill::Days(days)) => &format!(" --days {days}"),
+        Some(Drill::Costs(days)) => &format!(" --costs {days}"),
+        None => "",
+    };
+    let plant = options.mutant.map_or(String::new(), |bug| format!(" --plant {bug:?}"));
+    format!("cargo run -p simulation -- --seed {seed}{lite}{drill}{plant} --trace")
 }
 
 fn here(seed: u64, options: Options) -> Outcome {
@@ -157,6 +185,7 @@ fn here(seed: u64, options: Options) -> Outcome {
         .map(|panic| Violation::Panic(panic.clone()).to_string());
     Outcome {
         seed,
+        command: command(seed, &options),
         violation: violation.or(panic),
         virtual_ms,
         restores: summary.marks.get("restore checked").copied().unwrap_or(0),

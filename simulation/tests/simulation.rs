@@ -56,10 +56,7 @@ fn none_failed(outcomes: &[Outcome]) {
         .iter()
         .filter_map(|outcome| {
             let violation = outcome.violation.as_ref()?;
-            Some(format!(
-                "seed {}: {violation}\n    cargo run -p simulation -- --seed {} --trace",
-                outcome.seed, outcome.seed
-            ))
+            Some(format!("seed {}: {violation}\n    {}", outcome.seed, outcome.command))
         })
         .collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));
