@@ -100,7 +100,7 @@ fn the_standard_seeds_pass_and_reach_every_fault_and_rare_branch() {
 }
 
 /// Mutants. Each must be found within so many seeds, counted from 0.
-const MUTANTS: [(Mutant, u64); 29] = [
+const MUTANTS: [(Mutant, u64); 28] = [
     (Mutant::DiskForgetsFlush, 16),
     (Mutant::DiskOfYesterday, 16),
     (Mutant::ListForgetsLast, 4),
@@ -114,7 +114,6 @@ const MUTANTS: [(Mutant, u64); 29] = [
     (Mutant::TailSkipsEntry, 8),
     (Mutant::TailAltersEntry, 6),
     (Mutant::ScanSkipsDocument, 6),
-    (Mutant::FetchFindsNothing, 20),
     (Mutant::ProcessesBearOneName, 8),
     (Mutant::ScanReadsStale, 6),
     (Mutant::ListingForgetsCollection, 4),
@@ -145,6 +144,9 @@ const MUTANTS_OF_CLUSTERS: [(Mutant, u64); 6] = [
 /// Mutants that faults hide: the large slice after an outage raises the memory that a head may use.
 const MUTANTS_WITHOUT_FAULTS: [(Mutant, u64); 1] = [(Mutant::MemtableUnbounded, 16)];
 
+/// Mutants that show only after a scan has missed a document. A third of the seeds whose scans may do so find this one.
+const MUTANTS_OF_MISSING_SCANS: [(Mutant, u64); 1] = [(Mutant::FetchFindsNothing, 16)];
+
 /// Mutants that show only if writes take effect late. Each must be found within so many seeds that have such writes.
 const MUTANTS_OF_LATE_WRITES: [(Mutant, u64); 1] = [(Mutant::StoreOverwrites, 16)];
 
@@ -162,6 +164,7 @@ fn every_mutant_is_found() {
     let all = |_: u64| true;
     let with_cluster = |seed: u64| ClusterDraw::of(seed).is_some();
     let with_late_writes = |seed: u64| Draw::of(seed, Mode::Swarm).store.late > 0;
+    let with_missing_scans = |seed: u64| Draw::of(seed, Mode::Swarm).mongo.scan_misses;
     let missed_among =
         |mutants: &[(Mutant, u64)], mode: Mode, counts: &(dyn Fn(u64) -> bool + Sync)| -> Vec<(Mutant, u64)> {
             let is_missed = |(bug, within): &(Mutant, u64)| {
@@ -174,6 +177,11 @@ fn every_mutant_is_found() {
     let mut missed = missed_among(&MUTANTS, Mode::Swarm, &all);
     missed.extend(missed_among(&MUTANTS_OF_CLUSTERS, Mode::Swarm, &with_cluster));
     missed.extend(missed_among(&MUTANTS_OF_LATE_WRITES, Mode::Swarm, &with_late_writes));
+    missed.extend(missed_among(
+        &MUTANTS_OF_MISSING_SCANS,
+        Mode::Swarm,
+        &with_missing_scans,
+    ));
     missed.extend(missed_among(&MUTANTS_WITHOUT_FAULTS, Mode::Lite, &all));
     assert!(missed.is_empty(), "the oracles do not see {missed:?}");
 }
