@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::drill::newest;
 use crate::machine::{Machine, Upgrade};
-use crate::names::deployment;
+use crate::names::{AGENTS, DAEMONS, deployment};
 use crate::oracle::{Oracle, Violation};
 use crate::parts::Parts;
 use crate::scenario::Draw;
@@ -195,6 +195,16 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     until_copied(world, newest(&source)).await?;
     let copied = copy.bare().contents();
 
+    if fault == Fault::StoreInUse {
+        // No daemon can notice that a slice is taken away between its write and its acknowledgement, so none is on that way.
+        for (agent, daemon) in AGENTS
+            .into_iter()
+            .flat_map(|agent| DAEMONS.map(|daemon| (agent, daemon)))
+        {
+            parts.network.interrupt(agent, daemon);
+        }
+        sleep(Duration::from_secs(2)).await;
+    }
     trace::line(&format!("set back: {fault:?}"));
     let (some_daemon, mut clone) = (rng.gen_range(0..world.daemons.len()), None);
     match fault {
