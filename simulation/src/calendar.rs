@@ -385,14 +385,23 @@ impl Calendar<'_> {
         let copied = copy::shown(self.world).await.pop().and_then(|set| set.restorable_to);
         let point = copied.map(Ts::from).filter(|at| has_point(&timeline, *at));
         self.promises.points.extend(point);
-        let promised = self.promises.points.first().zip(timeline.ranges.first());
-        let promised = promised.map(|(at, range)| (range.replica_set.clone(), At::Position((*at).into())));
-        for (set, wanted) in promised
-            .into_iter()
-            .chain(user_actions::choose(self.world, &timeline, &mut self.rng))
-        {
-            user_actions::restore(self.world, 0, &set, wanted, true).await;
+        if let Some((at, range)) = self.promises.points.first().zip(timeline.ranges.first()) {
+            user_actions::restore(self.world, 0, &range.replica_set, At::Position((*at).into()), true).await;
         }
+        let Some((set, wanted)) = user_actions::choose(self.world, &timeline, &mut self.rng) else {
+            return Ok(());
+        };
+        // Each day is judged just when the window passes an earlier snapshot, so the oldest points may expire before the request.
+        if let At::Position(at) = wanted
+            && Ts::from(at).seconds() + self.promises.window_h * 3600 < now_s()
+            && (user_actions::restore(self.world, 0, &set, wanted.clone(), false)
+                .await
+                .is_some()
+                || !has_point(&self.timeline().await?, at.into()))
+        {
+            return Ok(());
+        }
+        user_actions::restore(self.world, 0, &set, wanted, true).await;
         Ok(())
     }
 
