@@ -143,8 +143,7 @@ impl ImageStore {
         frame.payload().map_err(|e| StoreError::damaged(&key, e))
     }
 
-    /// Names of all images, sorted. For diagnosis and recovery only; the control state says which images exist for the
-    /// cluster.
+    /// Names of all stored images, sorted. The control state says which of them exist for the cluster.
     pub async fn list(&self) -> Result<Vec<String>, StoreError> {
         Ok(self.listing(Extent::Whole).await?.names().map(str::to_owned).collect())
     }

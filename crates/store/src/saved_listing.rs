@@ -4,7 +4,7 @@
 //! the objects of a directory up to a name below which no more are written, and a listing continues from there.
 //!
 //! It is only a hint. It may name objects that were deleted since, and it lacks those that a user has undeleted. So a caller
-//! skips what it cannot read, and lists the whole directory before it takes anything for missing or unused.
+//! skips what it cannot read, and lists the whole directory before it takes anything for missing, or a block for unused.
 
 use std::sync::Arc;
 
