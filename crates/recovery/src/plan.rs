@@ -10,13 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_backup::replica_set::blocks::epoch_of;
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories, placeholder_deployment};
 use headwater_cluster::history::EPOCH_GAP;
 use headwater_cluster::retention::Tier;
 use headwater_cluster::trash::Item;
 use headwater_cluster::{Deployment, ImageRef, NodeId, ReplicaSet, Snapshot};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, Ts, redact};
+use headwater_store::images::epoch_of;
 use serde::Serialize;
 
 use super::damage;

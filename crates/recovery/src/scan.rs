@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_backup::replica_set::blocks::{epoch_of, reference};
+use headwater_backup::replica_set::blocks::reference;
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Directories};
 use headwater_cluster::codec::Version;
 use headwater_cluster::history::EPOCH_GAP;
@@ -15,7 +15,7 @@ use headwater_head::{Image, LostRange};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, WrappedKey};
 use headwater_store::catalog::{self, CatalogName};
-use headwater_store::images::{ImageStore, position_of};
+use headwater_store::images::{ImageStore, epoch_of, position_of};
 use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::oplog_store::{OplogStore, Walked, slices_from};

@@ -1,6 +1,6 @@
 //! Image manifests, stored as one object each under `images/<incarnation>/`. The crate `head` defines their content.
 //!
-//! The caller chooses the names and never uses one twice: position, epoch and a random number. An image exists for the
+//! No [`name`] is used twice: it has the position, the epoch and a random number. An image exists for the
 //! cluster only once the control state has committed it; one that was never committed is garbage.
 //!
 //! If a name were used twice, a later image could replace an earlier one at the same position. The figures of the
@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{Incarnation, ReplicaSetId, Ts};
+use headwater_model::{Epoch, Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::frame::{self, Frame, FrameKind};
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +55,17 @@ impl ImageListing {
         let objects = &mut self.listed.objects;
         objects.retain(|object| object.key.strip_prefix(&self.folder) != Some(name));
     }
+}
+
+/// A name for an image. A head can be written several times at one position, for example before and after a compaction
+/// that corrects its counts, so the number makes each image distinct.
+pub fn name(at: Ts, epoch: Epoch, number: u64) -> String {
+    format!("{:016x}-{:016x}-{number:016x}", at.0, epoch.0)
+}
+
+/// The epoch under which an image was written, taken from its name.
+pub fn epoch_of(name: &str) -> Option<Epoch> {
+    u64::from_str_radix(name.split('-').nth(1)?, 16).ok().map(Epoch)
 }
 
 /// The position with which the name of an image begins.

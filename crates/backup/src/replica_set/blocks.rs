@@ -5,23 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headwater_cluster::ImageRef;
 use headwater_head::Image;
-use headwater_model::{Epoch, Incarnation, Optime};
+use headwater_model::Incarnation;
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 
 use crate::replica_set::ReplicaSetContext;
-
-/// A name for an image. A head can be written several times at one position, for example before and after a compaction
-/// that corrects its counts, so the number makes each image distinct.
-pub fn name(at: Optime, epoch: Epoch, number: u64) -> String {
-    format!("{:016x}-{:016x}-{number:016x}", at.ts.0, epoch.0)
-}
-
-/// The epoch under which an image was written, taken from its name.
-pub fn epoch_of(name: &str) -> Option<Epoch> {
-    let epoch = name.split('-').nth(1)?;
-    u64::from_str_radix(epoch, 16).ok().map(Epoch)
-}
 
 /// How the control state refers to an image.
 pub fn reference(name: String, image: &Image) -> ImageRef {
@@ -52,6 +40,7 @@ mod tests {
     use headwater_head::HeadError;
     use headwater_head::tree::{Cursor, Expected, Position, Root, TreeWriter};
     use headwater_host::Host;
+    use headwater_model::Epoch;
     use headwater_store::backend::memory::{Fault, MemoryObjects};
     use headwater_store::pack::{PackSettings, PackStore};
 

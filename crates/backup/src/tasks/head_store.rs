@@ -13,10 +13,11 @@ use headwater_model::{Incarnation, Optime, Phase, limits};
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
+use headwater_store::images;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::blocks::{blocks, manifest, name, reference};
+use crate::replica_set::blocks::{blocks, manifest, reference};
 use crate::replica_set::head_requests::WrittenImage;
 
 /// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
@@ -266,7 +267,7 @@ impl HeadStore {
         // sees this image.
         let unsettled = self.set.images.clone().read_owned().await;
         self.require_intact(&image).await?;
-        let name = name(image.applied, epoch, self.set.ctx.host.entropy.number());
+        let name = images::name(image.applied.ts, epoch, self.set.ctx.host.entropy.number());
         let manifest = image.encode()?;
         self.set.image_started(self.incarnation, &name);
         let images = self.set.repository.images(self.incarnation);

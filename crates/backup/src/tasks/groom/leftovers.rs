@@ -16,13 +16,12 @@ use headwater_cluster::{Level, ReplicaSet, State, retention};
 use headwater_model::{Incarnation, Phase, ReplicaSetId, Ts};
 use headwater_node::history;
 use headwater_node::work::WorkError;
-use headwater_store::images::{ImageListing, position_of};
+use headwater_store::images::{ImageListing, epoch_of, position_of};
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::saved_listing::Extent;
 
 use super::report_removed;
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::blocks::epoch_of;
 
 /// An image, by its incarnation and name.
 pub type ImageName = (Incarnation, String);
