@@ -217,7 +217,7 @@ async fn listings_are_complete_and_sorted(store: &Store) -> Outcome {
             due,
         )?;
     }
-    for start in ["list/", "list/1", &keys[3], "list/z"] {
+    for start in ["a", "list/", "list/1", &keys[3], "list/z", "z"] {
         let listed = store.list_part("list/", Part::After(start)).await.keeps(P)?;
         let due = keys
             .iter()

@@ -176,7 +176,8 @@ pub struct ObjectMeta {
 pub enum Part<'a> {
     /// All.
     All,
-    /// Those whose key sorts after this one, which need not exist.
+    /// Those whose key sorts after this one, which need not exist. It must not continue the name of a subdirectory with `-` or
+    /// `.`, since SeaweedFS then skips that directory.
     After(&'a str),
     /// Enough to find every replica set and incarnation. The store may leave out the slices of an oplog that has other objects, and
     /// a directory that has a [saved listing](crate::saved_listing).

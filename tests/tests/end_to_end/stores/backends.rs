@@ -2,7 +2,9 @@
 
 use anyhow::{Result, ensure};
 use headwater_tests::verification::{comes_back, until_complete, until_stored};
-use headwater_tests::{Headwater, ReplicaSetSpec, S3, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, until};
+use headwater_tests::{
+    Headwater, ReplicaSetSpec, S3, TestEnvironment, ThreeDaemons, Workload, WorkloadSpec, s3, until,
+};
 
 /// Three daemons with one store: an initial sync under load, a snapshot, the loss of the owner, and a restore at the end.
 /// Then all daemons lose their disks, and a new cluster restores from the store alone. `shake` disturbs the store meanwhile.
@@ -48,6 +50,15 @@ async fn on_s3() -> Result<()> {
     let service = S3::start().await?;
     let trio = a_backup_survives_its_owner(&env, &service.uri("cluster"), async || Ok(())).await?;
     ensure!(!trio.logs().contains("secret"), "a secret of the store is in a log");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "installs SeaweedFS"]
+async fn on_seaweedfs() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let service = s3::SeaweedFs::start().await?;
+    a_backup_survives_its_owner(&env, &s3::uri(service.port, "cluster"), async || Ok(())).await?;
     Ok(())
 }
 

@@ -26,10 +26,15 @@ impl BucketObjects {
                 .collect());
         }
         // The crate lists whole directories; other objects in this one are ignored.
-        let directory = self.location(prefix.rsplit_once('/').map_or("", |(directory, _)| directory))?;
-        let found = match part {
-            Part::After(start) => self.store.list_with_offset(Some(&directory), &self.location(start)?),
-            Part::All | Part::Outline | Part::Live => self.store.list(Some(&directory)),
+        let directory = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
+        let start = match part {
+            Part::After(start) => name_before(start).filter(|name| name.as_str() > directory),
+            Part::All | Part::Outline | Part::Live => None,
+        };
+        let directory = self.location(directory)?;
+        let found = match start {
+            Some(start) => self.store.list_with_offset(Some(&directory), &self.location(&start)?),
+            None => self.store.list(Some(&directory)),
         };
         let listed = found.try_filter_map(|meta| {
             let object = self.object(&meta);
@@ -120,9 +125,39 @@ impl BucketObjects {
     }
 }
 
+/// A name just before `start`, such that a directory of that name has no key after `start`. SeaweedFS skips the directory at whose
+/// name a listing starts, and lists nothing after a name that sorts before the listed directory.
+///
+/// It adds only letters and digits, since clients and proxies differ in how they encode other characters for a signature.
+fn name_before(start: &str) -> Option<String> {
+    start.char_indices().rev().find_map(|(place, last)| {
+        let lower = ('0'..last).rfind(char::is_ascii_alphanumeric)?;
+        Some(format!("{}{lower}z", &start[..place]))
+    })
+}
+
 fn listing_failure(prefix: &str, error: &Error) -> StoreError {
     match failure(prefix, error) {
         StoreError::NotFound(key) => StoreError::unavailable(&key, "the bucket cannot be listed"),
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_starts_after_all_earlier_numbers() {
+        for (start, before) in [
+            ("d/0105", "d/0104z"),
+            ("d/0100", "d/00z"),
+            ("d/5-00", "d/4z"),
+            ("d/1a", "d/1Zz"),
+            ("d/", "cz"),
+        ] {
+            assert_eq!(name_before(start).as_deref(), Some(before));
+        }
+        assert_eq!(name_before("00/"), None);
     }
 }
