@@ -21,7 +21,7 @@ const SWARM: Options = Options {
 };
 
 /// The seeds that every change must pass.
-const EVERY_CHANGE: std::ops::Range<u64> = 0..8;
+const EVERY_CHANGE: std::ops::Range<u64> = 0..20;
 /// These and a few drills must reach every mark.
 const STANDARD: std::ops::Range<u64> = 0..200;
 
@@ -62,7 +62,7 @@ fn none_failed(outcomes: &[Outcome]) {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-fn with_drills(seeds: std::ops::Range<u64>, of_each_drill: u64) -> Vec<Outcome> {
+fn with_drills(seeds: std::ops::Range<u64>) -> Vec<Outcome> {
     let mut outcomes = all(seeds, SWARM);
     for drill in [
         Drill::HalfBegun,
@@ -72,20 +72,20 @@ fn with_drills(seeds: std::ops::Range<u64>, of_each_drill: u64) -> Vec<Outcome> 
     ]
     .map(Some)
     {
-        outcomes.extend(all(0..of_each_drill, Options { drill, ..SWARM }));
+        outcomes.extend(all(0..2, Options { drill, ..SWARM }));
     }
     outcomes
 }
 
 #[test]
 fn no_seed_fails() {
-    none_failed(&with_drills(EVERY_CHANGE, 1));
+    none_failed(&with_drills(EVERY_CHANGE));
 }
 
 #[test]
 #[ignore = "takes ten minutes on every core"]
 fn the_standard_seeds_pass_and_reach_every_fault_and_rare_branch() {
-    let outcomes = with_drills(STANDARD, 2);
+    let outcomes = with_drills(STANDARD);
     none_failed(&outcomes);
     let mut marks: BTreeMap<&str, u64> = BTreeMap::new();
     for outcome in &outcomes {
@@ -192,7 +192,7 @@ fn a_world_without_faults_is_clean() {
         mode: Mode::Lite,
         ..SWARM
     };
-    none_failed(&all(0..2, lite));
+    none_failed(&all(0..8, lite));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_source_that_differs_from_its_oplog_is_found_and_repaired() {
         drill: Some(Drill::Divergence),
         ..SWARM
     };
-    none_failed(&all(0..2, drill));
+    none_failed(&all(0..8, drill));
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn a_store_that_hangs_fails_an_fsync_or_loses_a_block_shows_it_and_the_backup_re
         drill: Some(Drill::Store),
         ..SWARM
     };
-    none_failed(&all(0..2, drill));
+    none_failed(&all(0..8, drill));
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_backup_whose_uploads_fail_slowly_is_not_protected_until_one_succeeds() {
         drill: Some(Drill::Uploads),
         ..SWARM
     };
-    none_failed(&all(0..1, drill));
+    none_failed(&all(0..2, drill));
 }
 
 #[test]
@@ -296,17 +296,10 @@ fn whatever_is_set_back_or_cloned_no_snapshot_is_deleted_and_a_channel_is_told()
 }
 
 #[test]
-#[ignore = "takes four minutes on every core; the gate has the first seeds of each"]
-fn the_drills_of_the_gate_pass_with_further_seeds() {
-    for (mode, drill, seeds) in [
-        (Mode::Lite, None, 2..8),
-        (Mode::Swarm, Some(Drill::Divergence), 2..8),
-        (Mode::Swarm, Some(Drill::Store), 2..8),
-        (Mode::Swarm, Some(Drill::Uploads), 1..2),
-        (Mode::Swarm, Some(Drill::SetBack), 2..12),
-    ] {
-        none_failed(&all(seeds, Options { mode, drill, ..SWARM }));
-    }
+#[ignore = "takes two minutes on every core; the gate sets back one daemon, and all"]
+fn a_store_or_copy_that_is_set_back_and_a_clone_lose_no_snapshot_either() {
+    let drill = Some(Drill::SetBack);
+    none_failed(&all(2..12, Options { drill, ..SWARM }));
 }
 
 #[test]
@@ -367,7 +360,7 @@ fn a_seed_is_the_same_run_in_two_processes() {
 fn the_same_seed_prints_the_same_trace_byte_for_byte() {
     let trace = || {
         let output = Command::new(env!("CARGO_BIN_EXE_simulation"))
-            .args(["--seed", "1", "--trace"])
+            .args(["--seed", "7", "--trace"])
             .output()
             .unwrap();
         assert!(output.stdout.len() > 10_000);

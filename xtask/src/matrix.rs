@@ -121,11 +121,8 @@ fn older_upgrades() -> Result<()> {
 /// The tests that scale, at their largest sizes.
 fn large() -> Result<()> {
     prepare(&[Tier::Matrix])?;
-    let run = |arguments| nextest(arguments)?.with("HEADWATER_LONG", "1").run();
-    let ignored = ["--profile=scaled", "--run-ignored=only", "thousands_of_collections"];
-    run(&["--profile=scaled"])
-        .and(run(&ignored))
-        .and(crate::console::test(true))
+    let scaled = nextest(&["--profile=scaled"])?.with("HEADWATER_LONG", "1").run();
+    scaled.and(crate::console::test(true))
 }
 
 #[cfg(test)]

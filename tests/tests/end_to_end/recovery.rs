@@ -72,7 +72,6 @@ async fn equals_the_source(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute of a core; the gate recovers single daemons"]
 async fn three_daemons_are_lost_with_all_their_disks_and_everything_goes_on_from_the_store() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;

@@ -33,7 +33,6 @@ async fn source(env: &TestEnvironment) -> Result<ReplicaSet> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes over a minute of a core"]
 async fn thousands_of_collections_come_back() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let mut spec = ReplicaSetSpec::single().not_replayable();

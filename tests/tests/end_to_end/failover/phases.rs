@@ -84,7 +84,6 @@ async fn an_owner_lost_in_any_phase_of_an_initial_sync_is_followed_by_another() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes half a minute of a core; the gate kills an owner in one phase"]
 async fn an_owner_lost_in_flush_compaction_snapshot_or_restore_is_followed_by_another() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single()).await?;

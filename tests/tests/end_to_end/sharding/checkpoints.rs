@@ -123,7 +123,6 @@ async fn a_balancer_that_is_stopped_for_a_checkpoint_comes_back_as_it_was_also_a
 
 /// `cargo xtask bank` runs longer, with more shards.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes 40 seconds of a core; the simulation has these kills too"]
 async fn whatever_is_restored_of_a_busy_cluster_is_exact_while_daemons_agents_and_shards_are_killed() -> Result<()> {
     let plan = Plan {
         lasts: Duration::from_secs(30),
