@@ -48,14 +48,21 @@ impl Check {
                 "warnings",
             ])
             .run(),
-            Check::Rustdoc => cargo(&["doc", "--workspace", "--no-deps", "--document-private-items", "--quiet"])
-                // This variable replaces the flags of `.cargo/config.toml`, so they are repeated. Links to private items work,
-                // since those are documented as well.
-                .with(
-                    "RUSTDOCFLAGS",
-                    "--cfg tokio_unstable --deny warnings --allow rustdoc::private_intra_doc_links",
-                )
-                .run(),
+            Check::Rustdoc => cargo(&[
+                "doc",
+                "--workspace",
+                "--no-deps",
+                "--document-private-items",
+                "--quiet",
+                "--keep-going",
+            ])
+            // This variable replaces the flags of `.cargo/config.toml`, so they are repeated. Links to private items work,
+            // since those are documented as well.
+            .with(
+                "RUSTDOCFLAGS",
+                "--cfg tokio_unstable --deny warnings --allow rustdoc::private_intra_doc_links",
+            )
+            .run(),
         }
     }
 }

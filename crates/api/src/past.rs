@@ -3,7 +3,7 @@
 //! Unlike restores they are not in the control state: the daemon that was asked answers from the stores, and the work ends with
 //! the connection.
 //!
-//! - [`answer`]: runs a request within its limits, and streams its lines.
+//! - [`mod@answer`]: runs a request within its limits, and streams its lines.
 //! - [`reading`]: opens a deployment at a point in time; [`recent`] caches it for a while.
 //! - [`search`]: searches the oplog; [`undo`] plans how changes in it are taken back.
 

@@ -12,8 +12,9 @@
 //! | `POST /agent/v1/{deployment}/{set}/poll` | [`PollRequest`] → [`PollReply`], twice a second |
 //! | `POST /agent/v1/polls` | [`PollBatch`] → [`PollReplies`], for the idle streams of an agent that has many |
 //!
-//! Every request has the header `Authorization: Bearer KEY`. An answer other than 2xx contains a [`RequestError`]. An acknowledgement
-//! means that the data are durable. Repeating a request is harmless and gives the same answer.
+//! Every request has the header `Authorization: Bearer KEY`. An answer other than 2xx contains a
+//! [`RequestError`](crate::error::RequestError). An acknowledgement means that the data are durable. Repeating a request is
+//! harmless and gives the same answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
