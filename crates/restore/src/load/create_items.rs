@@ -12,7 +12,10 @@ use headwater_model::Namespace;
 use super::create::{self, CreatePlan, without_collation_version};
 use super::target::{ExistingItem, code, error_code, majority};
 use super::{Load, LoadError, Stage};
-use crate::naming::{Item, Kind};
+use crate::naming::{BUCKETS, Item, Kind};
+
+/// What a view reads just before it is dropped, in place of the buckets of a series.
+pub(super) const NO_COLLECTION: &str = "headwater-nothing";
 
 /// How many `create` commands of an earlier attempt may still arrive and take the name.
 const LATE_CREATES: u32 = 3;
@@ -158,7 +161,11 @@ impl Load<'_> {
 
     /// Drops what has a name, and the buckets that the item would have under it.
     pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadError> {
-        self.drop_collection(name).await?;
+        let buckets = format!("{BUCKETS}{}", name.coll);
+        let is_listed = !self.target.there(&name.db, &[&name.coll, &buckets]).await?.is_empty();
+        if is_listed || self.detach_unlisted_view(name).await? {
+            self.drop_collection(name).await?;
+        }
         if *name == item.to {
             self.outcomes.record_absence(name);
         }
@@ -167,6 +174,17 @@ impl Load<'_> {
             self.drop_collection(&item.data_of(name)).await?;
         }
         Ok(())
+    }
+
+    /// A server does not list a user's view on the buckets of a series, and a `drop` of that view drops the buckets too. This
+    /// detaches such a view from them. `false`: there is none, or it must stay, and then its name is reported as taken.
+    pub(super) async fn detach_unlisted_view(&self, name: &Namespace) -> Result<bool, LoadError> {
+        let command =
+            doc! { "collMod": &name.coll, "viewOn": NO_COLLECTION, "pipeline": [], "writeConcern": majority() };
+        match self.target.try_run(&name.db, &command).await {
+            Err(e) if error_code(&e).is_none() => Err(self.target.error(&format!("collMod of {name}"), &e)),
+            changed => Ok(changed.is_ok()),
+        }
     }
 
     pub(super) async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadError> {

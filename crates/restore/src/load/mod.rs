@@ -455,7 +455,7 @@ impl Load<'_> {
             let Some(Stage::Done { documents, bytes }) = self.ledger.stage(&item.to) else {
                 continue;
             };
-            if !needs_a_name(item) || names.contains(&item.to) {
+            if !needs_a_name(item) || item.is_view_on_buckets() || names.contains(&item.to) {
                 written.add_item(item, chosen);
             }
             collections.push(LoadedCollection {

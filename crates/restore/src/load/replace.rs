@@ -7,7 +7,7 @@ use bson::{Document, doc};
 use headwater_model::Namespace;
 
 use super::create::{self, CreatePlan};
-use super::create_items::already_exists;
+use super::create_items::{NO_COLLECTION, already_exists};
 use super::schedule::aside;
 use super::target::{ExistingItem, majority};
 use super::{Load, LoadError, Stage, rights};
@@ -47,6 +47,7 @@ impl Load<'_> {
     async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadError> {
         let fits = match item.kind {
             Kind::TimeSeries => series_view(old).is_some_and(|view| Some(view) == series_view(new)),
+            _ if old.is_empty() => !self.detach_unlisted_view(&item.to).await?,
             _ => old.iter().all(|there| there.kind == "collection"),
         };
         if fits {
@@ -106,7 +107,11 @@ impl Load<'_> {
             let mut rows = self.source.rows(uuid, None).await?;
             while !rows.next_batch().await?.is_empty() {}
         }
-        let trial = create::making(item, &aside(&item.to), self.features);
+        let mut trial = create::making(item, &aside(&item.to), self.features);
+        if let Some(create) = trial.create.as_mut().filter(|_| item.is_view_on_buckets()) {
+            // Not every server could detach the trial from the buckets again.
+            create.insert("viewOn", NO_COLLECTION);
+        }
         match self.create(&item.to, &trial).await {
             Err(LoadError::Definition { detail, .. }) => self.leave_out(item, detail).await,
             // The user may have rights on the item's own name only.

@@ -93,6 +93,11 @@ impl Item {
         }
     }
 
+    /// Whether it is a user's view on the buckets of a time series. A server lists no such view.
+    pub(crate) fn is_view_on_buckets(&self) -> bool {
+        matches!(&self.kind, Kind::View(view) if view.view_on.starts_with(BUCKETS))
+    }
+
     /// Whether its documents are users or roles.
     pub fn is_account(&self) -> bool {
         matches!(self.kind, Kind::Users | Kind::Roles)

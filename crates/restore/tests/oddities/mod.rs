@@ -347,6 +347,45 @@ async fn an_object_replaces_one_of_any_other_kind() {
 }
 
 #[tokio::test]
+async fn a_view_on_buckets_comes_back_and_no_series_is_dropped_with_one() {
+    let mongod = Mongod::start().await;
+    for (db, series, views, plain) in [
+        ("src", "restored", ["view", "was_plain"], "was_view"),
+        ("dst", "kept", ["view", "was_view"], "was_plain"),
+    ] {
+        let run = async |command: Document| mongod.run(db, command).await;
+        run(doc! { "create": series, "timeseries": { "timeField": "t" } }).await;
+        for name in [series, plain] {
+            run(doc! { "insert": name, "documents": [{ "t": bson::DateTime::from_millis(0), "of": db }] }).await;
+        }
+        for view in views {
+            let on = format!("system.buckets.{series}");
+            run(doc! { "create": view, "viewOn": on, "pipeline": [{ "$set": { "of": db } }] }).await;
+        }
+    }
+    let source = held(mongod.database("src").await);
+    let chosen = chosen(&source, &[("src.*", "dst.*")], false).await;
+    let dropping = headwater_restore::load::Settings {
+        drop: true,
+        ..settings()
+    };
+    let done = loaded(&mongod, &source, &chosen, &dropping).await.unwrap();
+    for (name, of) in [
+        ("kept", "dst"),
+        ("restored", "src"),
+        ("view", "src"),
+        ("was_plain", "src"),
+        ("was_view", "src"),
+    ] {
+        let counted = mongod.run("dst", doc! { "count": name, "query": { "of": of } }).await;
+        assert_eq!(counted.get_i32("n").unwrap(), 1, "{name}");
+    }
+    assert_eq!(done.left_out, [""; 0]);
+    let views = mongod.documents(&Namespace::new("dst", "system.views"), false).await;
+    assert_eq!(views.len(), 4, "two series and two views");
+}
+
+#[tokio::test]
 async fn nothing_is_dropped_for_a_user_who_may_not_insert() {
     let (mongod, _folder) = guarded().await;
     let admin = Client::with_uri_str(login(&mongod, "root")).await.unwrap();
