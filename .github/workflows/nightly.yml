@@ -46,4 +46,7 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           packages: chromium fish iproute2 procps python3-pip zsh zstd
-      - run: cargo xtask test --matrix ${{ matrix.part }}
+      # As in the gate, the libraries are optimised.
+      - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/rustc" cargo xtask test --matrix ${{ matrix.part }}
+        env:
+          CARGO_INCREMENTAL: "0"
