@@ -46,7 +46,6 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           packages: chromium fish iproute2 procps python3-pip zsh zstd
-      # As in the gate, the libraries are optimised.
-      - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/rustc" cargo xtask test --matrix ${{ matrix.part }}
+      - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/optimise" cargo xtask test --matrix ${{ matrix.part }}
         env:
           CARGO_INCREMENTAL: "0"

@@ -16,7 +16,7 @@ use crate::mongod::{Mongod, MongodSpec};
 use crate::replica_set::{ReplicaSet, ReplicaSetSpec};
 
 /// How many tests may run mongods at the same time on a machine, over all processes.
-const SEATS: usize = 6;
+const SEATS: usize = 5;
 
 /// The environment of a test. Create it first, so that it is dropped last: everything that the test starts uses its folder.
 ///

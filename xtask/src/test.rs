@@ -84,9 +84,9 @@ fn install(tiers: &[Tier]) -> Result<()> {
 
 /// The step that runs tests of the workspace.
 pub fn nextest<'a>(arguments: &[&'a str]) -> Result<Step<'a>> {
-    // Many tests wait for servers, so it takes more tests than cores to keep the cores busy. Two cores get the six
-    // tests of the group `servers`, the two of the simulation, which take only the time that the others leave, and one more.
-    let threads = std::thread::available_parallelism()?.get() + 7;
+    // Many tests wait for servers, so it takes more tests than cores to keep the cores busy. One more is the simulation's,
+    // which takes only the time that the others leave.
+    let threads = std::thread::available_parallelism()?.get() + 4;
     let step = plugin("nextest", &[&["run", "--workspace"], arguments].concat())?;
     Ok(step.with("NEXTEST_TEST_THREADS", threads.to_string()))
 }
