@@ -161,9 +161,7 @@ impl Load<'_> {
 
     /// Drops what has a name, and the buckets that the item would have under it.
     pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadError> {
-        let buckets = format!("{BUCKETS}{}", name.coll);
-        let is_listed = !self.target.there(&name.db, &[&name.coll, &buckets]).await?.is_empty();
-        if is_listed || self.detach_unlisted_view(name).await? {
+        if self.prepare_drop(name).await? {
             self.drop_collection(name).await?;
         }
         if *name == item.to {
@@ -176,9 +174,14 @@ impl Load<'_> {
         Ok(())
     }
 
-    /// A server does not list a user's view on the buckets of a series, and a `drop` of that view drops the buckets too. This
-    /// detaches such a view from them. `false`: there is none, or it must stay, and then its name is reported as taken.
-    pub(super) async fn detach_unlisted_view(&self, name: &Namespace) -> Result<bool, LoadError> {
+    /// A server does not list a user's view on the buckets of a series, and older ones drop the buckets with it. So such a view
+    /// is detached from them first. `false`: the name is free, or the view must stay, and then its name is reported as taken.
+    async fn prepare_drop(&self, name: &Namespace) -> Result<bool, LoadError> {
+        let buckets = format!("{BUCKETS}{}", name.coll);
+        if self.features.drops_views_alone() || !self.target.there(&name.db, &[&name.coll, &buckets]).await?.is_empty()
+        {
+            return Ok(true);
+        }
         let command =
             doc! { "collMod": &name.coll, "viewOn": NO_COLLECTION, "pipeline": [], "writeConcern": majority() };
         match self.target.try_run(&name.db, &command).await {

@@ -64,6 +64,11 @@ impl Features {
         self.program >= (8, 3)
     }
 
+    /// Whether the `drop` of a user's view on the buckets of a series leaves those buckets.
+    pub(super) fn drops_views_alone(self) -> bool {
+        self.compatibility >= (8, 3)
+    }
+
     /// Whether writes take `bypassEmptyTsReplacement`. Otherwise the server replaces an empty timestamp with its own time.
     pub fn keeps_empty_timestamps(self) -> bool {
         match self.program {

@@ -29,7 +29,12 @@ impl Load<'_> {
                 // This process may have been paused while another one took over the restore and finished it.
                 self.ledger.confirm_ownership().await?;
                 self.make_room(item, &old, &new).await?;
-                let renamed = self.rename(item, making, &new).await;
+                let mut renamed = self.rename(item, making, &new).await;
+                // What takes the name without being listed is a view on buckets.
+                if matches!(renamed, Err(LoadError::Taken { .. })) && self.there(item, &item.to).await?.is_empty() {
+                    self.drop(item, &item.to).await?;
+                    renamed = self.rename(item, making, &new).await;
+                }
                 // If the answer was lost, the repeated command has found nothing to rename.
                 if renamed.is_err() && !is_ours(&self.there(item, &item.to).await?) {
                     return renamed;
@@ -47,7 +52,6 @@ impl Load<'_> {
     async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadError> {
         let fits = match item.kind {
             Kind::TimeSeries => series_view(old).is_some_and(|view| Some(view) == series_view(new)),
-            _ if old.is_empty() => !self.detach_unlisted_view(&item.to).await?,
             _ => old.iter().all(|there| there.kind == "collection"),
         };
         if fits {
@@ -109,7 +113,7 @@ impl Load<'_> {
         }
         let mut trial = create::making(item, &aside(&item.to), self.features);
         if let Some(create) = trial.create.as_mut().filter(|_| item.is_view_on_buckets()) {
-            // Not every server could detach the trial from the buckets again.
+            // A trial on the buckets would not be listed, and its drop could take them along.
             create.insert("viewOn", NO_COLLECTION);
         }
         match self.create(&item.to, &trial).await {
