@@ -113,7 +113,7 @@ impl Load<'_> {
         }
         let mut trial = create::making(item, &aside(&item.to), self.features);
         if let Some(create) = trial.create.as_mut().filter(|_| item.is_view_on_buckets()) {
-            // A trial on the buckets would not be listed, and its drop could take them along.
+            // A trial on the buckets would stay behind, unlisted, wherever the server rejects the `collMod` that detaches it.
             create.insert("viewOn", NO_COLLECTION);
         }
         match self.create(&item.to, &trial).await {
