@@ -6,6 +6,7 @@
 //! | 2 | 0.2.0 | format 2 of the control state: new fields and commands |
 //! | 3 | 0.3.0 | damage by range of documents, restores that skip it, the state `store_unreachable`, the trash |
 //! | 4 | 0.4.0 | the id of each source, a restored sharded cluster in the same deployment, markers in the stores, the coverage of snapshots, trash entries of filters, checks of copies, search indexes, yearly snapshots |
+//! | 5 | 0.5.0 | |
 //!
 //! While daemons are upgraded one after the other, a daemon of any of these versions may lead the cluster or take over
 //! a replica set at any moment. So no daemon writes anything new before the leader has raised the cluster's level,
@@ -30,8 +31,10 @@ impl Level {
     pub const THIRD: Level = Level(3);
     /// The level of release 0.4.0.
     pub const FOURTH: Level = Level(4);
+    /// The level of release 0.5.0.
+    pub const FIFTH: Level = Level(5);
     /// The level of this program. A feature names its own level instead, since this one rises with every release.
-    pub const OWN: Level = Level::FOURTH;
+    pub const OWN: Level = Level::FIFTH;
 
     pub(crate) fn is_first(&self) -> bool {
         *self == Level::FIRST
@@ -44,6 +47,7 @@ impl Level {
             2 => Some(Version([0, 2, 0])),
             3 => Some(Version([0, 3, 0])),
             4 => Some(Version([0, 4, 0])),
+            5 => Some(Version([0, 5, 0])),
             _ => None,
         }
     }
