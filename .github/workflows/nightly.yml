@@ -20,6 +20,7 @@ jobs:
           - fresh-seeds
           - upgrade
           - older-upgrades
+          - older-daemons
           - ddl-6-7
           - ddl-8.0
           - ddl-8.3

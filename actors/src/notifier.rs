@@ -13,6 +13,7 @@ use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Level, State};
 use headwater_host::spawn::Task;
 use headwater_host::{Backoff, Host};
+use headwater_model::Feature;
 use headwater_model::limits::{FINDING_MAX_BYTES, MISSED_ALERT_NEWS_MS};
 use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
@@ -237,7 +238,7 @@ impl Notifier {
             Some(format!("{}: {why}", channel.name()))
         });
         let (failure, mut commands) = (joined(&reasons.collect()), Vec::new());
-        if !missing.is_empty() && !told.is_empty() && level >= Level::THIRD {
+        if !missing.is_empty() && !told.is_empty() && level.has(Feature::AlertDelivery) {
             let recipients = told.iter().map(|(channel, _)| channel.recipient().to_owned()).collect();
             commands.push(Command::AlertReached {
                 id: id.clone(),

@@ -1,8 +1,8 @@
 //! The commands that change the control state.
 
 mod copies;
+mod feature;
 mod history;
-mod level;
 mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};

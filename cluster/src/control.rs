@@ -109,7 +109,7 @@ impl Control {
         if levels::allows(&self.state(), command) {
             Ok(())
         } else {
-            Err(ControlError::TooNew(command.level()))
+            Err(ControlError::TooNew(command.feature()))
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, Optime, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::format_1::shapes;
@@ -105,6 +105,13 @@ pub struct State {
     pub history: History,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
+}
+
+impl State {
+    /// Whether every daemon of the cluster has a feature, so that it may be used.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.level.has(feature)
+    }
 }
 
 impl Stored for State {

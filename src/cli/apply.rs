@@ -17,6 +17,7 @@ use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::real::read_text;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{DeploymentView, SourceChanged};
+use headwater_protocol::retention::ScheduleView;
 
 use crate::cli::global::Global;
 use crate::cli::{complete, deployment, schedule, typed, uri};
@@ -68,6 +69,9 @@ impl Apply {
             };
             entries.push(plan::of(one, current.as_ref(), self.new_source.contains(&one.name)));
         }
+        let requests = entries.iter().flat_map(|entry| &entry.requests);
+        client.require(&requests.map(Request::needs).collect()).await?;
+
         let mut outcome = plan::check(&entries);
         if outcome.is_ok() && !self.dry_run {
             // One source that is down must not leave the other deployments unprotected.
@@ -167,7 +171,7 @@ async fn send(client: &Client, entry: &mut Entry) -> Outcome {
                 last = Some(view);
             }
             Request::Schedule(body) => {
-                schedule::set(client, &format!("{route}/schedule"), body).await?;
+                let _: ScheduleView = client.post(&format!("{route}/schedule"), body).await?;
             }
         }
     }

@@ -394,8 +394,7 @@ impl Restore {
 /// Asks what a restore would do.
 pub async fn plan(client: &Client, source: &Named, request: &RestoreRequest) -> Outcome<RestorePlanView> {
     let path = format!("/api/v1/deployments/{}/restores/plan", source.deployment);
-    let plan = planned(async || client.post(&path, request).await).await?;
-    rules::require_applied(request.rules.as_ref(), &plan).map(|()| plan)
+    planned(async || client.post(&path, request).await).await
 }
 
 /// Starts a restore of exactly the instant that was shown, however long the user took to confirm it.
@@ -411,18 +410,7 @@ pub async fn start(
     let path = format!("/api/v1/deployments/{}/restores", source.deployment);
     let token = Some(rand::random());
     let order = RestoreOrder { request, token };
-    let started: RestoreView = planned(async || client.post_idempotent(&path, &order).await).await?;
-    let applied = rules::require_applied(order.request.rules.as_ref(), &started.plan);
-    if applied.is_err() {
-        // A daemon of another cluster answered at one of the addresses.
-        let _: RestoreView = client
-            .post(
-                &format!("/api/v1/restores/{}/cancel", started.id),
-                &serde_json::json!({}),
-            )
-            .await?;
-    }
-    applied.map(|()| started)
+    planned(async || client.post_idempotent(&path, &order).await).await
 }
 
 /// Repeats the request until the service has made the plan.

@@ -60,15 +60,14 @@ impl Restores {
             }
             Restores::Resume { id } => {
                 let path = format!("/api/v1/restores/{id}/resume");
-                let _: RestoreView =
-                    restore::planned(async || client.post(&path, &serde_json::json!({})).await).await?;
+                let _: RestoreView = restore::planned(async || client.post_empty(&path).await).await?;
                 let done = restore::follow(client, id).await?;
                 format.print(&done, text)?;
                 restore::complete(&done)
             }
             Restores::Cancel { id } => {
                 let path = format!("/api/v1/restores/{id}/cancel");
-                let view: RestoreView = client.post(&path, &serde_json::json!({})).await?;
+                let view: RestoreView = client.post_empty(&path).await?;
                 format.print(&view, cancelled_text)
             }
         }

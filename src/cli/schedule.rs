@@ -6,8 +6,9 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::{days, duration_text, hours, milliseconds, months, weeks, years};
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Feature};
 use headwater_protocol::admin::SnapshotView;
+use headwater_protocol::needs::Request;
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -166,7 +167,7 @@ impl Schedule {
                 name,
                 change,
                 dry_run: false,
-            } => format.print(&set(client, &place(&name), &change.request()?).await?, text),
+            } => format.print(&client.post(&place(&name), &change.request()?).await?, text),
             Schedule::Set { name, change, .. } => {
                 let now: ScheduleView = client.get(&place(&name)).await?;
                 let then = tried(client, &place(&name), &change.request()?).await?;
@@ -176,28 +177,14 @@ impl Schedule {
     }
 }
 
-/// Changes a schedule.
-pub(super) async fn set(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
-    // An older daemon would ignore this tier, and report success.
-    if change.yearly_snapshot_retention_years.is_some_and(|years| years > 0) {
-        tried(client, place, change).await?;
-    }
-    client.post(place, change).await
-}
-
-/// The schedule as a change would make it. The request is a GET, so that an old service, which ignores the change, does not
-/// carry it out.
+/// The schedule as a change would make it.
 pub(super) async fn tried(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
     let json = serde_json::to_string(change).map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
     let json = utf8_percent_encode(&json, NON_ALPHANUMERIC);
-    let view: ScheduleView = client.get(&format!("{place}?change={json}")).await?;
-    let lack = match change.yearly_snapshot_retention_years {
-        _ if !view.dry_run => "preview a schedule",
-        Some(years) if years != view.yearly_snapshot_retention_years => "keep yearly snapshots",
-        _ => return Ok(view),
-    };
-    let message = format!("the backup server runs an older version, which cannot {lack}");
-    Err(CommandError::new(Exit::Conflict, message).help("upgrade it; nothing was changed"))
+    let needs = change
+        .needs()
+        .when(true, "a preview of a schedule", Feature::SchedulePreview);
+    client.get_needing(&needs, &format!("{place}?change={json}")).await
 }
 
 fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {

@@ -7,7 +7,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::milliseconds;
-use headwater_model::{DeploymentName, SnapshotId};
+use headwater_model::{DeploymentName, Feature, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::SnapshotChange;
 
@@ -105,6 +105,9 @@ impl Snapshot {
                 keep,
             } => {
                 let name = deployment_name::or_only(client, name).await?;
+                if wait && !client.has(Feature::CatchingUp).await? {
+                    eprintln!("warning: a daemon is older than 0.3.0, so the snapshot may lack the newest writes");
+                }
                 let mut asked: SnapshotView = client.post_empty(&format!("{}?current={wait}", all(&name))).await?;
                 let behind = asked.behind.take();
                 if keep || expires.is_some() {

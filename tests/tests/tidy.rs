@@ -327,6 +327,21 @@ fn nothing_names_a_place_of_one_machine() -> Result<()> {
 }
 
 #[test]
+fn only_the_table_of_features_names_levels() -> Result<()> {
+    let levels = ["SECOND", "THIRD", "FOURTH", "FIFTH"].map(|level| format!("Level::{level}"));
+    let is_exempt = |path: &str| path.contains("test") || path.ends_with("model/src/feature.rs");
+
+    let mut wrong = Vec::new();
+    for (path, text) in files(&["rs"])? {
+        let code = without_tests(&text);
+        if !is_exempt(&path) && levels.iter().any(|level| code.contains(level)) {
+            wrong.push(format!("{path}: ask for a `Feature` instead of a level"));
+        }
+    }
+    none(wrong)
+}
+
+#[test]
 fn a_page_has_one_title() -> Result<()> {
     let wrong = files(&["md"])?.into_iter().filter_map(|(path, text)| {
         let titles = prose(&text).filter(|line| line.starts_with("# ")).count();

@@ -22,12 +22,13 @@ enum Work {
 }
 
 /// The parts by name. The last filter takes every test that is left, so a new ignored test cannot be forgotten.
-const PARTS: [(&str, Work); 15] = [
+const PARTS: [(&str, Work); 16] = [
     ("rustdoc", Work::Other(|| crate::lint::run(&[Check::Rustdoc]))),
     ("simulation", Work::Ignored("package(simulation)")),
     ("fresh-seeds", Work::Other(fresh_seeds)),
     ("upgrade", Work::Ignored(UPGRADES)),
     ("older-upgrades", Work::Other(older_upgrades)),
+    ("older-daemons", Work::Ignored("test(/^releases::older_daemons::/)")),
     (
         "ddl-6-7",
         Work::Ignored("test(every_instant_of_6_) | test(every_instant_of_7_)"),

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_cluster::{Command, Level, StoreLocks};
+use headwater_cluster::{Command, StoreLocks};
 use headwater_host::Host;
-use headwater_model::StoreUri;
+use headwater_model::{Feature, StoreUri};
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
 use headwater_node::work::{NextStep, Work, WorkError};
@@ -158,7 +158,7 @@ impl LockKeeper {
         }
         let records: Vec<_> = self.stores.iter().map(|store| store.record.clone()).collect();
         let state = self.ctx.control.state();
-        if state.level >= Level::THIRD && state.locks != records {
+        if state.has(Feature::ObjectLocks) && state.locks != records {
             submit(&self.ctx.control, Command::RecordLocks(records)).await?;
         }
         Ok(outcome?)

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::trash::{self, DELAY_DEFAULT_S, Span, TrashCommand};
-use headwater_cluster::{Command, Level, State};
+use headwater_cluster::{Command, State};
+use headwater_model::Feature;
 use headwater_node::context::NodeContext;
 use headwater_node::eraser::Eraser;
 use headwater_node::history;
@@ -35,7 +36,7 @@ pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> 
         .iter()
         .map(|(id, node)| (*id, node.start))
         .eq([(ctx.node, 0)]);
-    if !is_new || state.recoveries > 0 || !state.deployments.is_empty() || level < Level::THIRD {
+    if !is_new || state.recoveries > 0 || !state.deployments.is_empty() || !level.has(Feature::Trash) {
         return Ok(());
     }
     loop {

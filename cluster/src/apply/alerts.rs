@@ -1,9 +1,8 @@
 //! Alerts: begin, notification, acknowledgement and end.
 
-use headwater_model::{eviction, limits};
+use headwater_model::{Feature, eviction, limits};
 
 use crate::records::alerts::{Alert, AlertKind, deployment_of_subject};
-use crate::records::levels::Level;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
@@ -24,7 +23,12 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str
         ));
     }
     let mut alert = Alert::begun(kind, subject, text, begun_ms);
-    if let Some(mut former) = state.alerts.get(id).filter(|_| state.level >= Level::THIRD).cloned() {
+    if let Some(mut former) = state
+        .alerts
+        .get(id)
+        .filter(|_| state.has(Feature::AlertDelivery))
+        .cloned()
+    {
         alert.earlier = std::mem::take(&mut former.earlier);
         alert.earlier.push(former);
         alert
@@ -38,7 +42,9 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str
     // The alert that ended longest ago is removed first, from level 3 on of the deployment with the most. Open ones never are.
     while state.alerts.len() > limits::ALERTS_KEPT {
         let ended = state.alerts.iter().filter_map(|(id, alert)| {
-            let owner = (state.level >= Level::THIRD).then(|| deployment_of_subject(&alert.subject));
+            let owner = state
+                .has(Feature::DeploymentShares)
+                .then(|| deployment_of_subject(&alert.subject));
             Some((owner, (alert.ended_ms?, id.clone())))
         });
         let Some((_, oldest)) = eviction::victim(ended) else {

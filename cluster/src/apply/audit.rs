@@ -1,6 +1,6 @@
 //! The audit log: entries are made before the action, and get their outcome afterwards.
 
-use headwater_model::{DeploymentName, eviction, limits};
+use headwater_model::{DeploymentName, Feature, eviction, limits};
 
 use crate::command::Command;
 use crate::records::audit::AuditEntry;
@@ -29,7 +29,8 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     state.last_audit += 1;
     state.audit.insert(state.last_audit, entry);
     // Daemons of level 1 count reads like all other actions.
-    let is_apart = |entry: &AuditEntry| entry.is_read() && !state.level.is_first();
+    let keeps_reads_apart = state.has(Feature::SeparateReadAudit);
+    let is_apart = |entry: &AuditEntry| entry.is_read() && keeps_reads_apart;
     for (apart, kept) in [(false, limits::AUDIT_KEPT), (true, limits::AUDIT_READS_KEPT)] {
         let entries = state.audit.iter().filter(|(_, entry)| is_apart(entry) == apart);
         if let Some(number) = surplus(entries.collect(), kept, state.level) {
@@ -42,7 +43,7 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
 /// The entry that has to go if there are more than `kept`.
 fn surplus(mut entries: Vec<(&u64, &AuditEntry)>, kept: usize, level: Level) -> Option<u64> {
     let (oldest, _) = entries.iter().nth_back(kept)?;
-    if level < Level::THIRD {
+    if !level.has(Feature::DeploymentShares) {
         return Some(**oldest);
     }
     if entries.iter().filter(|(_, entry)| entry.is_refused()).count() > limits::AUDIT_REFUSALS_KEPT {
@@ -75,7 +76,7 @@ pub(crate) fn end(
         entry.deployment = deployment.cloned().or(entry.deployment.take());
         entry.restore = restore;
         let ended = entry.clone();
-        if !state.level.is_first() && state.audit.values().any(|other| ended.repeats(other)) {
+        if state.has(Feature::SeparateReadAudit) && state.audit.values().any(|other| ended.repeats(other)) {
             state.audit.retain(|_, entry| entry.token != token);
         }
     }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Incarnation, NamespaceFilter, ReplicaSetId, WrappedKey, limits, redact};
+use headwater_model::{
+    DeploymentName, Feature, Incarnation, NamespaceFilter, ReplicaSetId, WrappedKey, limits, redact,
+};
 
 use super::{replica_sets, restores, schedules};
 use crate::queries::deployments::find;
 use crate::records::balancer::Balancer;
 use crate::records::deployments::Deployment;
-use crate::records::levels::Level;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
@@ -64,7 +65,7 @@ pub(crate) fn add(
         None => {}
     }
     check_room(state)?;
-    if state.level >= Level::THIRD && state.is_directory_taken(directory.unwrap_or(name)) {
+    if state.has(Feature::Trash) && state.is_directory_taken(directory.unwrap_or(name)) {
         let message = format!("another deployment called {name} was removed just now; try again");
         return Err(Response::refused(RejectionKind::Conflict, message));
     }

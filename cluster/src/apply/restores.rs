@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Epoch, ReplicaSetId, eviction, limits};
+use headwater_model::{DeploymentName, Epoch, Feature, ReplicaSetId, eviction, limits};
 
 use super::replica_sets::{self, check_epoch, check_image};
 use crate::plan::retention;
-use crate::records::levels::Level;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreState, shorten_all};
 use crate::state::State;
@@ -21,7 +20,8 @@ pub(crate) fn create(
     uses: &BTreeMap<ReplicaSetId, PinnedImage>,
 ) -> Answer {
     // Callers choose tokens, so each deployment has its own.
-    let is_visible = |there: &Restore| state.level < Level::THIRD || there.replica_set.deployment() == set.deployment();
+    let is_visible =
+        |there: &Restore| !state.has(Feature::DeploymentShares) || there.replica_set.deployment() == set.deployment();
     if let Some((id, there)) = state
         .restores
         .iter()
@@ -86,7 +86,7 @@ fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, P
         .filter(is_running)
         .filter(|restore| restore.replica_set.deployment() == name)
         .count();
-    if state.level >= Level::THIRD && own >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
+    if state.has(Feature::DeploymentShares) && own >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
         let message = format!("{own} restores of {name} are already running; wait for one of them, or cancel one");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
@@ -131,7 +131,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     let set = restore.replica_set.clone();
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
     // Nodes of 0.1.0 delete the cursor, and all nodes must have the same state.
-    let can_resume = progress.state == RestoreState::Failed && state.level >= Level::SECOND;
+    let can_resume = progress.state == RestoreState::Failed && state.has(Feature::ResumableRestores);
     let restore = find(state, id)?;
     restore.state = progress.state;
     restore.step = shorten(&progress.step, limits::NAME_MAX_BYTES);
@@ -218,7 +218,9 @@ fn displaced(state: &State, is_among: impl Fn(&Restore) -> bool) -> Option<u64> 
     let among = state.restores.iter().filter(|(_, restore)| is_among(restore));
     eviction::victim(among.map(|(id, restore)| {
         (
-            (state.level >= Level::THIRD).then(|| restore.replica_set.deployment()),
+            state
+                .has(Feature::DeploymentShares)
+                .then(|| restore.replica_set.deployment()),
             *id,
         )
     }))

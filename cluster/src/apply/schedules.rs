@@ -1,9 +1,8 @@
 //! Schedules begin and are changed.
 
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Feature};
 
 use crate::queries::deployments;
-use crate::records::levels::Level;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::retention::Retention;
 use crate::records::schedules::Schedule;
@@ -43,7 +42,7 @@ pub(crate) fn set(
     // A change of the retention alone must not move the timetable.
     if (old.interval_s, &old.reference) != (interval_s, reference) {
         // All daemons must compute the same state, including those that know only the former rule.
-        let changed = if level >= Level::SECOND {
+        let changed = if level.has(Feature::CorrectedTimetable) {
             Timetable::corrected(old, interval_s, reference.clone(), now_ms)
         } else {
             Timetable::changed(Some(old), interval_s, reference.clone(), now_ms)

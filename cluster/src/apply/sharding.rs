@@ -1,6 +1,6 @@
 //! The members of a sharded cluster become known.
 
-use headwater_model::{DeploymentName, limits};
+use headwater_model::{DeploymentName, Feature, limits};
 
 use super::schedules;
 use crate::queries::deployments;
@@ -60,7 +60,7 @@ fn require_restored(name: &DeploymentName, known: &Sharding, found: &Sharding, l
         members.find_map(|(set, member)| (member.role == Role::ConfigServers).then(|| set.clone()))
     };
     let fix = match config_servers(known) == config_servers(found) {
-        true if level >= Level::FOURTH => return Ok(()),
+        true if level.has(Feature::RestoredClusters) => return Ok(()),
         true => "the backup continues once every daemon runs release 0.4.0".to_owned(),
         false => format!(
             "its config servers have another name, so add it with `headwater deployment add`, and run `headwater \

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, limits};
+use headwater_model::{Epoch, Feature, Incarnation, Phase, ReplicaSetId, SnapshotId, limits};
 
 use super::checkpoints;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
 use crate::plan::tiers::{self, RetentionTags};
 use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
-use crate::records::levels::Level;
 use crate::records::replica_sets::ImageRef;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::snapshots::Snapshot;
@@ -115,7 +114,7 @@ pub fn add_complete(state: &mut State, id: &SnapshotId, members: BTreeMap<Replic
     for (set, mut snapshot) in members {
         let chosen_ms = snapshot.expires_ms;
         retag(&mut snapshot, &tags, chosen_ms);
-        snapshot.tiers_end_ms.take_if(|_| state.level < Level::FOURTH);
+        snapshot.tiers_end_ms.take_if(|_| !state.has(Feature::SnapshotCoverage));
         state.snapshots.insert((set, id.clone()), snapshot);
     }
 }
@@ -136,9 +135,11 @@ pub(crate) fn update(
     if !state.snapshots.contains_key(&(set.clone(), id.clone())) {
         return Err(not_found(set, id));
     }
+
+    let records_end_of_tiers = state.has(Feature::SnapshotCoverage);
     for key in sharded_members(state, set, id) {
         if let Some(snapshot) = state.snapshots.get_mut(&key) {
-            if state.level >= Level::FOURTH && snapshot.image.is_some() && snapshot.expires_ms != expires_ms {
+            if records_end_of_tiers && snapshot.image.is_some() && snapshot.expires_ms != expires_ms {
                 snapshot.tiers_end_ms = snapshot.tiers_end_ms.or(snapshot.expires_ms);
             }
             snapshot.keep = keep;
@@ -157,7 +158,7 @@ pub(crate) fn drop_snapshot(state: &mut State, set: &ReplicaSetId, id: &Snapshot
         return Err(not_found(set, id));
     }
     // Older daemons would delete it, and all must reach the same state.
-    if state.level >= Level::THIRD {
+    if state.has(Feature::HeldSnapshots) {
         check_not_held(state, set, id).map_err(|message| Response::refused(RejectionKind::Conflict, message))?;
     }
     checkpoints::remove_together(state, set, id);

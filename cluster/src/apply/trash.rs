@@ -1,6 +1,6 @@
 //! Deletions enter the trash, are taken back, and become final.
 
-use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId, WrappedKey, limits};
+use headwater_model::{DeploymentName, Feature, ReplicaSetId, SnapshotId, WrappedKey, limits};
 
 use super::{catalog, deployments, holds, integrity};
 use crate::command::{Command, TrashCommand};
@@ -9,7 +9,6 @@ use crate::queries::catalog::pieces_of;
 use crate::queries::deployments::find;
 use crate::queries::trash::{due, held_by};
 use crate::records::catalog::CatalogEntry;
-use crate::records::levels::Level;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::trash::{Item, Remains, Requester, Span, TrashEntry};
 use crate::state::State;
@@ -37,7 +36,7 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
         )));
     }
     let erased = match command {
-        Command::RemoveDeployment { name } if entry.is_none() && state.level >= Level::THIRD => state
+        Command::RemoveDeployment { name } if entry.is_none() && state.has(Feature::Trash) => state
             .directory_of(name)
             .map(|directory| (directory.clone(), pieces_of(state, name))),
         _ => None,

@@ -37,7 +37,10 @@ pub fn plan(
 
 /// Whether every daemon can read the command.
 pub(crate) fn allows(state: &State, command: &Command) -> bool {
-    state.level >= command.level() || codec::encode(command).is_ok_and(|encoded| codec::format_of(&encoded) == 1)
+    // Every node can read a raise of the level by the time it is planned.
+    matches!(command, Command::RaiseLevel { .. })
+        || state.has(command.feature())
+        || codec::encode(command).is_ok_and(|encoded| codec::format_of(&encoded) == 1)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
+use headwater_model::{Feature, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
 use super::retention_policy::{self, CompletedSnapshot, Reason, RecoveryImagePosition, RetentionInputs, RetentionPlan};
 use crate::queries::{checkpoints, copies, holds, sharding};
@@ -42,7 +42,9 @@ fn completed<'a>(
         let gap = oplog_gaps(state, set, image.incarnation).find(|(_, until)| image.replay_from < *until);
         let end = gap.map_or(Optime::LAST, |(after, _)| after);
         let is_stored = oplog_floor(state, set, image.incarnation) <= Some(image.replay_from) && image.at <= end;
-        (rules >= Level::FOURTH).then_some(if is_stored { end } else { image.at })
+        rules
+            .has(Feature::RetentionByReach)
+            .then_some(if is_stored { end } else { image.at })
     };
     let complete = snapshots.filter_map(|(id, snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
     complete
@@ -95,7 +97,7 @@ fn backup_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<Retentio
         newest: recovery_image.map(|image| image.at),
         follows: deployment.active && !is_removed,
     };
-    if rules >= Level::FOURTH {
+    if rules.has(Feature::RetentionByReach) {
         let ended = (1..record.incarnation.0).map(Incarnation);
         backup.ended = ended.filter(|ended| !is_expired(state, set, *ended)).collect();
         let images = state

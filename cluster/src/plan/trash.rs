@@ -1,10 +1,9 @@
 //! What a command leaves in the trash, and what the leader does for the trash.
 
-use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId, SnapshotId, limits};
+use headwater_model::{DeploymentName, Feature, NamespaceFilter, ReplicaSetId, SnapshotId, limits};
 
 use crate::command::{Command, TrashCommand};
 use crate::queries::{catalog, checkpoints, holds, trash};
-use crate::records::levels::Level;
 use crate::records::snapshots::DEMAND;
 use crate::records::trash::{Item, Requester, Span, TrashEntry};
 use crate::state::State;
@@ -18,7 +17,7 @@ const TAKING_MS: i64 = 10_000;
 
 /// The entry that a command leaves in the trash if it succeeds. `None` if it makes nothing unrestorable, or need not wait.
 pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>) -> Option<TrashEntry> {
-    if state.level < Level::THIRD {
+    if !state.has(Feature::Trash) {
         return None;
     }
     let (name, item) = match command {
@@ -113,7 +112,7 @@ fn snapshot(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Option<Item> 
 
 /// The leader's next command, given the delay in its settings and the time that it has measured.
 pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCommand> {
-    if state.level < Level::THIRD || state.recovering {
+    if !state.has(Feature::Trash) || state.recovering {
         return None;
     }
     let deletions = &state.deletions;

@@ -1,7 +1,7 @@
 //! The errors of the control state.
 
-use crate::codec::Version;
-use crate::records::levels::Level;
+use headwater_model::Feature;
+
 use crate::records::nodes::NodeId;
 
 /// Why a command has no answer.
@@ -27,12 +27,12 @@ pub enum ControlError {
     /// Nothing was done: the daemon is ending.
     #[error("Raft has stopped on this daemon")]
     Stopped,
-    /// Nothing was done: a node that has not been upgraded yet could not read what needs this level.
+    /// Nothing was done: a node that has not been upgraded yet could not read what needs this feature.
     #[error(
         "this needs Headwater {} or newer on every node of the cluster; `headwater cluster status` shows which one is behind",
-        .0.first_release().unwrap_or(Version::OWN)
+        .0.level().first_release()
     )]
-    TooNew(Level),
+    TooNew(Feature),
     /// There is no leader. As far as is known, nothing was done.
     #[error(
         "the cluster has no leader: a majority of its nodes must run, reach one another and have the same cluster key. Nothing can \

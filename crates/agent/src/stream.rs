@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_host::{Backoff, Host};
-use headwater_model::{Incarnation, ReplicaSetId};
+use headwater_model::{Feature, Incarnation, Level, ReplicaSetId};
 use headwater_mongo::lookalikes;
 use headwater_protocol::agent::{OpenReply, OpenRequest, PollRequest, ProbeResult, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -140,6 +140,7 @@ impl Stream {
             self.stalls.clear();
         }
         self.reports.set_problem(&self.order, None);
+        let level = Level(reply.level);
         let ctx = StreamContext {
             host: self.host.clone(),
             settings: self.settings.clone(),
@@ -149,10 +150,10 @@ impl Stream {
             incarnation: reply.incarnation,
             server_version: request.server_version,
             source_id: request.source_id,
-            sends_leaves: reply.level > 1,
-            sends_stretches: reply.level > 2,
-            may_hold_noops: reply.level > 2 && self.order.member.is_none(),
-            sends_search_catalog: reply.level > 3,
+            sends_leaves: level.has(Feature::LeafSlices),
+            sends_stretches: level.has(Feature::ScanStretches),
+            may_hold_noops: level.has(Feature::HeldNoops) && self.order.member.is_none(),
+            sends_search_catalog: level.has(Feature::SearchIndexes),
             status: Status::opened(self.stalls.clone(), request.oplog_last, heard),
             rate: self.rate.clone(),
             filter: reply.filter.clone(),

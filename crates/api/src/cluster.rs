@@ -8,7 +8,6 @@ use headwater_actors::leader::Leadership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::membership::Member;
 use headwater_actors::tree::ActorSlot;
-use headwater_cluster::codec::Version;
 use headwater_cluster::{Command, Level, NodeId, levels};
 use headwater_model::DeploymentName;
 use headwater_node::context::NodeContext;
@@ -77,7 +76,7 @@ impl Cluster {
             nodes: nodes.collect(),
             level: state.level.0,
             upgrade: is_under_way.then(|| UpgradeView {
-                version: Level::OWN.first_release().unwrap_or(Version::OWN).to_string(),
+                version: Level::OWN.first_release(),
                 waits_for: levels::behind(&state, &programs, Level::OWN)
                     .into_iter()
                     .map(|id| id.0)

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use headwater_cluster::catalog::pieces_of;
 use headwater_cluster::trash::Remains;
-use headwater_cluster::{Command, Deployment, Level, State, holds};
-use headwater_model::{DeploymentName, KeyName, NamespaceFilter, ReplicaSetId, limits, readable, redact};
+use headwater_cluster::{Command, Deployment, State, holds};
+use headwater_model::{DeploymentName, Feature, KeyName, NamespaceFilter, ReplicaSetId, limits, readable, redact};
 use headwater_mongo::lookalikes;
 use headwater_node::context::NodeContext;
 use headwater_node::eraser::Eraser;
@@ -179,7 +179,7 @@ impl Deployments {
 
     /// The directory for a new deployment, if it cannot have that of its name.
     fn free_directory(&self, state: &State, name: &DeploymentName) -> Result<Option<DeploymentName>, RequestError> {
-        if state.level < Level::THIRD || !state.is_directory_taken(name) {
+        if !state.has(Feature::Trash) || !state.is_directory_taken(name) {
             return Ok(None);
         }
         let suffix = format!(".{:08x}", self.ctx.host.entropy.number() >> 32);
@@ -192,7 +192,7 @@ impl Deployments {
     /// Removes a deployment with every snapshot. Its objects are deleted once it has left the trash.
     pub async fn remove_deployment(&self, name: &DeploymentName, by: &KeyName) -> Result<(), RequestError> {
         let before = self.ctx.control.state();
-        if before.level < Level::THIRD
+        if !before.has(Feature::Trash)
             && let Some((number, _)) = holds::active(&before, name).next()
         {
             let message = format!(
@@ -203,7 +203,7 @@ impl Deployments {
         }
         submit_by(&self.ctx, by, Command::RemoveDeployment { name: name.clone() }).await?;
         let state = self.ctx.control.state();
-        if state.level < Level::THIRD && !state.deployments.contains_key(name) {
+        if !state.has(Feature::Trash) && !state.deployments.contains_key(name) {
             // During an upgrade the control state cannot record this work for the leader.
             let mut remains = Remains::of(&pieces_of(&before, name));
             let key = remains.key.take();
@@ -247,7 +247,7 @@ impl Deployments {
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let leaving = self.leaving(name, &filter).await;
-        let has_trash = self.ctx.control.state().level >= Level::FOURTH;
+        let has_trash = self.ctx.control.state().has(Feature::FilterTrash);
         let command = Command::SetFilter {
             name: name.clone(),
             filter,

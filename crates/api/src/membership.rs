@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use headwater_cluster::codec::Version;
 use headwater_cluster::{Command, Control, NodeId, Program, Response, placement};
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
@@ -34,7 +33,7 @@ impl Cluster {
                 let message = format!(
                     "the node at {address} runs Headwater {}, and this cluster needs {} or newer: upgrade it",
                     program.version,
-                    level.first_release().unwrap_or(Version::OWN)
+                    level.first_release()
                 );
                 Err(RequestError::new(RequestErrorKind::Conflict, message))
             }

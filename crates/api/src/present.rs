@@ -9,8 +9,7 @@ use futures::future::join_all;
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::membership::Member;
 use headwater_backup::replica_set::catch_up::{CaughtUp, Patience};
-use headwater_cluster::Level;
-use headwater_model::{DeploymentName, ReplicaSetId, Ts};
+use headwater_model::{DeploymentName, Feature, ReplicaSetId, Ts};
 use headwater_node::context::NodeContext;
 use headwater_peers::rpc::PeerRequest;
 use headwater_protocol::admin::{At, Behind, ReplicaSetStatus};
@@ -160,7 +159,7 @@ impl Presence {
         match answer {
             Ok(caught_up) => caught_up,
             Err(refusal)
-                if refusal.kind == RequestErrorKind::Invalid && self.ctx.control.state().level < Level::THIRD =>
+                if refusal.kind == RequestErrorKind::Invalid && !self.ctx.control.state().has(Feature::CatchingUp) =>
             {
                 let judged = self.caught_up_by_lag(set, deadline).await;
                 judged.unwrap_or_else(|| {

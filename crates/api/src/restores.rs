@@ -65,9 +65,7 @@ impl Restores {
         request: &RestoreRequest,
     ) -> Result<(Arc<Planned>, Option<Behind>), RequestError> {
         self.ctx.known(name)?;
-        if request.rules.is_some() {
-            restores::for_oldest_node(self.ctx.control.state().level, request.clone())?;
-        }
+        restores::for_oldest_node(self.ctx.control.state().level, request.clone())?;
         let member = request.replica_set.as_deref();
         let present = self.present.present_for(name, member, &request.at).await;
         let work = |progress: Arc<PlanProgress>| {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use headwater_backup::replica_set::progress::BackupPosition;
-use headwater_cluster::{Command, ControlError, Deployment, Level};
-use headwater_model::{DeploymentName, Optime, ReplicaSetId};
+use headwater_cluster::{Command, ControlError, Deployment};
+use headwater_model::{DeploymentName, Feature, Optime, ReplicaSetId};
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
@@ -39,16 +39,16 @@ impl Deployments {
         let control = &self.ctx.control;
         // After an upgrade it takes the daemons a moment to agree that all of them know the command.
         let mut states = control.watch();
-        let _ = tokio::time::timeout(AGREED_WITHIN, states.wait_for(|state| state.level >= Level::SECOND)).await;
+        let _ = tokio::time::timeout(AGREED_WITHIN, states.wait_for(|state| state.has(Feature::SourceChange))).await;
         let state = control.state();
         let known = state
             .deployments
             .get(name)
             .ok_or_else(|| not_found("deployment", name))?;
-        if state.level < Level::SECOND {
+        if !state.has(Feature::SourceChange) {
             return Err(RequestError::new(
                 RequestErrorKind::Conflict,
-                ControlError::TooNew(Level::SECOND).to_string(),
+                ControlError::TooNew(Feature::SourceChange).to_string(),
             ));
         }
         let (order, sets) = self.trial(name, known, &uri).await?;

@@ -26,10 +26,10 @@ use headwater_backup::replica_set::blocks::manifest;
 use headwater_backup::tasks::groom::remove_known;
 use headwater_backup::tasks::window_images;
 use headwater_cluster::integrity::{CheckKind, CheckProgress, Damage, DamageKind};
-use headwater_cluster::{Command, Level, Restore, RestoreState, checkpoints};
+use headwater_cluster::{Command, Restore, RestoreState, checkpoints};
 use headwater_head::loss::{ImageLoss, Known, Survey};
 use headwater_head::{Image, LostRange};
-use headwater_model::{BlockId, Phase, SnapshotId, limits};
+use headwater_model::{BlockId, Feature, Phase, SnapshotId, limits};
 use headwater_node::encryption::key_of;
 use headwater_node::submit::{ask_check, submit};
 use headwater_node::work::WorkError;
@@ -102,7 +102,7 @@ pub(super) async fn repair_or_record(
         blocks = blocks.max(known.blocks);
     }
     let text = describe(&finding, &snapshots, head, &ranges);
-    let has_ranges = state.level >= Level::THIRD;
+    let has_ranges = state.has(Feature::DamagedRanges);
     tracing::error!("damage: {text}");
     let command = Command::ReportDamage {
         set: set.id.clone(),

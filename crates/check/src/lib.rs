@@ -29,7 +29,7 @@ use headwater_backup::replica_set::comparison::SourceReads;
 use headwater_cluster::integrity::{Check, CheckKind, Integrity, ScrubCycle};
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::{Command, Level, ReplicaSet, State};
-use headwater_model::Phase;
+use headwater_model::{Feature, Phase};
 use headwater_node::submit::{ask_check, submit};
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_store::ownership;
@@ -105,7 +105,7 @@ impl CheckActor {
         let tuning = &self.set.ctx.tuning;
         // Daemons below level 2 do not know this kind of check.
         let comparison = known
-            .filter(|_| level > Level::FIRST)
+            .filter(|_| level.has(Feature::SourceComparison))
             .and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s));
         if comparison.is_some_and(|due_ms| due_ms <= now_ms) {
             self.ask_comparison(false).await?;
@@ -239,7 +239,7 @@ impl Work for CheckActor {
         let Some((number, check)) = known.and_then(|known| next(&known.checks)) else {
             self.watch_fence().await?;
             self.request_due_checks(&record, known, state.level).await?;
-            if record.phase == Phase::Complete && state.level > Level::FIRST {
+            if record.phase == Phase::Complete && state.has(Feature::SourceComparison) {
                 self.request_healing(&state).await?;
                 self.compare_definitions().await?;
             }

@@ -9,10 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_backup::replica_set::{ReplicaSetContext, scratch};
-use headwater_cluster::Level;
 use headwater_cluster::integrity::{DamageKind, VerificationBase, VerificationResult};
 use headwater_head::{Digest, HeadError};
-use headwater_model::{CollectionUuid, Ts};
+use headwater_model::{CollectionUuid, Feature, Ts};
 use headwater_node::work::WorkError;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::ONLY_ONE_WAY;
@@ -60,7 +59,7 @@ impl Run {
             at,
             ways: format!("{} and {}", describe_plan(&ways.near), describe_plan(&ways.far)),
             // A daemon of an older release could not read them.
-            bases: if self.set.ctx.control.state().level >= Level::SECOND {
+            bases: if self.set.ctx.control.state().has(Feature::VerificationBases) {
                 vec![base(&ways.near), base(&ways.far)]
             } else {
                 Vec::new()

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_model::Feature;
+use headwater_protocol::admin::ClusterView;
 use headwater_protocol::error::RequestError;
+use headwater_protocol::needs::{Needs, Request};
 use reqwest::{Method, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,6 +16,9 @@ use tokio::time::Instant;
 use crate::ca_certificates;
 use crate::exit::Exit;
 use crate::failure::{CommandError, Outcome, innermost};
+
+/// Every release answers here quickly, for every key of a user, and says which releases its daemons run.
+const CLUSTER: &str = "/api/v1/cluster";
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 /// A connection counts as broken if the service sends nothing for so long while the command waits for it. The `read_timeout` of
@@ -84,25 +90,43 @@ impl Client {
 
     /// Sends a GET request.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        read(self.send(Method::GET, path, None::<&()>).await?).await
+        read(self.send(Method::GET, path).await?).await
+    }
+
+    /// Sends a GET request whose query needs features.
+    pub async fn get_needing<T: DeserializeOwned>(&self, needs: &Needs, path: &str) -> Outcome<T> {
+        read(self.send_needing(needs, Method::GET, path, None::<&()>).await?).await
+    }
+
+    /// Whether the daemons have a feature, for a command that can do without it and says so.
+    pub async fn has(&self, feature: Feature) -> Outcome<bool> {
+        Ok(self.is_of_own_process || self.get::<ClusterView>(CLUSTER).await?.running_level().has(feature))
+    }
+
+    /// Fails if a daemon is too old. Every request is checked anyway; this is for a command that must not stop between two.
+    pub async fn require(&self, needs: &Needs) -> Outcome {
+        if needs.is_empty() {
+            return Ok(());
+        }
+        reject_if_too_old(needs, &self.get(CLUSTER).await?)
     }
 
     /// Sends a GET request that takes long, to the first address that answers a quick one.
     pub async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        let quick = self.stream("/api/v1/cluster").await?;
+        let quick = self.stream(CLUSTER).await?;
         let mut one = self.clone();
         one.access.services = vec![quick.url().origin().ascii_serialization()];
         one.get(path).await
     }
 
     /// Sends a POST request.
-    pub async fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Outcome<T> {
-        read(self.send(Method::POST, path, Some(body)).await?).await
+    pub async fn post<B: Request, T: DeserializeOwned>(&self, path: &str, body: &B) -> Outcome<T> {
+        read(self.send_needing(&body.needs(), Method::POST, path, Some(body)).await?).await
     }
 
     /// Sends a POST request that is carried out only once however often it arrives, since its `body` has a token. If the
     /// connection breaks before the answer arrives, the request is repeated for a minute.
-    pub async fn post_idempotent<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Outcome<T> {
+    pub async fn post_idempotent<B: Request, T: DeserializeOwned>(&self, path: &str, body: &B) -> Outcome<T> {
         let mut unanswered_since = None;
         loop {
             let answer = self.post(path, body).await;
@@ -120,27 +144,27 @@ impl Client {
 
     /// Sends a POST request without a body.
     pub async fn post_empty<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        read(self.send(Method::POST, path, None::<&()>).await?).await
+        read(self.send(Method::POST, path).await?).await
     }
 
     /// Sends a DELETE request.
     pub async fn delete(&self, path: &str) -> Outcome {
-        self.send(Method::DELETE, path, None::<&()>).await.map(drop)
+        self.send(Method::DELETE, path).await.map(drop)
     }
 
     /// Sends a DELETE request, and reads the answer: what is left.
     pub async fn remove<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        read(self.send(Method::DELETE, path, None::<&()>).await?).await
+        read(self.send(Method::DELETE, path).await?).await
     }
 
     /// Sends a GET request whose answer is a stream.
     pub async fn stream(&self, path: &str) -> Outcome<Response> {
-        self.send(Method::GET, path, None::<&()>).await
+        self.send(Method::GET, path).await
     }
 
     /// Sends a POST request whose answer is a stream.
-    pub async fn post_stream<B: Serialize>(&self, path: &str, body: &B) -> Outcome<Response> {
-        self.send(Method::POST, path, Some(body)).await
+    pub async fn post_stream<B: Request>(&self, path: &str, body: &B) -> Outcome<Response> {
+        self.send_needing(&body.needs(), Method::POST, path, Some(body)).await
     }
 
     /// Whether the service at the first address is ready.
@@ -157,12 +181,35 @@ impl Client {
         answer.is_ok_and(|response| response.status().is_success())
     }
 
-    async fn send<B: Serialize>(&self, method: Method, path: &str, body: Option<&B>) -> Outcome<Response> {
+    async fn send(&self, method: Method, path: &str) -> Outcome<Response> {
+        self.send_needing(&Needs::default(), method, path, None::<&()>).await
+    }
+
+    async fn send_needing<B: Serialize>(
+        &self,
+        needs: &Needs,
+        method: Method,
+        path: &str,
+        body: Option<&B>,
+    ) -> Outcome<Response> {
         let mut last =
             CommandError::new(Exit::Usage, "no service address is set").help("pass --service http://HOST:PORT");
         let services = &self.access.services;
         for (number, service) in services.iter().enumerate() {
             let has_next = number + 1 < services.len();
+            // Each address is asked for itself, since nothing proves that all belong to one cluster.
+            if !needs.is_empty() && !self.is_of_own_process {
+                let deadline = if has_next { TURN_DEADLINE } else { SILENCE_DEADLINE };
+                match self.cluster_at(service, deadline).await {
+                    Ok(cluster) => reject_if_too_old(needs, &cluster)?,
+                    Err(error) if matches!(error.exit, Exit::Unreachable | Exit::Retry) => {
+                        last = error;
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+
             let request = self
                 .http
                 .request(method.clone(), format!("{service}{path}"))
@@ -189,6 +236,33 @@ impl Client {
         }
         Err(last)
     }
+
+    async fn cluster_at(&self, service: &str, deadline: Duration) -> Outcome<ClusterView> {
+        let request = self
+            .http
+            .get(format!("{service}{CLUSTER}"))
+            .bearer_auth(&self.access.key);
+        match request.timeout(deadline).send().await {
+            Ok(response) if response.status().is_success() => read(response).await,
+            Ok(response) => Err(refusal_of(response).await),
+            Err(error) if error.is_connect() => Err(unreachable(service, &error)),
+            Err(error) => Err(broken(&error)),
+        }
+    }
+}
+
+fn reject_if_too_old(needs: &Needs, cluster: &ClusterView) -> Outcome {
+    let level = cluster.level_for(needs);
+    let Some((option, feature)) = needs.unmet(level) else {
+        return Ok(());
+    };
+
+    let message = format!(
+        "{option} needs Headwater {} or newer, but a daemon runs {}, so the request was not sent",
+        feature.level().first_release(),
+        level.first_release()
+    );
+    Err(CommandError::new(Exit::Conflict, message).help("upgrade every daemon that `headwater cluster status` lists"))
 }
 
 /// The next piece of an answer; `None` at its end.
@@ -264,6 +338,7 @@ fn unanswered(why: &str) -> CommandError {
 mod tests {
     use actix_web::{App, HttpResponse, HttpServer, web};
     use headwater_protocol::error::RequestErrorKind;
+    use headwater_protocol::retention::GroomRequest;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -333,13 +408,15 @@ mod tests {
         .await;
     }
 
+    const ORDER: GroomRequest = GroomRequest { dry_run: true };
+
     /// Answers the third connection only. The first two break once the request has arrived.
     async fn answers_at_last(listener: tokio::net::TcpListener) -> Vec<String> {
         let mut asked = Vec::new();
         for number in 1..=3 {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();
-            while !request.ends_with(b"[7]") {
+            while !request.ends_with(b"true}") {
                 assert!(stream.read_buf(&mut request).await.unwrap() > 0);
             }
             asked.push(String::from_utf8(request).unwrap().to_lowercase());
@@ -357,15 +434,15 @@ mod tests {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let client = client(&[&url]);
         let asking = async {
-            let once = client.post::<_, Vec<u8>>("/orders", &[7]).await.unwrap_err();
+            let once = client.post::<_, Vec<u8>>("/orders", &ORDER).await.unwrap_err();
             assert_eq!((once.exit, once.is_unanswered), (Exit::Unreachable, true));
-            client.post_idempotent::<_, Vec<u8>>("/orders", &[7]).await
+            client.post_idempotent::<_, Vec<u8>>("/orders", &ORDER).await
         };
         let (asked, answer) = futures::join!(answers_at_last(listener), asking);
         assert_eq!((asked.len(), answer.unwrap()), (3, vec![8]));
         // Nothing listens at this address, so the request was certainly not carried out, and the user gets the error at once.
         let unreachable = self::client(&["http://127.0.0.1:1"]);
-        let unheard = unreachable.post_idempotent::<_, Vec<u8>>("/orders", &[7]).await;
+        let unheard = unreachable.post_idempotent::<_, Vec<u8>>("/orders", &ORDER).await;
         assert!(!unheard.unwrap_err().is_unanswered);
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use headwater_cluster::Level;
 use headwater_cluster::catalog::{Catalog, Change};
-use headwater_model::{DeploymentName, Epoch, WrappedKey};
+use headwater_model::{DeploymentName, Epoch, Feature, WrappedKey};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption;
 use headwater_node::history::Finding;
@@ -151,7 +151,7 @@ impl CopyCatalog {
 
     /// Writes a marker if one is due. A full copy gets none, and its round must go on to make room.
     pub async fn mark_if_due(&mut self, ctx: &NodeContext) -> Result<(), StoreError> {
-        if ctx.control.state().level < Level::FOURTH || !self.marking.is_due(self.objects.as_ref()).await? {
+        if !ctx.control.state().has(Feature::HistoryMarkers) || !self.marking.is_due(self.objects.as_ref()).await? {
             return Ok(());
         }
         unless_full(self.mark(ctx).await)

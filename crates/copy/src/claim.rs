@@ -7,7 +7,7 @@ use headwater_cluster::catalog::CatalogEntry;
 use headwater_cluster::codec::Version;
 use headwater_cluster::history::{DisagreementKind, EPOCH_GAP, StoreName, describe};
 use headwater_cluster::{Level, State};
-use headwater_model::Epoch;
+use headwater_model::{Epoch, Feature};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::history::marking::Marking;
@@ -107,7 +107,7 @@ pub async fn has_writer(ctx: &NodeContext, target: &CopyTarget) -> Result<bool, 
 /// Records a disagreement with a copy, and returns it as the error that ends its writer.
 pub(super) async fn dispute(ctx: &NodeContext, marking: &Marking, kind: DisagreementKind) -> StoreError {
     let state = ctx.control.state();
-    if state.level >= Level::FOURTH
+    if state.has(Feature::HistoryMarkers)
         && let Err(error) = marking.dispute(ctx, kind, Epoch::default()).await
     {
         return error;

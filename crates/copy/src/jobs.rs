@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use headwater_cluster::State;
 use headwater_cluster::copies::Reach;
-use headwater_cluster::{Level, State};
 use headwater_head::HeadError;
-use headwater_model::{Epoch, ReplicaSetId};
+use headwater_model::{Epoch, Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption::{Location, Purpose};
 use headwater_store::fence::Fence;
@@ -111,7 +111,7 @@ impl Job {
             let damaged = pair.scrub(&share, &mut done).await?;
             pair.groom(&images, tuning.groom.thresholds, &mut done).await?;
             done.condemned.extend(damaged);
-            if done.damage.is_empty() && self.ctx.control.state().level >= Level::FOURTH {
+            if done.damage.is_empty() && self.ctx.control.state().has(Feature::SavedListings) {
                 pair.copy.blocks().save_listing(&done.condemned).await?;
             }
             let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 pub use claim::has_writer;
 use futures::future::{Either, MaybeDone, join_all, maybe_done, select};
+use headwater_cluster::Command;
 use headwater_cluster::copies::{self, CopyCommand};
-use headwater_cluster::{Command, Level};
-use headwater_model::limits;
+use headwater_model::{Feature, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::history;
@@ -173,7 +173,7 @@ impl Copier {
 impl Work for Copier {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let state = self.ctx.control.state();
-        if state.level < Level::THIRD || state.cluster.is_empty() {
+        if !state.has(Feature::Copies) || state.cluster.is_empty() {
             return Ok(NextStep::After(PAUSE));
         }
         let next = match (self.configure().await, self.target.clone()) {

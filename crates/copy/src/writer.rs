@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
+use headwater_cluster::Command;
 use headwater_cluster::copies::{CopyCommand, Reach};
-use headwater_cluster::{Command, Level};
-use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
+use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::encryption::Location;
@@ -260,7 +260,7 @@ impl Writer {
         }
         let mut retention = self.target.retention;
         // An older leader could not read a catalog with this tier.
-        if ctx.control.state().level < headwater_cluster::Level::FOURTH {
+        if !ctx.control.state().has(Feature::YearlySnapshots) {
             retention.yearly_snapshot_retention_years = 0;
         }
         contents.follow(first, directory, retention, ctx.now_ms());
@@ -339,7 +339,7 @@ impl Writer {
         let (range, gaps) = oplog.map(|oplog| (oplog.range(), oplog.gaps())).unwrap_or_default();
         reach.restorable_to = contents.restorable_to(set, range, &gaps);
         reach.oplog = tips.pop_last();
-        if self.ctx.control.state().level >= Level::FOURTH {
+        if self.ctx.control.state().has(Feature::CopyReach) {
             reach.restorable_from = contents.images(set).map(|image| image.at.ts).min();
             reach.rejection = self.health.rejection();
             reach.lacking = contents.lacking(first, set, began_ms);

@@ -5,6 +5,7 @@
 pub mod backup_state;
 pub mod driver_error;
 pub mod eviction;
+pub mod feature;
 pub mod ids;
 pub mod key_role;
 pub mod limits;
@@ -22,6 +23,7 @@ pub mod store_uri;
 pub mod written;
 
 pub use backup_state::BackupState;
+pub use feature::{Feature, Level};
 pub use ids::{
     BlockId, CollectionUuid, DataKeyId, DeploymentName, Epoch, Incarnation, InvalidName, KeyName, MasterKeyId,
     ReplicaSetId, SnapshotId, WrappedKey,

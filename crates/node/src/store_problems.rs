@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_cluster::Level;
 use headwater_cluster::alerts::Problem;
-use headwater_model::BackupState;
+use headwater_model::{BackupState, Feature};
 use headwater_store::health::StoreProblem;
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
 fn described(trouble: StoreProblem, level: Level) -> (BackupState, String) {
     const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues automatically";
     // A daemon of an earlier release cannot read the newer state in the answer of another one.
-    let unreachable = if level >= Level::THIRD {
+    let unreachable = if level.has(Feature::StoreUnreachable) {
         BackupState::StoreUnreachable
     } else {
         BackupState::Behind

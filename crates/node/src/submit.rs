@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::trash::{Requester, TrashCommand};
-use headwater_cluster::{Command, Control, ControlError, Level, Response, State};
-use headwater_model::{KeyName, ReplicaSetId};
+use headwater_cluster::{Command, Control, ControlError, Response, State};
+use headwater_model::{Feature, KeyName, ReplicaSetId};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::context::NodeContext;
@@ -19,7 +19,7 @@ pub fn submit(control: &Control, command: Command) -> BoxFuture<'_, Result<Respo
 
 /// Submits a user's command that may leave an entry in the trash, which then names the user's key.
 pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Result<Response, RequestError> {
-    if ctx.control.state().level < Level::THIRD {
+    if !ctx.control.state().has(Feature::Trash) {
         return submit(&ctx.control, command).await;
     }
     let by = Requester {

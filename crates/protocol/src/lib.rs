@@ -4,6 +4,7 @@
 //! * [`slices`]: headers of sync slices, oplog slices and fetched documents.
 //! * [`agent`]: the messages between an agent and the service; [`comparison`]: those that compare a backup with its source.
 //! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`], [`lists`], [`diagnosis`]: the messages of the user's API.
+//! * [`needs`]: the features that a daemon must have for each of these requests.
 //! * [`internal`]: the envelope of calls between daemons.
 //! * [`zstandard`]: compression of frames and blocks.
 //! * [`redact`]: connection strings without their passwords (from the crate `model`).
@@ -24,6 +25,7 @@ pub mod integrity;
 pub mod internal;
 pub mod lists;
 pub mod locks;
+pub mod needs;
 pub mod past;
 mod position;
 mod restores;

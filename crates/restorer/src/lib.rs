@@ -43,12 +43,13 @@ mod target;
 use headwater_cluster::levels::Level;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Feature};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
-use headwater_protocol::admin::{Destination, RestoreOrder, RestoreRequest, RestoreState, RestoreView};
+use headwater_protocol::admin::{RestoreOrder, RestoreRequest, RestoreState, RestoreView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_protocol::needs::Request;
 
 pub use archive::archive;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
@@ -66,40 +67,21 @@ const PLANS: usize = 5;
 
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
 pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
-    let needs = [
-        (
-            "--to-dbpath",
-            matches!(request.to, Destination::Dbpath(_)),
-            Level::THIRD,
-        ),
-        ("--skip-damaged", request.skip_damaged, Level::THIRD),
-        // Earlier nodes restore the settings whenever the patterns match them.
-        (
-            "--with-settings",
-            request.with_settings && !request.include.is_empty(),
-            Level::THIRD,
-        ),
-        // Earlier nodes would ignore them, and write everything.
-        ("--filter and --rules", request.rules.is_some(), Level::FOURTH),
-    ];
-    if let Some((option, _, needed)) = needs.into_iter().find(|(_, is_set, needed)| *is_set && level < *needed) {
-        let message = format!("{option}: {}", ControlError::TooNew(needed));
+    if let Some((option, feature)) = request.needs().unmet(level) {
+        let message = format!("{option}: {}", ControlError::TooNew(*feature));
         return Err(RequestError::new(RequestErrorKind::Conflict, message));
     }
-    if level >= Level::SECOND {
+    if level.has(Feature::AccountsByDatabase) {
         return Ok(request);
     }
-    let newer = [
-        ("--no-expiry", request.no_expiry),
-        ("--allow-older-target", request.allow_older_target),
-    ];
-    if let Some((option, _)) = newer.into_iter().find(|(_, is_set)| *is_set) {
-        let message = format!("{option} needs every node of the cluster to run 0.2.0: see `headwater cluster status`");
-        return Err(RequestError::new(RequestErrorKind::Conflict, message));
-    }
+
     // Those nodes restore all accounts, whichever databases are included.
-    let all_users = request.with_users;
-    Ok(RestoreRequest { all_users, ..request })
+    let with_users = request.with_users || request.all_users;
+    Ok(RestoreRequest {
+        with_users,
+        all_users: with_users,
+        ..request
+    })
 }
 
 /// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.

@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use headwater_backup::replica_set::scratch::scratch_in_memory;
 use headwater_backup::replica_set::{ReplicaSetContext, lost_blocks};
+use headwater_cluster::State;
 use headwater_cluster::command::PinnedImage;
-use headwater_cluster::{Level, State};
 use headwater_head::LostRange;
-use headwater_model::ReplicaSetId;
 use headwater_model::ids::CONFIG_SHARD;
+use headwater_model::{Feature, ReplicaSetId};
 use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::RequestError;
 use headwater_restore::materialize::{Extent, PointInTimeData};
@@ -272,7 +272,7 @@ async fn plan_once(
         uses.insert(set.id.clone(), PinnedImage { image, until });
     }
     let kept = StoredRequest {
-        merges_by_key: subject.is_cluster() && subject.anchor().ctx.control.state().level >= Level::THIRD,
+        merges_by_key: subject.is_cluster() && subject.anchor().ctx.control.state().has(Feature::MergeByKey),
         ..StoredRequest::new(request, view.clone(), subject.is_cluster())
     };
     let source = outline.source;

@@ -1,6 +1,7 @@
 //! Which collections and accounts a request selects, and how they are written.
 
 use headwater_cluster::Level;
+use headwater_model::Feature;
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::error::RequestError;
 use headwater_restore::dump::expressible;
@@ -76,10 +77,10 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
 pub fn load_settings(request: &RestoreRequest, source_version: &str, level: Level) -> Settings {
     Settings {
         drop: request.drop,
-        sets_aside: level >= Level::THIRD,
+        sets_aside: level.has(Feature::ReplaceByRename),
         allow_older_target: request.allow_older_target,
         // A node of the first release has no field for what was left out.
-        leaves_out: level >= Level::SECOND,
+        leaves_out: level.has(Feature::RestoreOmissions),
         ..Settings::new(source_version)
     }
 }

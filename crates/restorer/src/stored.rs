@@ -2,7 +2,7 @@
 
 use headwater_cluster::restores::stored_warnings;
 use headwater_cluster::{Level, Restore};
-use headwater_model::limits;
+use headwater_model::{Feature, limits};
 use headwater_protocol::admin::{RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use serde::{Deserialize, Serialize};
@@ -85,7 +85,7 @@ fn few(list: &[String]) -> Vec<String> {
 
 /// What an ended restore has left out, and its remarks, as the control state stores them.
 pub fn stored_lists(level: Level, left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
-    if level < Level::SECOND {
+    if !level.has(Feature::RestoreOmissions) {
         // Nodes of the first release have no field for what was left out, so it is added to the remarks.
         stored_warnings(&[], &[left_out, remarks].concat())
     } else {

@@ -5,6 +5,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::duration_text;
 use headwater_model::{DeploymentName, NamespaceFilter, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView};
+use headwater_protocol::needs::{Needs, Request as _};
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
 use serde::Serialize;
 
@@ -41,6 +42,17 @@ pub enum Request {
     Source(ChangeSource),
     Filter(NamespaceFilter),
     Schedule(ScheduleChange),
+}
+
+impl Request {
+    pub fn needs(&self) -> Needs {
+        match self {
+            Request::Add(body) => body.needs(),
+            Request::Source(body) => body.needs(),
+            Request::Filter(body) => body.needs(),
+            Request::Schedule(body) => body.needs(),
+        }
+    }
 }
 
 /// The plan for one deployment, and later its result.

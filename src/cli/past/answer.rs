@@ -6,6 +6,7 @@ use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::admin::Position;
+use headwater_protocol::needs::Request;
 use headwater_protocol::past::PastLine;
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -72,7 +73,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    pub async fn ask(client: &Client, source: &Named, route: &str, request: &impl Serialize) -> Outcome<Answer> {
+    pub async fn ask(client: &Client, source: &Named, route: &str, request: &impl Request) -> Outcome<Answer> {
         let path = format!("/api/v1/deployments/{}/{route}", source.deployment);
         Ok(Answer {
             facts: Facts::default(),

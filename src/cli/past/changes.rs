@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
-use headwater_model::Ts;
+use headwater_model::{Feature, Ts};
 use headwater_protocol::incidents::{Incident, IncidentPart};
 use headwater_protocol::past::{Burst, ChangesRequest, Operation, PastLine};
 use headwater_protocol::undo::Selection;
@@ -68,13 +68,8 @@ impl Changes {
                     ..Selection::default()
                 };
         let mut request = ChangesRequest::of(selection, self.limit, self.limits.options(&source));
-        let mut answer = match Answer::ask(client, &source, "changes", &request).await {
-            Err(failure) if failure.message.contains("unknown field `find_incidents`") => {
-                request.find_incidents = false;
-                Answer::ask(client, &source, "changes", &request).await?
-            }
-            answer => answer?,
-        };
+        request.find_incidents = client.has(Feature::Incidents).await?;
+        let mut answer = Answer::ask(client, &source, "changes", &request).await?;
         let (mut bursts, mut incidents) = (Vec::new(), Vec::new());
         while let Some(line) = answer.next().await? {
             match line {
@@ -84,7 +79,7 @@ impl Changes {
             }
         }
         if !request.find_incidents {
-            let remark = "the daemon is older than 0.4.0 and finds no incidents; select a row by the options of undo";
+            let remark = "a daemon is older than 0.4.0 and finds no incidents; select a row by the options of undo";
             answer.facts.remarks.push(remark.to_owned());
         }
         answer.facts.report(format);

@@ -19,6 +19,7 @@ use headwater_host::real::{TlsAcceptor, read_text};
 use headwater_model::{DeploymentName, readable};
 use headwater_protocol::admin::{At, Position};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_protocol::needs::{Needs, Request};
 use headwater_protocol::past::DefinitionsRequest;
 use headwater_wire::{Account, Catalog, Chunks, Daemon, Settings};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -233,7 +234,7 @@ struct Api {
 }
 
 impl Api {
-    async fn post(&self, route: &str, request: &impl Serialize) -> Outcome<Chunks> {
+    async fn post(&self, route: &str, request: &impl Request) -> Outcome<Chunks> {
         let response = self
             .client
             .post_stream(&format!("/api/v1/deployments/{}/{route}", self.deployment), request)
@@ -243,10 +244,21 @@ impl Api {
     }
 }
 
+/// A request that the server of `open` has made.
+#[derive(Serialize)]
+struct Relayed(Value);
+
+impl Request for Relayed {
+    /// In every release, the routes that read the past reject a field that they do not know.
+    fn needs(&self) -> Needs {
+        Needs::default()
+    }
+}
+
 #[async_trait]
 impl Daemon for Api {
     async fn ask(&self, route: &str, request: Value) -> Result<Chunks, RequestError> {
-        self.post(route, &request).await.map_err(refusal)
+        self.post(route, &Relayed(request)).await.map_err(refusal)
     }
 }
 

@@ -172,19 +172,6 @@ fn mask(path: &str, written_as: &Value) -> Result<Mask, String> {
     Ok(Mask { path, with, optional })
 }
 
-/// Fails unless the daemon has planned with exactly these rules. An older one ignores them, and would send everything.
-pub fn require_applied(rules: Option<&RestoreRules>, plan: &RestorePlanView) -> Outcome {
-    let wanted = rules.map(headwater_restore::rules::digest);
-    if wanted.as_ref() == plan.rules.as_ref().map(|rules| &rules.digest) {
-        return Ok(());
-    }
-    let failure = CommandError::new(
-        Exit::Conflict,
-        "the daemon would ignore --filter and --rules, so nothing was restored",
-    );
-    Err(failure.help("upgrade all daemons to 0.4.0, or read the store directly with --store"))
-}
-
 /// The rule of each collection, up to `most`; empty without rules.
 pub fn text(plan: &RestorePlanView, most: usize) -> String {
     let Some(rules) = &plan.rules else {

@@ -148,13 +148,6 @@ async fn start(client: &Client, format: Format, name: &Named, request: &CheckReq
             ..request.clone()
         };
         let view: CheckView = client.post(&path(&name.deployment, None), &request).await?;
-        if view.copy != request.copy {
-            let failure = CommandError::new(
-                Exit::Failed,
-                "the daemon cannot check a copy, and checks the primary store",
-            );
-            return Err(failure.help("upgrade the daemons to release 0.4.0"));
-        }
         asked.push(view);
     }
     finish(client, format, asked, wait).await

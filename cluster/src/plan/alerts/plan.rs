@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::limits;
+use headwater_model::{Feature, limits};
 
 use super::evaluate::AlertInputs;
 use super::problem::Problem;
 use crate::command::Command;
 use crate::records::alerts::{Alert, AlertKind};
 use crate::records::copies::StoreCopy;
-use crate::records::levels::Level;
 use crate::state::State;
 use crate::text::shorten;
 
@@ -22,7 +21,7 @@ pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i
         let text = shorten(&problem.text(), limits::PROBLEM_MAX_BYTES);
         match state.alerts.get(id) {
             Some(open) if open.ended_ms.is_none() => {
-                if open.text != text && state.level >= Level::SECOND {
+                if open.text != text && state.has(Feature::RewordedAlerts) {
                     commands.push(Command::RewordAlert { id: id.clone(), text });
                 }
             }
@@ -182,7 +181,7 @@ mod tests {
             0,
             "daemons of 0.1.0 do not know the command"
         );
-        state.level = Level::SECOND;
+        state.level = Feature::RewordedAlerts.level();
         assert_eq!(round(&mut state, &second, NOW_MS), 1);
         assert_eq!(round(&mut state, &second, NOW_MS), 0);
         assert_eq!(text(&state), "shop/rs0: no route to host");

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
-use headwater_cluster::{Command, Level, ReplicaSet, State};
-use headwater_model::{Incarnation, Namespace, NamespaceFilter, Optime, Phase};
+use headwater_cluster::{Command, ReplicaSet, State};
+use headwater_model::{Feature, Incarnation, Namespace, NamespaceFilter, Optime, Phase};
 use headwater_node::submit::submit;
 use headwater_protocol::admin::ClocksView;
 use headwater_protocol::agent::{
@@ -147,7 +147,7 @@ impl ReplicaSetContext {
     /// Verifies the leaves of a slice, makes them durable as blocks, and returns their list. Nothing but that list refers to
     /// them until the head is built, which is why no groom begins during an initial sync.
     async fn store_leaves(&self, bytes: Bytes) -> Result<(Stores, Frame), RequestError> {
-        if self.ctx.control.state().level == Level::FIRST {
+        if !self.ctx.control.state().has(Feature::LeafSlices) {
             let message = "not every daemon can read a slice of leaves: open the stream again";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use headwater_cluster::{Command, HoldCause, Level, ReplicaSet};
-use headwater_model::Phase;
+use headwater_model::{Feature, Phase};
 use headwater_node::submit::submit;
 use headwater_protocol::error::RequestError;
 
@@ -57,9 +57,9 @@ impl ReplicaSetContext {
         id: Option<String>,
     ) {
         let (set, incarnation) = (self.id.clone(), record.incarnation);
-        let command = match id.filter(|_| level >= Level::FOURTH && record.source_id.is_none()) {
+        let command = match id.filter(|_| level.has(Feature::SourceIdentity) && record.source_id.is_none()) {
             Some(id) => Command::RecordSourceId { set, incarnation, id },
-            None if level >= Level::THIRD && !members.is_empty() && members != record.members => {
+            None if level.has(Feature::SourceMembers) && !members.is_empty() && members != record.members => {
                 Command::RecordMembers {
                     set,
                     incarnation,

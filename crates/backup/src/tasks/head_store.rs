@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use headwater_cluster::{Command, Coverage, ImageRef, Level, ReplicaSet};
+use headwater_cluster::{Command, Coverage, ImageRef, ReplicaSet};
 use headwater_head::loss::{Known, Survey};
 use headwater_head::{
     Collection, CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
 };
 use headwater_host::{Task, TaskEnded};
-use headwater_model::{Incarnation, Optime, Phase, limits};
+use headwater_model::{Feature, Incarnation, Optime, Phase, limits};
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
@@ -252,7 +252,7 @@ impl HeadStore {
         tracing::debug!("image begins");
         let (state, record) = self.set.record()?;
         let epoch = record.epoch;
-        if state.level >= Level::THIRD {
+        if state.has(Feature::ImageCounts) {
             self.head.count_for_images().await?;
         }
         if let Some(at) = consistent_from {
@@ -277,7 +277,7 @@ impl HeadStore {
         tracing::debug!(name, "image ended");
         let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
         let mut described = reference(name, &image);
-        if state.level >= Level::FOURTH {
+        if state.has(Feature::SnapshotCoverage) {
             let missing = self.head.uncopied(self.head.filter()).map(Collection::namespace);
             described.coverage = Coverage::new(self.head.filter(), missing);
         }

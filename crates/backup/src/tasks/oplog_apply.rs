@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_cluster::checkpoints::{self, ApplyLimit, MemberImage};
 use headwater_cluster::integrity::RepairedImage;
-use headwater_cluster::{Command, ImageRef, Level};
+use headwater_cluster::{Command, ImageRef};
 use headwater_host::Backoff;
-use headwater_model::{Optime, SnapshotId, Ts};
+use headwater_model::{Feature, Optime, SnapshotId, Ts};
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Work, WorkError};
 use headwater_oplog::entry::Entry;
@@ -154,7 +154,7 @@ impl OplogApplyActor {
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
         let stop = match &outcome {
-            Err(WorkError::Blocked(why)) if known != Some(applied) && state.level >= Level::THIRD => {
+            Err(WorkError::Blocked(why)) if known != Some(applied) && state.has(Feature::HeadStops) => {
                 Some((applied, why.clone()))
             }
             // A newer release knows the entry.

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::command::RestoreProgress;
-use headwater_cluster::levels::Level;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, retention};
-use headwater_model::{Incarnation, Optime, SnapshotId};
+use headwater_model::{Feature, Incarnation, Optime, SnapshotId};
 use headwater_node::history;
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
@@ -159,7 +158,7 @@ impl RetentionActor {
         }
         let merge = MergeSettings {
             // Daemons below level 2 cannot read a segment with a key index.
-            keys_of: (state.level > Level::FIRST).then_some(touched::keys),
+            keys_of: state.has(Feature::OplogKeyIndex).then_some(touched::keys),
             ..self.set.ctx.tuning.merge
         };
         while oplog.merge_small(merge).await?.slices > 0 {}

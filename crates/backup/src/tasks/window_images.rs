@@ -3,8 +3,8 @@
 //! They only save time: every point in time also has a snapshot and the oplog after it. So they have no second copy, and all
 //! are dropped when a block is damaged.
 
-use headwater_cluster::{Command, ImageRef, Level, State};
-use headwater_model::{Incarnation, Optime, ReplicaSetId};
+use headwater_cluster::{Command, ImageRef, State};
+use headwater_model::{Feature, Incarnation, Optime, ReplicaSetId};
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_store::oplog_store::{OplogSlice, OplogStore};
@@ -65,7 +65,7 @@ impl WindowImages {
         let state = set.ctx.control.state();
         let last = newest(&state, &set.id, incarnation).unwrap_or(Optime::ZERO);
         let seconds = u64::from(at.ts.seconds().saturating_sub(last.ts.seconds()));
-        state.level >= Level::FOURTH && seconds >= RECOVERY_IMAGES_APART * tuning.recovery_image_seconds
+        state.has(Feature::WindowImages) && seconds >= RECOVERY_IMAGES_APART * tuning.recovery_image_seconds
     }
 
     /// Keeps the recovery image, if that is due.

@@ -1,9 +1,9 @@
 //! The leader's check of the first store: it writes the markers, and records and ends disagreements.
 
+use headwater_cluster::State;
 use headwater_cluster::history::{DisagreementKind, EPOCH_GAP, StoreName};
 use headwater_cluster::integrity::CheckKind;
-use headwater_cluster::{Level, State};
-use headwater_model::Epoch;
+use headwater_model::{Epoch, Feature};
 use headwater_store::fence::Fence;
 use headwater_store::markers::{self, KNOCK_ANSWERED_WITHIN};
 use headwater_store::objects::StoreError;
@@ -59,7 +59,7 @@ impl FirstStoreHistory {
     /// whether that catalog may be written.
     pub async fn tend(&mut self, ctx: &NodeContext, precedes_catalog: bool) -> Result<bool, StoreError> {
         let (state, objects) = (ctx.control.state(), ctx.objects.as_ref());
-        if state.level < Level::FOURTH {
+        if !state.has(Feature::HistoryMarkers) {
             return Ok(precedes_catalog && agrees(ctx, RECENT).await?);
         }
         let is_reclaimed = state.history.is_reclaimed(&StoreName::First);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_cluster::history::{Disagreement, DisagreementKind, HistoryCommand, StoreName};
-use headwater_cluster::{Command, Level, Response};
-use headwater_model::{Epoch, limits};
+use headwater_cluster::{Command, Response};
+use headwater_model::{Epoch, Feature, limits};
 use headwater_store::markers::{self, KNOCK_HEARD_WITHIN, Marker};
 use headwater_store::objects::{Objects, StoreError};
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl Marking {
     /// Compares the store with the control state. A difference in the result is proven.
     pub async fn check(&self, ctx: &NodeContext, objects: &dyn Objects) -> Result<Finding, StoreError> {
         let finding = compare(ctx, objects, &self.store).await?;
-        if finding.difference.is_none() || ctx.control.state().level < Level::FOURTH {
+        if finding.difference.is_none() || !ctx.control.state().has(Feature::HistoryMarkers) {
             return Ok(finding);
         }
         // This node may have lost the lead to one that wrote the marker, and may not know that yet.
@@ -84,7 +84,7 @@ impl Marking {
         objects: &dyn Objects,
         checked: &Finding,
     ) -> Result<(), StoreError> {
-        if ctx.control.state().level < Level::FOURTH {
+        if !ctx.control.state().has(Feature::HistoryMarkers) {
             return Ok(());
         }
         let token = *self.pending.get_or_insert_with(|| ctx.host.entropy.number());

@@ -9,8 +9,9 @@ pub mod marking;
 
 use std::time::Duration;
 
+use headwater_cluster::State;
 use headwater_cluster::history::{DisagreementKind, Listing, StoreName, describe, judge};
-use headwater_cluster::{Level, State};
+use headwater_model::Feature;
 use headwater_store::catalog;
 use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, StoreError};
@@ -110,7 +111,7 @@ pub async fn require_writable(ctx: &NodeContext) -> Result<(), StoreError> {
     let why = match state.history.disagreement(&first).map(|found| found.kind) {
         Some(kind @ DisagreementKind::OtherWriter) => describe(&state, &first, kind),
         // Below this level, no leader could end the wait.
-        None if state.level >= Level::FOURTH && !agrees(ctx, Duration::MAX).await? => {
+        None if state.has(Feature::HistoryMarkers) && !agrees(ctx, Duration::MAX).await? => {
             "its history differs from that of the control state, and the leader is finding out why".to_owned()
         }
         _ => return Ok(()),

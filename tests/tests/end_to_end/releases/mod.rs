@@ -2,4 +2,5 @@
 
 mod fixtures;
 mod formats;
+mod older_daemons;
 mod upgrade;

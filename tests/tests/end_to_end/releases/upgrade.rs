@@ -3,10 +3,7 @@
 use anyhow::Result;
 use headwater_tests::TestEnvironment;
 use headwater_tests::upgrade::{self, Builds};
-use headwater_tests::verification::until_complete;
 use xtask::builds::{LATEST, headwater_at};
-
-use crate::setup::case::{fill, says, server};
 
 /// The test environment and both builds.
 async fn prepared() -> Result<(TestEnvironment, Builds)> {
@@ -36,20 +33,4 @@ async fn one_daemon_is_upgraded_with_all_that_it_keeps() -> Result<()> {
 async fn a_silent_daemon_counts_as_old_until_it_is_removed() -> Result<()> {
     let (env, builds) = prepared().await?;
     upgrade::with_a_silent_daemon(&env, &builds).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "builds an earlier release"]
-async fn the_command_is_careful_with_an_older_daemon() -> Result<()> {
-    let (env, builds) = prepared().await?;
-    let (source, mut headwater) = (env.replica_set(server("8.0")).await?, builds.old_headwater(&env).await?);
-    fill(source.client(), "orders", 0..10).await?;
-    headwater.start_quickstart(&source.uri(), "default").await?;
-    until_complete(&headwater).await?;
-    headwater.run_binary(&builds.new);
-    let dump = env.path().join("dump").display().to_string();
-    let filtered = headwater.run(["restore", "--at", "latest", "--filter", "{n: 1}", "--to-dir", &dump]);
-    says(&filtered.await?, 5, &["would ignore --filter"])?;
-    assert_eq!(headwater.json(&["restores", "list"]).await?, serde_json::json!([]));
-    says(&headwater.run(["changes"]).await?, 0, &["finds no incidents"])
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bson::rawdoc;
 use headwater_block::leaves::LeafWriter;
 use headwater_block::sort::Window;
-use headwater_cluster::{Control, NodeId, Settings};
+use headwater_cluster::{Control, Level, NodeId, Settings};
 use headwater_host::Host;
 use headwater_host::memory::MemoryDisk;
 use headwater_model::{CollectionUuid, ReplicaSetId, Ts};

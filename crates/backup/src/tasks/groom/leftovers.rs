@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::history::{DisagreementKind, StoreName};
-use headwater_cluster::{Level, ReplicaSet, State, retention};
-use headwater_model::{Incarnation, Phase, ReplicaSetId, Ts};
+use headwater_cluster::{ReplicaSet, State, retention};
+use headwater_model::{Feature, Incarnation, Phase, ReplicaSetId, Ts};
 use headwater_node::history;
 use headwater_node::work::WorkError;
 use headwater_store::images::{ImageListing, epoch_of, position_of};
@@ -166,7 +166,7 @@ pub async fn remove(
         }
         listings
     };
-    if state.level >= Level::FOURTH {
+    if state.has(Feature::SavedListings) {
         save(set, &record, listings, &deleted).await?;
     }
     let (_, record) = set.record()?;

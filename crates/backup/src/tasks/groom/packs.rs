@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
-use headwater_cluster::{Command, GroomReport, Level, ReplicaSet};
+use headwater_cluster::{Command, GroomReport, ReplicaSet};
 use headwater_head::Image;
 use headwater_head::live_blocks::visit;
-use headwater_model::{Phase, Ts, limits};
+use headwater_model::{Feature, Phase, Ts, limits};
 use headwater_node::history::require_agreement;
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
@@ -105,7 +105,7 @@ pub async fn groom(
         }
     }
     (_, report.bytes_after) = store.stored_size().await?;
-    if report.packs_removed > 0 && set.state()?.level >= Level::FOURTH {
+    if report.packs_removed > 0 && set.state()?.has(Feature::SavedListings) {
         store.save_listing(&[]).await?;
     }
     match set.ctx.store_health.rejection().filter(|_| undeleted > 0) {

@@ -1,0 +1,34 @@
+//! The feature that each command needs.
+
+use headwater_model::Feature;
+
+use super::Command;
+
+impl Command {
+    /// The newest feature that a daemon needs to read this command. One that came after format 2 has a line here. Without
+    /// format 2, the commands that format 1 can hold are readable too.
+    pub(crate) fn feature(&self) -> Feature {
+        match self {
+            Command::Trash(_) | Command::AddDeployment { directory: Some(_), .. } => Feature::Trash,
+            Command::RecordLocks(_) => Feature::ObjectLocks,
+            Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {
+                Feature::DamagedRanges
+            }
+            Command::PublishRepair { repaired, .. } if repaired.is_copy => Feature::Filters,
+            Command::SetFilter { leaving: Some(_), .. } => Feature::FilterTrash,
+            Command::SetFilter { .. } | Command::AddDeployment { filter: Some(_), .. } => Feature::Filters,
+            Command::SetSchedule { retention, .. } if retention.yearly_snapshot_retention_years > 0 => {
+                Feature::YearlySnapshots
+            }
+            Command::RecordMembers { .. } => Feature::SourceMembers,
+            Command::SetHeadStop { .. } => Feature::HeadStops,
+            Command::Copy(_) => Feature::Copies,
+            Command::AlertReached { .. } => Feature::AlertDelivery,
+            Command::AskCheck { kind, .. } if kind.copy().is_some() => Feature::CopyChecks,
+            Command::RecordSourceId { .. } => Feature::SourceIdentity,
+            Command::History(..) => Feature::HistoryMarkers,
+            Command::KeepWindowImage { .. } | Command::DropWindowImages { .. } => Feature::WindowImages,
+            _ => Feature::Format2,
+        }
+    }
+}

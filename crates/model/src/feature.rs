@@ -1,0 +1,150 @@
+//! The features that came after the first release, each with its level. Code asks for a feature, and only the table here
+//! names levels.
+//!
+//! While daemons are upgraded one after the other, a daemon of any release may lead the cluster or take over a replica set
+//! at any moment. So no daemon writes anything new before the leader has raised the cluster's level, which it does when
+//! every node reports a higher one. A node that is silent may come back with its old program, and counts as level 1 until
+//! it is removed. A level is never lowered.
+
+use serde::{Deserialize, Serialize};
+
+/// A feature level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Level(pub u32);
+
+impl Level {
+    /// The level of daemons that do not report one.
+    pub const FIRST: Level = Level(1);
+    /// The level of format 2 of the control state.
+    pub const SECOND: Level = Level(2);
+    /// The level of release 0.3.0.
+    pub const THIRD: Level = Level(3);
+    /// The level of release 0.4.0.
+    pub const FOURTH: Level = Level(4);
+    /// The level of release 0.5.0.
+    pub const FIFTH: Level = Level(5);
+    /// The level of this program. A feature names its own level instead, since this one rises with every release.
+    pub const OWN: Level = Level::FIFTH;
+
+    /// Whether daemons of this level have a feature.
+    pub fn has(self, feature: Feature) -> bool {
+        self >= feature.level()
+    }
+
+    /// Whether it is the level that the control state does not store.
+    pub fn is_first(&self) -> bool {
+        *self == Level::FIRST
+    }
+
+    /// The first release that has this level.
+    pub fn first_release(self) -> String {
+        format!("0.{}.0", self.0)
+    }
+
+    /// The level of a release such as `0.3.1`; `None` for one that is numbered in another way.
+    pub fn of_release(version: &str) -> Option<Level> {
+        let (minor, _patch) = version.strip_prefix("0.")?.split_once('.')?;
+        minor.parse().ok().map(Level)
+    }
+}
+
+impl Default for Level {
+    fn default() -> Self {
+        Level::FIRST
+    }
+}
+
+macro_rules! features {
+    ($($level:ident { $($feature:ident: $meaning:literal,)* })*) => {
+        /// Something that a daemon of an earlier release cannot read or do.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[doc = $meaning] $feature,)*)*
+        }
+
+        impl Feature {
+            /// The level that brought it.
+            pub fn level(self) -> Level {
+                match self {
+                    $($(Feature::$feature => Level::$level,)*)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    SECOND {
+        Format2: "Format 2 of the control state, with its new fields and commands.",
+        RewordedAlerts: "The text of an open alert follows its problem.",
+        SeparateReadAudit: "Reads of the past have their own share of the audit log.",
+        ResumableRestores: "A failed restore keeps its cursor.",
+        RestoreEndTime: "A restore records when it ended.",
+        RestoreOmissions: "A restore goes on without what the target rejects, and lists it.",
+        NoExpiry: "A restore can turn TTL indexes off.",
+        OlderTarget: "A restore can write to an older MongoDB.",
+        ServerSettings: "A restore can have the settings of the server.",
+        AccountsByDatabase: "A restore of some databases has only their accounts.",
+        CorrectedTimetable: "A shorter snapshot interval takes effect at once.",
+        SchedulePreview: "A change of a schedule can be shown without being made.",
+        SourceChange: "A deployment can get another connection string.",
+        LeafSlices: "Agents send finished leaves in an initial sync.",
+        OplogKeyIndex: "Segments of the oplog have an index of their keys.",
+        SourceComparison: "A backup is compared with its source, and repaired from it.",
+        VerificationBases: "A restore verification records the images that it began with.",
+    }
+    THIRD {
+        Trash: "Deletions wait in the trash, and the leader carries them out.",
+        HeldSnapshots: "The control state rejects the deletion of a snapshot that a hold keeps.",
+        ObjectLocks: "The control state records the object locks of the stores.",
+        Copies: "Second copies.",
+        Filters: "A deployment backs up only some collections.",
+        AlertDelivery: "An alert records which recipients have it, and keeps undelivered episodes.",
+        DeploymentShares: "Each deployment has its own share of restores, tokens, alerts and the audit log.",
+        DamagedRanges: "Damage is recorded by range of documents, which a restore can skip.",
+        StoreUnreachable: "The state `store_unreachable`.",
+        CatchingUp: "A request can wait until the backup has every confirmed write.",
+        SourceMembers: "The control state records the members of each source.",
+        HeadStops: "The control state records the oplog entry at which a head stops.",
+        ImageCounts: "A head counts its documents before it writes an image.",
+        ScanStretches: "Agents scan a large collection in stretches.",
+        HeldNoops: "Agents hold back slices that have only no-ops.",
+        DataDirectories: "A restore can write data directories.",
+        SettingsOnRequest: "A restore has the settings of the server on request, whatever its patterns.",
+        ReplaceByRename: "A restore fills a collection under another name, and then renames it.",
+        MergeByKey: "A restore merges the documents of shards in the order of their keys.",
+        ChangeSelection: "Changes are selected by fields, sessions, transactions and runs.",
+    }
+    FOURTH {
+        SourceIdentity: "The control state records the id of each source, and writes to another server need consent.",
+        RestoredClusters: "A restored sharded cluster continues in the same deployment.",
+        HistoryMarkers: "Markers in the stores prove that they share a history with the control state.",
+        SnapshotCoverage: "A snapshot records what it lacks, and yields its tiers to a better one.",
+        WindowImages: "Recovery images are kept within the point-in-time window.",
+        RetentionByReach: "Retention considers how far the stored oplog reaches from each image.",
+        SavedListings: "A groom saves its listing of the store.",
+        FilterTrash: "A narrower filter leaves an entry in the trash.",
+        CopyChecks: "A second copy can be checked.",
+        CopyReach: "A second copy records its oldest point in time, and what it lacks.",
+        SearchIndexes: "Agents send the catalog of search indexes.",
+        YearlySnapshots: "The yearly tier of retention.",
+        RestoreRules: "A restore can filter and mask documents.",
+        RenamedReplicaSets: "The data directories of a cluster can have new names for their replica sets.",
+        Incidents: "Unusual changes are grouped into incidents.",
+        AgentKeysForAll: "The key of an agent can cover all deployments.",
+    }
+    FIFTH {
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_level_rises_with_the_version() {
+        assert_eq!(Level::of_release(env!("CARGO_PKG_VERSION")), Some(Level::OWN));
+        assert_eq!(Level::of_release(&Level::THIRD.first_release()), Some(Level::THIRD));
+    }
+}
