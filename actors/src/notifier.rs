@@ -268,7 +268,7 @@ pub fn view(state: &State, id: &str, alert: &Alert) -> AlertView {
             None => AlertEvent::Begin,
         },
         cluster: state.cluster.clone(),
-        kind: alert.kind.to_string(),
+        kind: alert.kind.clone(),
         state: alerts::state_of(id, alert),
         pending: false,
         subject: alert.subject.clone(),

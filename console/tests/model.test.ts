@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { SnapshotView } from "../generated/api";
+import { deploymentOf, remedyOf } from "../src/model/alerts";
 import { haveCommonHost, restoreCommand } from "../src/model/commands";
 import { fieldsOf } from "../src/model/document";
 import { withZone } from "../src/model/format";
@@ -114,4 +115,12 @@ test("the stored size ends at today's, and a day's growth leaves the initial syn
 test("the times in a message get the chosen zone", () => {
   assert.equal(withZone("since 2026-07-01T10:00:00Z.", "local"), "since 2026-07-01 12:00:00 +02:00.");
   assert.equal(withZone("2026-99-01T10:00:00Z", "local"), "2026-99-01T10:00:00Z");
+});
+
+test("urgent alerts lead to their remedy, and an unknown kind leads nowhere", () => {
+  assert.equal(remedyOf("damage")?.tab, "maintenance");
+  assert.equal(remedyOf("agent_down")?.page, "agents");
+  assert.equal(remedyOf("of_a_newer_daemon"), undefined);
+  assert.equal(deploymentOf({ kind: "damage", subject: "shop/rs0" }), "shop");
+  assert.equal(deploymentOf({ kind: "of_a_newer_daemon", subject: "node 2" }), undefined);
 });

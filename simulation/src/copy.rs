@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_api::Api;
 use headwater_cluster::Retention;
 use headwater_host::Host;
-use headwater_model::{KeyRole, StoreUri, Ts};
+use headwater_model::{AlertKind, KeyRole, StoreUri, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::settings::Tuning;
@@ -167,7 +167,12 @@ async fn rot(copy: &Store) -> Result<String, Violation> {
 async fn after_an_absence(world: &World, copy: &Store, skipped: Duration) -> Result<Timeline, Violation> {
     let is_behind = async || {
         let status = user_actions::status(world, 0).await?;
-        Some(status.open_alerts.iter().any(|alert| alert.kind == "copy_behind"))
+        Some(
+            status
+                .open_alerts
+                .iter()
+                .any(|alert| alert.kind == AlertKind::CopyBehind),
+        )
     };
     copy.set_hanging(true);
     sleep(SETTLES / 2).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use headwater_cluster::alerts::Problem;
 use headwater_cluster::{Command, Level, State, alerts, apply};
+use headwater_model::AlertKind;
 use headwater_node::work::{NextStep, Work, WorkError};
 use tokio::time::Instant;
 
@@ -16,8 +17,6 @@ use crate::tree::{ActorSlot, Role, Supervised};
 
 /// A fraction of the shortest `alerts.nodeDown`.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// The id and the kind. All daemons use the same, so that PagerDuty opens one incident.
-const NO_LEADER: &str = "no_leader";
 
 pub(crate) struct LeaderAlarm {
     node: Node,
@@ -70,7 +69,9 @@ impl LeaderAlarm {
 impl Work for LeaderAlarm {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.watch_alert_monitor();
-        let (ctx, id) = (&self.node.ctx, NO_LEADER.to_owned());
+        let ctx = &self.node.ctx;
+        // All daemons use the same id, so that PagerDuty opens one incident.
+        let id = AlertKind::NoLeader.to_string();
         if ctx.control.leader().is_some() {
             self.led = Instant::now();
             apply(
@@ -88,7 +89,7 @@ impl Work for LeaderAlarm {
             );
             let problem = Problem {
                 key: Some(String::new()),
-                ..Problem::of(NO_LEADER.into(), "the cluster".to_owned(), &text)
+                ..Problem::of(AlertKind::NoLeader, "the cluster".to_owned(), &text)
             };
             let begun_ms = ctx.now_ms() - self.led.elapsed().as_millis() as i64;
             apply(&mut self.own, &problem.begin_alert(begun_ms));

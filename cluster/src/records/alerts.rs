@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
+pub use headwater_model::AlertKind;
 use serde::{Deserialize, Serialize};
-
-pub use super::alert_kind::AlertKind;
 
 /// Stands between the subject and the reason of a stored text.
 const SEPARATOR: &str = ": ";

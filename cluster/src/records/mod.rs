@@ -3,7 +3,6 @@
 //! What users see of a record is another type, in `protocol/`: it shows instants as text and positions in two parts, and
 //! its JSON stays the same when a record changes.
 
-mod alert_kind;
 pub mod alerts;
 pub mod audit;
 pub mod balancer;

@@ -1,33 +1,40 @@
-import type { AlertView } from "../../generated/api";
+import type { AlertKind, AlertView } from "../../generated/api";
+import { ALERT_KINDS } from "./alertKinds";
 
 /** Finding the alerts surveys all deployments, so pages that only mention them ask less often. */
 export const ALERTS_POLL_MS = 30_000;
 
-const ABOUT_CLUSTER = [
-  "node_down",
-  "space_low",
-  "actor_failing",
-  "lock_expiring",
-  "copy_behind",
-  "copy_ended",
-  "history_differs",
-  "channel_failing",
-];
+type KindFacts = (typeof ALERT_KINDS)[AlertKind];
+
+/** A tab of the alert's deployment, or else a page. */
+type Remedy = { label: string; tab?: string; page?: string };
+
+const REMEDIES: Record<KindFacts["remedy"], Remedy | undefined> = {
+  in_text: undefined,
+  checks: { label: "Show the checks", tab: "maintenance" },
+  snapshots: { label: "Show the snapshots", tab: "snapshots" },
+  holds: { label: "Show the holds", tab: "holds" },
+  deployment: { label: "Show the deployment", tab: "settings" },
+  trash: { label: "Show the trash", page: "trash" },
+  agents: { label: "Show the agents", page: "agents" },
+  stores: { label: "Show the stores", page: "stores" },
+};
+
+/** During an upgrade, a newer leader may raise kinds that this release does not know. */
+function isKnown(kind: string): kind is keyof typeof ALERT_KINDS {
+  return Object.hasOwn(ALERT_KINDS, kind);
+}
+
+function factsOf(kind: AlertKind): KindFacts {
+  return ALERT_KINDS[kind];
+}
 
 /** The deployment that an alert is about, if any. */
 export function deploymentOf({ kind, subject }: Pick<AlertView, "kind" | "subject">) {
-  return ABOUT_CLUSTER.includes(kind) ? undefined : subject.split(/[:/]/)[0];
+  return isKnown(kind) && factsOf(kind).scope === "deployment" ? subject.split(/[:/]/)[0] : undefined;
 }
 
-/** By kind of alert: the tab of its deployment, or else the page, where it is dealt with. */
-export const REMEDIES: Record<string, { label: string; tab?: string; page?: string }> = {
-  damaged: { label: "Show the checks", tab: "maintenance" },
-  proof_late: { label: "Show the checks", tab: "maintenance" },
-  snapshot_late: { label: "Show the snapshots", tab: "snapshots" },
-  loss: { label: "Show the holds", tab: "holds" },
-  stopped: { label: "Show the deployment", tab: "settings" },
-  trash: { label: "Show the trash", page: "trash" },
-  no_agent: { label: "Show the agents", page: "agents" },
-  copy_behind: { label: "Show the stores", page: "stores" },
-  lock_expiring: { label: "Show the stores", page: "stores" },
-};
+/** Where an alert is dealt with, if the console has a page for that. */
+export function remedyOf(kind: string) {
+  return isKnown(kind) ? REMEDIES[factsOf(kind).remedy] : undefined;
+}

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { AlertView, ChannelTest } from "../../generated/api";
 import { service } from "../api/service";
-import { deploymentOf, REMEDIES } from "../model/alerts";
+import { deploymentOf, remedyOf } from "../model/alerts";
 import { spaced } from "../model/format";
 import { usePoll } from "../state/requests";
 import { deploymentLink } from "../state/route";
@@ -77,7 +77,8 @@ function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts
 
 /** A link to the page with the button that does what the alert's command does. */
 function Remedy(alert: Pick<AlertView, "kind" | "subject">) {
-  const [name, remedy] = [deploymentOf(alert), REMEDIES[alert.kind]];
+  const name = deploymentOf(alert);
+  const remedy = remedyOf(alert.kind);
   if (!remedy) return null;
   return (
     <a class="button" href={remedy.tab && name ? deploymentLink(name, remedy.tab) : `#/${remedy.page ?? ""}`}>

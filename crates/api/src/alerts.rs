@@ -8,7 +8,7 @@ use headwater_actors::notifier::view;
 use headwater_cluster::alerts::{self, Alert, AlertInputs, Problem};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, State};
-use headwater_node::channels::TEST;
+use headwater_model::AlertKind;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
 use headwater_peers::rpc::PeerRequest;
@@ -148,14 +148,14 @@ fn test_alert(cluster: &str, now_ms: i64) -> AlertView {
         "this is a test from `headwater alerts test`; no action is needed",
     );
     AlertView {
-        id: TEST.to_owned(),
+        id: AlertKind::Test.to_string(),
         event: AlertEvent::Begin,
         cluster: cluster.to_owned(),
-        kind: TEST.to_owned(),
+        kind: AlertKind::Test,
         state: None,
         pending: false,
         subject: subject.to_owned(),
-        text: Alert::text_of(&TEST.to_owned().into(), subject, reason),
+        text: Alert::text_of(&AlertKind::Test, subject, reason),
         reason: reason.to_owned(),
         begun: rfc3339(now_ms),
         ended: None,

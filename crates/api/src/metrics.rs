@@ -9,7 +9,7 @@ use std::sync::Arc;
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::failure_detector::Peers;
 use headwater_cluster::{RestoreState, scrub};
-use headwater_model::{BackupState, ReplicaSetId};
+use headwater_model::{AlertKind, BackupState, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
@@ -184,7 +184,7 @@ impl MetricsPage {
             page.gauge("headwater_restores", help, &[("state", name)], count(found));
         }
         let help = "Open alerts, by kind.";
-        for (kind, _) in headwater_cluster::alerts::AlertKind::ALL {
+        for (kind, _) in AlertKind::ALL.iter().filter(|(kind, _)| kind.is_stored()) {
             let open = state
                 .alerts
                 .values()

@@ -2,6 +2,7 @@
 //!
 //! Everything here is plain data: no clock, no file system, no runtime. `docs/concepts.md` explains the terms.
 
+pub mod alert_kind;
 pub mod backup_state;
 pub mod driver_error;
 pub mod eviction;
@@ -22,6 +23,7 @@ pub mod server_version;
 pub mod store_uri;
 pub mod written;
 
+pub use alert_kind::AlertKind;
 pub use backup_state::BackupState;
 pub use feature::{Feature, Level};
 pub use ids::{

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use crate::{DataKeyId, DeploymentName, Incarnation, KeyName, MasterKeyId, ReplicaSetId, SnapshotId};
+use crate::{AlertKind, DataKeyId, DeploymentName, Incarnation, KeyName, MasterKeyId, ReplicaSetId, SnapshotId};
 
 /// The pattern that [`crate::InvalidName`] describes.
 const NAME: &str = "^[A-Za-z0-9_-][A-Za-z0-9._-]*$";
@@ -48,3 +48,36 @@ inline_schema!(
     Incarnation,
     json_schema!({ "type": "integer", "format": "uint64", "minimum": 0 })
 );
+
+/// The kinds of this release. They have a definition of their own, so that a client can index its tables by them.
+struct KnownAlertKind;
+
+impl JsonSchema for KnownAlertKind {
+    fn schema_name() -> Cow<'static, str> {
+        "AlertKind".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let kinds = AlertKind::ALL
+            .iter()
+            .map(|(kind, meaning)| json_schema!({ "type": "string", "const": kind, "description": meaning }));
+        json_schema!({
+            "description": "The kinds of alerts of this release. A newer daemon may send others.",
+            "oneOf": Vec::from_iter(kinds),
+        })
+    }
+}
+
+impl JsonSchema for AlertKind {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "AnyAlertKind".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        json_schema!({ "anyOf": [generator.subschema_for::<KnownAlertKind>(), { "type": "string" }] })
+    }
+}

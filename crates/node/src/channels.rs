@@ -7,9 +7,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use headwater_protocol::integrity::AlertView;
 
-/// The kind and the id of a test notification. No alert has them.
-pub const TEST: &str = "test";
-
 /// A way to notify people, such as a chat or a mail server.
 pub trait Channel: Send + Sync {
     /// The name of the channel for users, without spaces.

@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use headwater_config::channels::{self, Encryption, Smtp};
 use headwater_host::WallClock;
 use headwater_host::real::{Authorities, Watched};
-use headwater_node::channels::{Channel, NotifyError, TEST};
+use headwater_model::AlertKind;
+use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use lettre::address::{Address, Envelope};
 use lettre::message::header::{HeaderName, HeaderValue};
@@ -135,8 +136,8 @@ fn server(
 /// The mail for the begin or the end of an alert. Mail programs show both as one conversation.
 fn mail(alert: &AlertView, from: &Mailbox, to: &[Mailbox], now: SystemTime) -> Result<Message, lettre::error::Error> {
     let Notification { title, body } = notification(alert);
-    let subject = match alert.kind.as_str() {
-        TEST => title.clone(),
+    let subject = match alert.kind {
+        AlertKind::Test => title.clone(),
         _ => truncated(&format!("{title}: {body}"), SUBJECT_MOST),
     };
     let (begin, end) = (message_id(alert, "begin", from), message_id(alert, "end", from));

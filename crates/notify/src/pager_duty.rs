@@ -3,7 +3,8 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_config::channels::Secret;
-use headwater_node::channels::{Channel, NotifyError, TEST};
+use headwater_model::AlertKind;
+use headwater_node::channels::{Channel, NotifyError};
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,7 +32,7 @@ impl Channel for PagerDuty {
 
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
         let first = self.endpoint.post(&event(alert, self.key.reveal()), why);
-        if alert.kind != TEST {
+        if alert.kind != AlertKind::Test {
             return first.boxed();
         }
         // A test has no end of its own, so its incident is resolved at once.
@@ -61,7 +62,7 @@ fn event(alert: &AlertView, key: &str) -> Value {
             "payload": {
                 "summary": truncated(&one_line(&alert.text), SUMMARY_MOST),
                 "source": one_line(&alert.subject),
-                "severity": severity(&alert.kind),
+                "severity": alert.kind.severity(),
                 "timestamp": alert.begun,
                 "group": alert.cluster,
                 "class": alert.kind,
@@ -72,21 +73,6 @@ fn event(alert: &AlertView, key: &str) -> Value {
                 },
             },
         }),
-    }
-}
-
-/// The severity of an alert, by PagerDuty's names.
-fn severity(kind: &str) -> &'static str {
-    match kind {
-        // Backups are lost, or the data itself.
-        "damage" | "history_differs" | "loss" => "critical",
-        // Backups can be restored, but more slowly or with less certainty than they should.
-        "head_behind" | "snapshot_late" | "proof_late" | "stopped" | "clocks_differ" | "space_low"
-        | "unknown_option" | "trash" | "lock_expiring" | "copy_behind" | "copy_ended" | "channel_failing"
-        | "actor_failing" => "warning",
-        TEST => "info",
-        // What is written now is not backed up, or soon will not be.
-        _ => "error",
     }
 }
 
@@ -185,8 +171,6 @@ mod tests {
 
     #[test]
     fn every_kind_of_alert_has_a_severity() {
-        let all = headwater_cluster::alerts::AlertKind::ALL.iter();
-        let all = Vec::from_iter(all.map(|(kind, _)| (kind.name(), severity(kind.name()))));
         let expected = [
             ("oplog_behind", "error"),
             ("head_behind", "warning"),
@@ -208,8 +192,16 @@ mod tests {
             ("space_low", "warning"),
             ("actor_failing", "warning"),
             ("unknown_option", "warning"),
+            ("no_leader", "error"),
+            ("test", "info"),
+            ("of_a_newer_daemon", "error"),
         ];
-        assert_eq!(all.as_slice(), expected);
+        for (name, severity) in expected {
+            let kind = serde_json::from_value(json!(name)).unwrap();
+            let event = event(&AlertView { kind, ..begin() }, "KEY");
+            assert_eq!(event["payload"]["class"], name);
+            assert_eq!(event["payload"]["severity"], severity, "{name}");
+        }
     }
 
     #[test]

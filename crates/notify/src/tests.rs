@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use headwater_config::{Settings, Sources};
 use headwater_host::real::{TlsAcceptor, use_ring};
-use headwater_model::BackupState;
-use headwater_node::channels::{NotifyError, TEST};
+use headwater_model::{AlertKind, BackupState};
+use headwater_node::channels::NotifyError;
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 
 use super::*;
@@ -25,7 +25,7 @@ pub fn begin() -> AlertView {
         id: "agent_down:shop/rs0".to_owned(),
         event: AlertEvent::Begin,
         cluster: "c1".to_owned(),
-        kind: "agent_down".to_owned(),
+        kind: AlertKind::AgentDown,
         state: Some(BackupState::NoAgent),
         pending: false,
         subject: "shop/rs0".to_owned(),
@@ -50,8 +50,8 @@ pub fn end() -> AlertView {
 /// A test notification.
 pub fn test() -> AlertView {
     AlertView {
-        id: TEST.to_owned(),
-        kind: TEST.to_owned(),
+        id: AlertKind::Test.to_string(),
+        kind: AlertKind::Test,
         state: None,
         subject: "notifications".to_owned(),
         text: "notifications: this is a test from `headwater alerts test`; no action is needed".to_owned(),

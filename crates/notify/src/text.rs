@@ -1,6 +1,6 @@
 //! The text of a notification, for every channel that people read.
 
-use headwater_node::channels::TEST;
+use headwater_model::AlertKind;
 use headwater_protocol::integrity::{AlertEvent, AlertView};
 
 /// A notification in plain text. Neither part has line breaks.
@@ -16,7 +16,7 @@ pub struct Notification {
 pub fn notification(alert: &AlertView) -> Notification {
     let (subject, what) = (one_line(&alert.subject), one_line(&alert.reason));
     let title = match alert.event {
-        _ if alert.kind == TEST => "Headwater test".to_owned(),
+        _ if alert.kind == AlertKind::Test => "Headwater test".to_owned(),
         AlertEvent::Begin => format!("Headwater alert: {subject}"),
         AlertEvent::End => format!("Headwater alert resolved: {subject}"),
     };

@@ -1,8 +1,10 @@
 //! The requests and answers of the user's API. Its endpoints are defined in `crates/service/src/api/` and described in
 //! `docs/reference/api.md`.
 
+use headwater_model::{
+    AlertKind, DataKeyId, DeploymentName, Incarnation, MasterKeyId, NamespaceFilter, ReplicaSetId, SnapshotId,
+};
 pub use headwater_model::{BackupState, Phase};
-use headwater_model::{DataKeyId, DeploymentName, Incarnation, MasterKeyId, NamespaceFilter, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 pub use crate::position::Position;
@@ -125,13 +127,13 @@ pub struct Health {
 }
 
 /// One thing that keeps a backup from being protected.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TroubleView"))]
 pub struct ProblemView {
     /// The state that it causes.
     pub state: BackupState,
     /// The kind of alert that it causes, such as `agent_down`.
-    pub kind: String,
+    pub kind: AlertKind,
     /// When it began, as RFC 3339; `null` if that is not known.
     pub since: Option<String>,
     /// Seconds since it began. This is measured, so it is right even if a clock was changed.

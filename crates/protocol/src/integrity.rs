@@ -1,6 +1,6 @@
 //! The requests and answers of the user's API for checks, restore verifications, damage and alerts.
 
-use headwater_model::{BackupState, ReplicaSetId, SnapshotId};
+use headwater_model::{AlertKind, BackupState, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, Position};
@@ -306,7 +306,7 @@ pub struct AlertView {
     /// The id of the cluster.
     pub cluster: String,
     /// The kind of alert, such as `damage`.
-    pub kind: String,
+    pub kind: AlertKind,
     /// The state of the backup that causes the alert; `null` if the alert is about something else.
     #[serde(default)]
     pub state: Option<BackupState>,

@@ -3,8 +3,9 @@
 use headwater_cluster::alerts::{AlertInputs, AlertKind, Directory, ReplicaSetHealth, Thresholds, evaluate};
 use headwater_cluster::trash::{Item, TrashEntry};
 use headwater_cluster::{Command, Hold, HoldCause, NodeId, State, StoreLocks, apply};
+use serde_json::json;
 
-use super::assert_snapshot;
+use super::{assert_file, assert_snapshot};
 
 const NOW_MS: i64 = 1_795_400_000_000;
 
@@ -93,4 +94,26 @@ fn alerts_match_their_snapshot() {
         text.extend(of_kind.map(|alert| format!("    {}\n", alert.text())));
     }
     assert_snapshot("alerts", &text);
+}
+
+#[test]
+fn the_console_has_the_table_of_alert_kinds() {
+    let mut text = "// Generated from crates/model/src/alert_kind.rs by src/cli/texts/alerts.rs.\n\n".to_owned();
+    text += "export const ALERT_KINDS = {\n";
+    for (kind, _) in AlertKind::ALL {
+        let scope = json!(kind.scope());
+        let remedy = json!(kind.remedy());
+        text += &format!("  {kind}: {{ scope: {scope}, remedy: {remedy} }},\n");
+    }
+    text += "} as const;";
+    assert_file("console/src/model/alertKinds.ts", &text);
+}
+
+#[test]
+fn the_manual_has_every_kind_of_alert_with_its_severity() {
+    let page = include_str!("../../../docs/reference/alerts.md");
+    for (kind, _) in AlertKind::ALL {
+        let row = format!("| `{kind}` | {} |", json!(kind.severity()).as_str().unwrap());
+        assert!(page.contains(&row), "docs/reference/alerts.md lacks {row}");
+    }
 }

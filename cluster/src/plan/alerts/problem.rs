@@ -124,7 +124,23 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
             // Headwater 0.1.0 had one id for all of them.
             Some(known.unwrap_or(BackupState::Behind))
         }
-        _ => None,
+        AlertKind::HeadBehind
+        | AlertKind::SnapshotLate
+        | AlertKind::NodeDown
+        | AlertKind::VerificationLate
+        | AlertKind::Loss
+        | AlertKind::ClocksDiffer
+        | AlertKind::Trash
+        | AlertKind::LockExpiring
+        | AlertKind::CopyBehind
+        | AlertKind::CopyEnded
+        | AlertKind::ChannelFailing
+        | AlertKind::SpaceLow
+        | AlertKind::ActorFailing
+        | AlertKind::UnknownOption
+        | AlertKind::NoLeader
+        | AlertKind::Test
+        | AlertKind::Other(_) => None,
     }
 }
 

@@ -204,7 +204,7 @@ pub fn views(problems: Vec<Problem>, now_ms: i64) -> Vec<ProblemView> {
 fn view(problem: Problem, now_ms: i64) -> ProblemView {
     ProblemView {
         state: problem.state,
-        kind: problem.kind.into(),
+        kind: problem.kind,
         since: problem.since_ms.map(rfc3339),
         lasts_seconds: problem
             .since_ms
@@ -232,7 +232,7 @@ fn problem(view: &ProblemView, now_ms: i64) -> Problem {
         (reported, _) => reported,
     };
     Problem {
-        kind: view.kind.as_str().into(),
+        kind: view.kind.clone(),
         ..Problem::new(view.state, since_ms, view.reason.clone())
     }
 }

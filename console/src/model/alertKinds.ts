@@ -1,0 +1,26 @@
+// Generated from crates/model/src/alert_kind.rs by src/cli/texts/alerts.rs.
+
+export const ALERT_KINDS = {
+  oplog_behind: { scope: "deployment", remedy: "in_text" },
+  head_behind: { scope: "deployment", remedy: "in_text" },
+  backup_problem: { scope: "deployment", remedy: "in_text" },
+  snapshot_late: { scope: "deployment", remedy: "snapshots" },
+  agent_down: { scope: "deployment", remedy: "agents" },
+  node_down: { scope: "cluster", remedy: "in_text" },
+  damage: { scope: "deployment", remedy: "checks" },
+  history_differs: { scope: "cluster", remedy: "in_text" },
+  stopped: { scope: "deployment", remedy: "deployment" },
+  proof_late: { scope: "deployment", remedy: "checks" },
+  loss: { scope: "deployment", remedy: "holds" },
+  clocks_differ: { scope: "deployment", remedy: "in_text" },
+  trash: { scope: "deployment", remedy: "trash" },
+  lock_expiring: { scope: "cluster", remedy: "stores" },
+  copy_behind: { scope: "cluster", remedy: "stores" },
+  copy_ended: { scope: "cluster", remedy: "in_text" },
+  channel_failing: { scope: "cluster", remedy: "in_text" },
+  space_low: { scope: "cluster", remedy: "in_text" },
+  actor_failing: { scope: "cluster", remedy: "in_text" },
+  unknown_option: { scope: "deployment", remedy: "in_text" },
+  no_leader: { scope: "cluster", remedy: "in_text" },
+  test: { scope: "cluster", remedy: "in_text" },
+} as const;
