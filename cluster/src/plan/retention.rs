@@ -218,7 +218,7 @@ pub fn is_long_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnati
 }
 
 /// Refuses a restore that would begin with an image that has expired, or would need oplog that has.
-pub(crate) fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: Ts) -> Result<(), Response> {
+pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: Ts) -> Result<(), Response> {
     let is = |other: &ImageRef| (other.incarnation, &other.name) == (image.incarnation, &image.name);
     let snapshots = state.snapshots_of(set);
     let known = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref()).any(is)

@@ -164,10 +164,10 @@ impl Restores {
             Err(token) => token,
         };
         let request = &order.request;
-        let plan = async || {
+        let attempt = || async {
             let shown = self.shown.take(name, request);
             if let Some(plan) = shown.filter(|plan| plan.is_undamaged(&self.ctx.control.state())) {
-                return Ok(plan);
+                return restores::create(&self.ctx, token, plan).await;
             }
             let (planned, behind) = self.planned(name, request).await?;
             if rules::may_harm_source(request) {
@@ -175,9 +175,9 @@ impl Restores {
             }
             let mut plan = planned.fixed.clone();
             plan.set_behind(behind);
-            Ok(plan)
+            restores::create(&self.ctx, token, plan).await
         };
-        restores::replan_if_overtaken(plan, async |plan| restores::create(&self.ctx, token, plan).await).await
+        restores::retry_if_expired(attempt).await
     }
 
     /// All restores known: the local ones, then those of the cluster, each newest first.
@@ -217,8 +217,11 @@ impl Restores {
             let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
-        let plan = async || Ok(keeper.planned(name, &request).await?.0.fixed.clone());
-        restores::replan_if_overtaken(plan, async |plan| restores::resume(&keeper.ctx, id, plan).await).await?;
+        let attempt = || async {
+            let (planned, _) = keeper.planned(name, &request).await?;
+            restores::resume(&keeper.ctx, id, planned.fixed.clone()).await
+        };
+        restores::retry_if_expired(attempt).await?;
         self.restore(id).await
     }
 

@@ -85,7 +85,7 @@ pub fn exit_of(kind: RequestErrorKind) -> Exit {
         RequestErrorKind::Invalid => Exit::Usage,
         RequestErrorKind::Gap | RequestErrorKind::Stale | RequestErrorKind::Conflict => Exit::Conflict,
         RequestErrorKind::NotRestorable => Exit::NotRestorable,
-        RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => Exit::Retry,
+        RequestErrorKind::Unavailable | RequestErrorKind::StoreFull | RequestErrorKind::ImageExpired => Exit::Retry,
         RequestErrorKind::Internal => Exit::Failed,
     }
 }

@@ -430,6 +430,8 @@ pub const SNAPSHOT_AWAITS_COPY_MS: i64 = 120_000;
 
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
+/// How often a plan or a read of the past begins, if each time its image expires before it ends.
+pub const ATTEMPTS_AFTER_EXPIRY: usize = 10;
 /// Those of one deployment, which leaves a quarter to the others.
 pub const RESTORES_RUNNING_PER_DEPLOYMENT: usize = 24;
 /// The temporary files of one deployment may be so many times as large as the space that stays free. That leaves a quarter of

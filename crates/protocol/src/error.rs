@@ -49,6 +49,11 @@ pub enum RequestErrorKind {
     StoreFull,
     /// 500: a bug in the service; its log has the details.
     Internal,
+    /// The work began with an image that it can no longer use, and may succeed with another. The daemon repeats such work
+    /// itself, so the API has no name for this kind.
+    #[serde(rename = "unavailable", skip_deserializing)]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    ImageExpired,
 }
 
 impl RequestErrorKind {
@@ -61,7 +66,7 @@ impl RequestErrorKind {
             RequestErrorKind::Invalid => 400,
             RequestErrorKind::Gap | RequestErrorKind::Stale | RequestErrorKind::Conflict => 409,
             RequestErrorKind::NotRestorable => 422,
-            RequestErrorKind::Unavailable => 503,
+            RequestErrorKind::Unavailable | RequestErrorKind::ImageExpired => 503,
             RequestErrorKind::StoreFull => 507,
             RequestErrorKind::Internal => 500,
         }
@@ -82,6 +87,14 @@ impl RequestError {
     /// The request is malformed, for this reason.
     pub fn invalid(reason: impl std::fmt::Display) -> Self {
         RequestError::new(RequestErrorKind::Invalid, reason.to_string())
+    }
+
+    /// The same error, once it is known that an expired image caused it.
+    pub fn after_expiry(self) -> Self {
+        RequestError {
+            kind: RequestErrorKind::ImageExpired,
+            ..self
+        }
     }
 
     /// The service has a bug, which showed as this error.

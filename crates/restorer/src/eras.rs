@@ -14,9 +14,9 @@ use headwater_restore::plan::{Base, ContiguousRange, Plan, Restorable, Wanted, p
 use headwater_restore::routing::Shards;
 use headwater_restore::routing::history::Watched;
 
+use super::expiry::{has_expired, retry_if_expired};
 use super::history::steps;
 use super::inventory::inventory;
-use super::is_overtaken;
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
@@ -94,11 +94,20 @@ fn extend(eras: &mut Vec<Era>, at: Ts, shards: Shards) {
 
 /// The eras within a range that can be restored of the config servers.
 async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
-    let mut eras = match find(config, range).await {
-        // The recovery image may have been replaced meanwhile.
-        Err(refusal) if is_overtaken(&refusal) => find(config, range).await,
-        found => found,
-    }?;
+    let attempt = || async {
+        let before = config.ctx.control.state();
+        find(config, range).await.map_err(|error| {
+            // The recovery image may have been replaced meanwhile.
+            let now = config.ctx.control.state();
+            if error.kind == RequestErrorKind::NotFound && has_expired(&before, &now, &config.id) {
+                error.after_expiry()
+            } else {
+                error
+            }
+        })
+    };
+
+    let mut eras = retry_if_expired(attempt).await?;
     eras.retain(|era| era.from <= range.to);
     eras.iter_mut().for_each(|era| era.to = era.to.min(range.to));
     Ok(eras)

@@ -133,7 +133,7 @@ pub async fn inventory(
     Ok((bases(&state, &set.id, &record), ranges, record.incarnation))
 }
 
-/// The image that a plan begins with, as the control state names it. Refused as a conflict if it has expired since.
+/// The image that a plan begins with, as the control state names it. It fails if it has expired since.
 pub fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, RequestError> {
     let (state, record) = set.record()?;
     let snapshots = state.snapshots_of(&set.id);
@@ -145,7 +145,7 @@ pub fn image_ref(set: &ReplicaSetContext, base: &Base) -> Result<ImageRef, Reque
             "the image {} expired while the restore was planned; try again",
             base.name
         );
-        RequestError::new(RequestErrorKind::Conflict, message)
+        RequestError::new(RequestErrorKind::ImageExpired, message)
     })
 }
 

@@ -3,6 +3,7 @@
 //!
 //! - [`mod@subject`]: a replica set or a sharded cluster; [`mod@planner`]: the plan for either.
 //! - [`mod@inventory`]: the images and oplog that a restore can start from; [`mod@plan`]: the choice for one replica set.
+//! - [`mod@expiry`]: repeats work whose image has expired.
 //! - [`mod@cluster`]: what only a sharded cluster needs.
 //! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
 //! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
@@ -23,6 +24,7 @@ mod cursors;
 mod damage;
 mod dbpath;
 pub mod eras;
+mod expiry;
 pub mod hidden;
 mod history;
 pub mod inventory;
@@ -40,10 +42,14 @@ mod stored;
 pub mod subject;
 mod target;
 
+use std::collections::BTreeMap;
+
+use headwater_cluster::command::PinnedImage;
 use headwater_cluster::levels::Level;
+use headwater_cluster::retention::check_usable;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
-use headwater_model::{DeploymentName, Feature};
+use headwater_model::{DeploymentName, Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
@@ -52,6 +58,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::needs::Request;
 
 pub use archive::archive;
+pub use expiry::retry_if_expired;
 pub use inventory::{bases, inventory, oplog_range, undamaged};
 pub use materialize::materialize;
 pub use members::{Members, Names};
@@ -61,9 +68,6 @@ pub use request::load_settings;
 pub use stored::{StoredRequest, is_to_archive, stored_lists, stored_request};
 pub use subject::Subject;
 pub use target::RestoreTarget;
-
-/// How often a restore is planned again because its image expired before the control state named it.
-const PLANS: usize = 5;
 
 /// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
 pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
@@ -86,27 +90,30 @@ pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreR
 
 /// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
 pub async fn resume(ctx: &NodeContext, id: u64, plan: FixedPlan) -> Result<(), RequestError> {
-    submit(&ctx.control, Command::ResumeRestore { id, uses: plan.uses })
-        .await
-        .map(drop)
+    let command = Command::ResumeRestore {
+        id,
+        uses: plan.uses.clone(),
+    };
+    submit_pinning(ctx, command, &plan.uses).await.map(drop)
 }
 
-fn is_overtaken(refusal: &RequestError) -> bool {
-    matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound)
-}
+/// Submits a command that keeps images for a restore. The kinds of rejections are part of the control state's format and have
+/// none for an expired image, so the state itself is asked for the cause.
+async fn submit_pinning(
+    ctx: &NodeContext,
+    command: Command,
+    uses: &BTreeMap<ReplicaSetId, PinnedImage>,
+) -> Result<Response, RequestError> {
+    let error = match submit(&ctx.control, command).await {
+        Err(error) if error.kind == RequestErrorKind::Conflict => error,
+        outcome => return outcome,
+    };
 
-/// Acts on a plan, and plans again if one of its images expired before the control state named it.
-pub async fn replan_if_overtaken<P, T>(
-    plan: impl AsyncFn() -> Result<P, RequestError>,
-    act: impl AsyncFn(P) -> Result<T, RequestError>,
-) -> Result<T, RequestError> {
-    for _ in 1..PLANS {
-        match act(plan().await?).await {
-            Err(refusal) if is_overtaken(&refusal) => tracing::debug!(%refusal.message, "planned again"),
-            ended => return ended,
-        }
-    }
-    act(plan().await?).await
+    let state = ctx.control.state();
+    let are_usable = uses
+        .iter()
+        .all(|(set, pinned)| check_usable(&state, set, &pinned.image, pinned.until).is_ok());
+    Err(if are_usable { error } else { error.after_expiry() })
 }
 
 /// The restore that was ordered with this token before, or else the token for a new one.
@@ -146,9 +153,9 @@ pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<Re
         set: kept.view.replica_set.clone(),
         request_json,
         created_ms: ctx.host.clock.now_ms(),
-        uses,
+        uses: uses.clone(),
     };
-    let Response::RestoreCreated { id } = submit(&ctx.control, command).await? else {
+    let Response::RestoreCreated { id } = submit_pinning(ctx, command, &uses).await? else {
         return Err(RequestError::internal("the restore was not given a number"));
     };
     let state = ctx.control.state();
@@ -209,35 +216,4 @@ pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, RequestError> 
         ended: restore.ended_ms.map(rfc3339),
         seconds: seconds(restore),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_plan_whose_image_ends_before_it_is_stored_is_made_again_and_what_stays_missing_is_said() {
-        use RequestErrorKind::{Conflict, Invalid, NotFound};
-        for (overtaken, then, planned) in [
-            (vec![NotFound, Conflict], Ok(7), 3),
-            (vec![Invalid], Err(Invalid), 1),
-            (vec![NotFound; PLANS], Err(NotFound), PLANS),
-        ] {
-            let times = std::cell::Cell::new(0);
-            let outcome = replan_if_overtaken(
-                async || Ok(()),
-                async |()| {
-                    times.set(times.get() + 1);
-                    match overtaken.get(times.get() - 1) {
-                        Some(kind) => Err(RequestError::new(*kind, "overtaken")),
-                        None => Ok(7),
-                    }
-                },
-            );
-            assert_eq!(
-                (outcome.await.map_err(|refusal| refusal.kind), times.get()),
-                (then, planned)
-            );
-        }
-    }
 }

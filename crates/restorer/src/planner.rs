@@ -14,7 +14,7 @@ use headwater_head::LostRange;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Feature, ReplicaSetId};
 use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
-use headwater_protocol::error::RequestError;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::materialize::{Extent, PointInTimeData};
 use headwater_restore::naming::Chosen;
 use headwater_restore::plan::Plan;
@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use super::catalog::{ClusterAtTime, Need, Opener, resolve};
 use super::damage::{as_requested, left_out};
 use super::eras::cluster_time;
+use super::expiry::{has_expired, retry_if_expired};
 use super::inventory::image_ref;
 use super::materialize::{head_error, materialize};
 use super::open::Opening;
@@ -35,7 +36,6 @@ use super::plan::{oplog_until, plan_at, view};
 use super::request::{chosen, selection};
 use super::subject::Subject;
 use super::target::{RestoreTarget, refuse_stray_database};
-use super::{PLANS, is_overtaken};
 use crate::cluster;
 use crate::stored::StoredRequest;
 
@@ -219,22 +219,27 @@ pub async fn plan(
     // An invalid request is rejected before anything is waited for.
     selection(request)?;
     cluster::check(subject, request)?;
-    let mut reopened = None;
-    for _ in 1..PLANS {
+
+    let attempt = || async {
+        let reopened = subject.reopened_if_moved().await?;
         let subject = reopened.as_ref().unwrap_or(subject);
-        let error = match plan_once(subject, request, progress).boxed().await {
-            Err(error) => error,
-            planned => return planned,
-        };
-        match subject.reopened_if_moved().await? {
-            None if !is_overtaken(&error) => return Err(error),
-            moved => reopened = moved.or(reopened),
-        }
-        tracing::debug!(%error.message, "planned again");
+        let before = subject.anchor().ctx.control.state();
+        let planned = plan_once(subject, request, progress).boxed().await;
+        planned.map_err(|error| with_cause(error, subject, &before))
+    };
+    retry_if_expired(attempt).await
+}
+
+/// Marks an error that is explained by what has happened since the plan began. A member that has moved to another daemon
+/// can no longer use the images that it had opened either.
+fn with_cause(error: RequestError, subject: &Subject, before: &State) -> RequestError {
+    let now = subject.anchor().ctx.control.state();
+    let lacks_object = error.kind == RequestErrorKind::NotFound;
+    if subject.has_moved() || lacks_object && subject.sets().iter().any(|set| has_expired(before, &now, &set.id)) {
+        error.after_expiry()
+    } else {
+        error
     }
-    plan_once(reopened.as_ref().unwrap_or(subject), request, progress)
-        .boxed()
-        .await
 }
 
 async fn plan_once(

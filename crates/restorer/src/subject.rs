@@ -31,11 +31,16 @@ impl Subject {
 
     /// The same subject without an owner's open stores, if this node has lost one of its replica sets since it opened them.
     pub(super) async fn reopened_if_moved(&self) -> Result<Option<Subject>, RequestError> {
-        if self.sets().iter().all(|set| set.state().is_ok()) {
+        if !self.has_moved() {
             return Ok(None);
         }
         let anchor = ReplicaSetContext::open_to_read(self.anchor().ctx.clone(), self.anchor().id.clone()).await?;
         Subject::of_restore(&anchor, self.is_cluster()).await.map(Some)
+    }
+
+    /// Whether a member has got another owner or incarnation since it was opened.
+    pub(super) fn has_moved(&self) -> bool {
+        self.sets().iter().any(|set| set.state().is_err())
     }
 
     /// The replica set, or the config servers.

@@ -95,7 +95,7 @@ where
         let _place = place;
         metered(work, &reading.meter)
             .await
-            .map_err(|refusal| reading.explain(refusal))
+            .map_err(|error| reading.with_cause(error))
     });
     let (writer, stream) = pipe(WAITING);
     ctx.host.clone().spawn(async move {

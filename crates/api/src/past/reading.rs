@@ -4,9 +4,10 @@
 //! that expires meanwhile stays readable until a groom, and after that the request continues with another image.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
+use futures::TryFutureExt;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::blocks::blocks;
 use headwater_model::{CollectionUuid, Namespace, Ts};
@@ -25,6 +26,7 @@ use headwater_restorer::eras::cluster_time;
 use headwater_restorer::inventory::image_ref;
 use headwater_restorer::materialize::materialize_from;
 use headwater_restorer::plan::{differed, oplog_of, plan_at};
+use headwater_restorer::retry_if_expired;
 use headwater_restorer::subject::Subject;
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
@@ -106,63 +108,43 @@ impl Reading {
     }
 
     /// Runs `work` on an instant. If its image is removed meanwhile, the same instant is built from another one.
-    pub async fn run(&self, mut at: At, mut work: impl Resumable, out: &Lines) -> Result<(), RequestError> {
-        let mut is_announced = false;
-        loop {
-            let attempt = async {
-                let dataset = self.open_for(&at, &work).await?;
-                at = At::Position(dataset.at.into());
-                if !std::mem::replace(&mut is_announced, true) {
-                    dataset.announce(out).await?;
-                }
-                work.resume(&dataset, out).await
-            };
-            match attempt.await {
-                Err(refusal) if self.continues_after(&refusal) => {}
-                outcome => return outcome,
+    pub async fn run(&self, at: At, work: impl Resumable, out: &Lines) -> Result<(), RequestError> {
+        let announced = OnceLock::new();
+        let work = tokio::sync::Mutex::new(work);
+        let attempt = || async {
+            let mut work = work.lock().await;
+            let dataset = self.open_for(announced.get().unwrap_or(&at), &*work).await?;
+            if announced.set(At::Position(dataset.at.into())).is_ok() {
+                dataset.announce(out).await?;
             }
-        }
+            work.resume(&dataset, out).await
+        };
+        self.despite_grooms(attempt).await
     }
 
     /// Compares two instants, and like [`Reading::run`] continues after the last document that was sent.
-    pub async fn diff(&self, mut request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), RequestError> {
-        let mut progress = diff::Progress::default();
-        loop {
-            let attempt = async {
-                let (from, to) = (
-                    self.open(&request.from, names).await?,
-                    self.open(&request.to, names).await?,
-                );
-                (request.from, request.to) = (At::Position(from.at.into()), At::Position(to.at.into()));
-                diff::run(names, [&from, &to], request.show, &mut progress, out).await
-            };
-            match attempt.await {
-                Err(refusal) if self.continues_after(&refusal) => {}
-                outcome => return outcome,
-            }
-        }
+    pub async fn diff(&self, request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), RequestError> {
+        let requested = [request.from, request.to];
+        let fixed = OnceLock::new();
+        let progress = tokio::sync::Mutex::new(diff::Progress::default());
+        let attempt = || async {
+            let [from, to] = fixed.get().unwrap_or(&requested);
+            let from = self.open(from, names).await?;
+            let to = self.open(to, names).await?;
+            fixed.get_or_init(|| [At::Position(from.at.into()), At::Position(to.at.into())]);
+
+            let mut progress = progress.lock().await;
+            diff::run(names, [&from, &to], request.show, &mut progress, out).await
+        };
+        self.despite_grooms(attempt).await
     }
 
-    /// Runs work that has results only at its end, and starts it again if its image is removed meanwhile.
+    /// Runs work, and starts it again if an image that it has opened is removed meanwhile.
     pub async fn despite_grooms<T, F>(&self, work: impl Fn() -> F) -> Result<T, RequestError>
     where
         F: Future<Output = Result<T, RequestError>>,
     {
-        loop {
-            match work().await {
-                Err(refusal) if self.continues_after(&refusal) => {}
-                outcome => return outcome,
-            }
-        }
-    }
-
-    fn continues_after(&self, refusal: &RequestError) -> bool {
-        let continues = self.is_from_expiry(refusal);
-        if continues {
-            self.opened.lock().clear();
-            tracing::info!("a request about the past continues with another image, because its own has expired");
-        }
-        continues
+        retry_if_expired(move || work().map_err(move |error| self.with_cause(error))).await
     }
 
     /// Opens no more of an instant than `work` reads.
@@ -274,25 +256,21 @@ impl Reading {
         self.meter.counting(blocks(set))
     }
 
-    /// Whether an error may come from the stores, and an image has expired since it was opened.
-    fn is_from_expiry(&self, refusal: &RequestError) -> bool {
-        matches!(
-            refusal.kind,
+    /// Marks an error that may come from the stores, if an image has expired since it was opened.
+    pub(super) fn with_cause(&self, error: RequestError) -> RequestError {
+        let may_lack_object = matches!(
+            error.kind,
             RequestErrorKind::Internal | RequestErrorKind::NotFound | RequestErrorKind::NotRestorable
-        ) && self
-            .opened
-            .lock()
-            .iter()
-            .any(|(set, base)| image_ref(set, base).is_err())
-    }
-
-    /// Adds the likely cause to such an error.
-    pub(super) fn explain(&self, refusal: RequestError) -> RequestError {
-        if !self.is_from_expiry(&refusal) {
-            return refusal;
+        );
+        let mut opened = self.opened.lock();
+        if !may_lack_object || opened.iter().all(|(set, base)| image_ref(set, base).is_ok()) {
+            return error;
         }
-        let message = format!("an image expired while it was read: {}", refusal.message);
-        RequestError::new(RequestErrorKind::Unavailable, message)
+
+        // These images must not explain an error of the next attempt.
+        opened.clear();
+        let message = format!("an image expired while it was read: {}", error.message);
+        RequestError::new(RequestErrorKind::ImageExpired, message)
     }
 }
 

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bson::doc;
 use futures::{StreamExt, TryStreamExt, stream};
 use headwater_model::limits;
+use headwater_tests::daemon_logs::VERBOSE_LOG;
 use headwater_tests::until::PATIENCE;
 use headwater_tests::verification::until_stored;
 use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, until};
@@ -31,7 +32,10 @@ impl Site {
             .collection("orders")
             .insert_one(order)
             .await?;
-        let mut headwater = env.headwater()?.with_deletion_delay("1d");
+        let mut headwater = env
+            .headwater()?
+            .with_deletion_delay("1d")
+            .with_env("HEADWATER_LOG", VERBOSE_LOG);
         headwater.start_daemon().await?;
         headwater.start_agent().await?;
         for name in ["neighbour", "own"] {
@@ -143,6 +147,12 @@ async fn restores(site: &Site) -> Result<()> {
             "{answer}"
         );
     }
+    let log = std::fs::read_to_string(site.headwater.log("daemon"))?;
+    ensure!(
+        !log.contains("planned again"),
+        "a permanent rejection was planned again"
+    );
+
     let order = json!({ "at": "latest", "to": "archive" });
     site.admin("POST /api/v1/deployments/neighbour/restores", order)
         .await
