@@ -1,9 +1,10 @@
 //! The setting `store.copies`: a list in the settings file, and the same YAML as the text of its variable.
 
+use headwater_model::retention::RetentionChange;
 use headwater_model::{DeploymentName, StoreUri, limits, written};
 use serde::{Deserialize, Serialize};
 
-use crate::quantity::{days, hours, months, weeks, years};
+use crate::retention::{WrittenRetention, parser};
 use crate::settings::{on_or_off, time_between};
 use crate::yaml;
 
@@ -18,29 +19,11 @@ pub struct CopySettings {
     /// Its store.
     pub uri: StoreUri,
     /// How long it keeps backups; what is not set is as for a new deployment.
-    pub retention: Tiers<u32>,
+    pub retention: RetentionChange,
     /// Seconds between two transfers of oplog.
     pub interval_seconds: u64,
     /// Whether its object locks are extended.
     pub extend_locks: bool,
-}
-
-/// A retention, with the names and units of `headwater schedule set`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Tiers<T> {
-    /// Days for every snapshot.
-    pub base: Option<T>,
-    /// Days for the first snapshot of a day.
-    pub daily: Option<T>,
-    /// Weeks for the first of a week.
-    pub weekly: Option<T>,
-    /// Months for the first of a month.
-    pub monthly: Option<T>,
-    /// Years for the first of a year.
-    pub yearly: Option<T>,
-    /// Hours of the point-in-time window.
-    pub window: Option<T>,
 }
 
 /// An entry as it was written.
@@ -51,7 +34,7 @@ pub struct WrittenCopy {
     pub name: String,
     /// Its URI, with secrets.
     pub uri: String,
-    retention: Option<Tiers<String>>,
+    retention: Option<WrittenRetention<Option<String>>>,
     interval: Option<String>,
     extend_locks: Option<String>,
 }
@@ -95,18 +78,14 @@ fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
             "Headwater cannot lock objects in {uri}: use an s3:// bucket, or turn extendLocks off"
         ));
     }
-    let tiers = entry.retention.unwrap_or_default();
+    let retention = entry.retention.unwrap_or_default().parse(|period, text| {
+        let text = text.as_deref().map(written::value);
+        text.map(parser(period.unit)).transpose()
+    })?;
     Ok(CopySettings {
         name: name.to_string(),
         uri,
-        retention: Tiers {
-            base: tiers.base.as_deref().map(written::value).map(days).transpose()?,
-            daily: tiers.daily.as_deref().map(written::value).map(days).transpose()?,
-            weekly: tiers.weekly.as_deref().map(written::value).map(weeks).transpose()?,
-            monthly: tiers.monthly.as_deref().map(written::value).map(months).transpose()?,
-            yearly: tiers.yearly.as_deref().map(written::value).map(years).transpose()?,
-            window: tiers.window.as_deref().map(written::value).map(hours).transpose()?,
-        },
+        retention,
         interval_seconds: time_between(
             entry.interval.as_deref().map_or(DEFAULT_INTERVAL, written::value),
             "1s",
@@ -140,13 +119,13 @@ mod tests {
         let read = from_file(file).unwrap();
         assert_eq!(
             (
-                read[0].retention.window,
-                read[0].retention.base,
+                read[0].retention.point_in_time_window_hours,
+                read[0].retention.snapshot_retention_days,
                 read[0].interval_seconds
             ),
             (Some(72), None, 120)
         );
-        assert_eq!(read[0].retention.yearly, Some(7));
+        assert_eq!(read[0].retention.yearly_snapshot_retention_years, Some(7));
         assert_eq!(read, copies(variable).unwrap());
         assert_eq!(read, from_file(&file.replace('\n', "\r\n")).unwrap());
         assert_eq!(from_file("store:\n  copies:\n"), Ok(vec![]));
@@ -161,6 +140,7 @@ mod tests {
             ("s3://k:hush@vault/p", "expected a list"),
             ("[{name: a, uri: 'mongodb://k:hush@h/d'}]", "a directory"),
             ("[{name: a, uri: 'file:/a', extendLocks: on}]", "cannot lock"),
+            ("[{name: a, uri: 'file:/a', retention: {dayly: 3}}]", "dayly"),
             (
                 "[{name: a, uri: 'file:/a', retention: {daily: 36h}}]",
                 "whole number of days",

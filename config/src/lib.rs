@@ -17,6 +17,7 @@ pub mod copies;
 pub mod file;
 pub mod keys;
 pub mod quantity;
+pub mod retention;
 pub mod settings;
 mod suggest;
 pub mod yaml;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headwater_cluster::{State, codec};
+use headwater_model::retention::RetentionChange;
 use headwater_model::{DeploymentName, NamespaceFilter, SnapshotId, Ts};
 use headwater_protocol::admin::{At, SnapshotView, Timeline};
 use headwater_protocol::integrity::{CheckRequest, CheckState};
@@ -119,7 +120,10 @@ pub async fn drill(world: &Rc<World>, days: u32, aim: Aim) -> Result<(), Violati
     let (mut events, mut months) = (Vec::new(), Vec::new());
     if aim == Aim::Costs {
         let change = ScheduleChange {
-            monthly_snapshot_retention_months: Some(3),
+            retention: RetentionChange {
+                monthly_snapshot_retention_months: Some(3),
+                ..RetentionChange::default()
+            },
             ..ScheduleChange::default()
         };
         calendar
@@ -213,7 +217,10 @@ impl Calendar<'_> {
             1 => {
                 let hours = [24, 72, 168, 336][self.rng.gen_range(0..4)];
                 let change = ScheduleChange {
-                    point_in_time_window_hours: Some(hours),
+                    retention: RetentionChange {
+                        point_in_time_window_hours: Some(hours),
+                        ..RetentionChange::default()
+                    },
                     ..ScheduleChange::default()
                 };
                 self.order(UserRequest::Schedule(name, change)).await?;

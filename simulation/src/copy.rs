@@ -75,8 +75,8 @@ pub fn target(draw: &Draw, store: Arc<dyn Objects>) -> CopyTarget {
             daily_snapshot_retention_days: 0,
             weekly_snapshot_retention_weeks: 0,
             monthly_snapshot_retention_months: 0,
-            yearly_snapshot_retention_years: 0,
             point_in_time_window_hours: days * 24,
+            ..Retention::default()
         },
         interval: Duration::from_secs(3),
         store: Arc::new(OnceCell::from(store)),

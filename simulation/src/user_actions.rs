@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_model::retention::RetentionChange;
 use headwater_model::{ReplicaSetId, Ts};
 use headwater_protocol::admin::{
     AddDeployment, At, RestoreView, SnapshotView, Status, Timeline, TimelineRange, UNDECIDED,
@@ -102,11 +103,14 @@ pub async fn schedule(world: &World, days: u32, hours: u32) {
     let Some(name) = deployment() else { return };
     for at in (0..world.daemons.len()).cycle() {
         let change = ScheduleChange {
-            snapshot_retention_days: Some(days),
-            daily_snapshot_retention_days: Some(days),
-            weekly_snapshot_retention_weeks: Some(days),
-            monthly_snapshot_retention_months: Some(days),
-            point_in_time_window_hours: Some(hours),
+            retention: RetentionChange {
+                snapshot_retention_days: Some(days),
+                daily_snapshot_retention_days: Some(days),
+                weekly_snapshot_retention_weeks: Some(days),
+                monthly_snapshot_retention_months: Some(days),
+                point_in_time_window_hours: Some(hours),
+                ..RetentionChange::default()
+            },
             ..ScheduleChange::default()
         };
         match ask(world, at, UserRequest::Schedule(name.clone(), change)).await {

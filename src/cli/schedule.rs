@@ -1,11 +1,13 @@
 //! `headwater schedule`: when snapshots are taken, and how long they are kept.
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use clap::{Args, Subcommand};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_config::quantity::{days, duration_text, hours, milliseconds, months, weeks, years};
+use headwater_config::quantity::{duration_text, milliseconds};
+use headwater_config::retention::parser;
+use headwater_model::retention::{PERIODS, Period, Retention, RetentionChange, Tier, Unit};
 use headwater_model::{DeploymentName, Feature};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::needs::Request;
@@ -51,7 +53,7 @@ pub enum Schedule {
 
 /// Settings that are left out stay as they are.
 #[derive(Debug, Args)]
-#[group(required = true, multiple = true)]
+#[group(required = true, multiple = true, args = ["interval", "reference", "zone"])]
 pub struct Change {
     /// Time between snapshots, at least a minute
     #[arg(long, value_name = "TIME", value_parser = seconds)]
@@ -64,27 +66,57 @@ pub struct Change {
     /// Time zone of --reference-time: a name such as Europe/Berlin, UTC, or an offset such as +01:00
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     zone: Option<String>,
-    /// Days to keep every snapshot
-    #[arg(long, visible_alias = "keep-all", value_name = "DAYS", value_parser = days)]
-    base: Option<u32>,
-    /// Days to keep the first snapshot of each day; 0 disables this tier
-    #[arg(long, value_name = "DAYS", value_parser = days)]
-    daily: Option<u32>,
-    /// Weeks to keep the first snapshot of each week
-    #[arg(long, value_name = "WEEKS", value_parser = weeks)]
-    weekly: Option<u32>,
-    /// Months to keep the first snapshot of each month
-    #[arg(long, value_name = "MONTHS", value_parser = months)]
-    monthly: Option<u32>,
-    /// Years to keep the first snapshot of each year
-    #[arg(long, value_name = "YEARS", value_parser = years)]
-    yearly: Option<u32>,
-    /// Point-in-time window: how many hours back any point in time can be restored
-    #[arg(long, value_name = "HOURS", value_parser = hours)]
-    window: Option<u32>,
+    #[command(flatten)]
+    retention: RetentionFlags,
     /// Stop the balancer of a sharded cluster while a snapshot is taken
-    #[arg(long, value_name = "yes|no", value_parser = yes_or_no(), ignore_case = true)]
+    #[arg(long, value_name = "yes|no", value_parser = yes_or_no(), ignore_case = true, group = "Change")]
     stop_balancer: Option<bool>,
+}
+
+/// A flag for each period of a retention.
+#[derive(Debug)]
+struct RetentionFlags(RetentionChange);
+
+impl Args for RetentionFlags {
+    fn augment_args(command: Command) -> Command {
+        command.args(PERIODS.iter().map(|period| {
+            let value_name = match period.unit {
+                Unit::Hours => "HOURS",
+                Unit::Days => "DAYS",
+                Unit::Weeks => "WEEKS",
+                Unit::Months => "MONTHS",
+                Unit::Years => "YEARS",
+            };
+            Arg::new(period.name)
+                .long(period.name)
+                .visible_aliases((period.tier == Some(Tier::Base)).then_some("keep-all"))
+                .help(period.help)
+                .value_name(value_name)
+                .value_parser(parser(period.unit))
+                .group("Change")
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for RetentionFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = RetentionFlags(RetentionChange::default());
+        flags.update_from_arg_matches(matches)?;
+        Ok(flags)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        for period in PERIODS {
+            if let Some(count) = matches.get_one(period.name) {
+                self.0.set(period, Some(*count));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Accepts the other spellings of yes and no that release 0.1.0 accepted, but shows only these two.
@@ -142,12 +174,7 @@ impl Change {
             interval_seconds: self.interval,
             reference,
             zone: zone.or(self.zone),
-            snapshot_retention_days: self.base,
-            daily_snapshot_retention_days: self.daily,
-            weekly_snapshot_retention_weeks: self.weekly,
-            monthly_snapshot_retention_months: self.monthly,
-            yearly_snapshot_retention_years: self.yearly,
-            point_in_time_window_hours: self.window,
+            retention: self.retention.0,
             stop_balancer: self.stop_balancer,
         })
     }
@@ -208,7 +235,8 @@ fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {
             going.join(", ")
         ));
     }
-    let (was, is) = (now.point_in_time_window_hours, then.point_in_time_window_hours);
+    let was = now.retention.point_in_time_window_hours;
+    let is = then.retention.point_in_time_window_hours;
     if is < was {
         lines.push(format!(
             "The point-in-time window would shrink from {was} h to {is} h: before it, only the points in time of snapshots could be \
@@ -219,31 +247,22 @@ fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {
 }
 
 fn text(view: &ScheduleView) -> String {
-    let tier = |count: u32, unit: &str| match count {
-        0 => "off".to_owned(),
-        count => counted(count as usize, unit),
-    };
-    let facts = pairs(&[
+    let periods = Vec::from_iter(PERIODS.iter().map(|period| period_row(period, view.retention)));
+    let mut facts = vec![
         ("deployment", view.deployment.to_string()),
         (
             "snapshots every",
             duration_text(view.interval_seconds.saturating_mul(1000)),
         ),
         ("aligned to", format!("{} {}", view.reference, zone_text(&view.zone))),
-        ("keep all for", tier(view.snapshot_retention_days, "day")),
-        ("keep daily for", tier(view.daily_snapshot_retention_days, "day")),
-        ("keep weekly for", tier(view.weekly_snapshot_retention_weeks, "week")),
-        (
-            "keep monthly for",
-            tier(view.monthly_snapshot_retention_months, "month"),
-        ),
-        ("keep yearly for", tier(view.yearly_snapshot_retention_years, "year")),
-        ("point-in-time window", tier(view.point_in_time_window_hours, "hour")),
-        (
-            "stops the balancer",
-            if view.stop_balancer { "yes" } else { "no" }.to_owned(),
-        ),
-    ]);
+    ];
+    facts.extend(periods.iter().map(|(label, length)| (label.as_str(), length.clone())));
+    facts.push((
+        "stops the balancer",
+        if view.stop_balancer { "yes" } else { "no" }.to_owned(),
+    ));
+    let facts = pairs(&facts);
+
     let rows = view.snapshots.iter().map(|snapshot| {
         vec![
             snapshot.id.to_string(),
@@ -255,6 +274,19 @@ fn text(view: &ScheduleView) -> String {
     let kept = table(&header, rows.collect(), "There is no snapshot yet.");
     let next: Vec<String> = view.next.iter().map(|due| in_zone(due, &view.zone)).collect();
     format!("{facts}\nNext snapshots:\n  {}\n\n{kept}", next.join("\n  "))
+}
+
+fn period_row(period: &Period, retention: Retention) -> (String, String) {
+    let label = match period.tier {
+        Some(Tier::Base) => "keep all for".to_owned(),
+        Some(tier) => format!("keep {} for", tier.name()),
+        None => "point-in-time window".to_owned(),
+    };
+    let length = match period.of(retention) {
+        0 => "off".to_owned(),
+        count => counted(count as usize, period.unit.name()),
+    };
+    (label, length)
 }
 
 fn zone_text(zone: &str) -> &str {
@@ -274,6 +306,8 @@ fn in_zone(due: &str, zone: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use headwater_config::quantity::{days, hours, months, weeks};
+
     use super::*;
 
     #[test]

@@ -1,22 +1,14 @@
 //! Schedules begin and are changed.
 
+use headwater_model::retention::PERIODS;
 use headwater_model::{DeploymentName, Feature};
 
 use crate::queries::deployments;
 use crate::records::response::{Answer, RejectionKind, Response};
-use crate::records::retention::Retention;
+use crate::records::retention::{Retention, Tier};
 use crate::records::schedules::Schedule;
 use crate::records::timetable::{self, ReferenceTime, Timetable, TimetableError};
 use crate::state::State;
-
-/// The longest retention of the other tiers than the yearly one: ten years, in days, weeks and months.
-const DAYS_MAX: u32 = 3660;
-const WEEKS_MAX: u32 = 523;
-const MONTHS_MAX: u32 = 120;
-/// Some laws demand records for a lifetime.
-const YEARS_MAX: u32 = 100;
-/// The longest point-in-time window: a year, in hours.
-const WINDOW_MAX_H: u32 = 366 * 24;
 
 /// The schedule of a new deployment: snapshots from midnight on, in UTC, with the defaults of [`Retention`].
 pub(crate) fn begin(interval_s: u64, now_ms: i64) -> Result<Schedule, Response> {
@@ -62,29 +54,14 @@ pub(super) fn rejection(fault: TimetableError) -> Response {
 }
 
 fn check_retention(retention: &Retention) -> Result<(), Response> {
-    let tiers = [
-        ("base", "days", retention.snapshot_retention_days, DAYS_MAX),
-        ("daily", "days", retention.daily_snapshot_retention_days, DAYS_MAX),
-        ("weekly", "weeks", retention.weekly_snapshot_retention_weeks, WEEKS_MAX),
-        (
-            "monthly",
-            "months",
-            retention.monthly_snapshot_retention_months,
-            MONTHS_MAX,
-        ),
-        ("yearly", "years", retention.yearly_snapshot_retention_years, YEARS_MAX),
-        (
-            "the point-in-time window",
-            "hours",
-            retention.point_in_time_window_hours,
-            WINDOW_MAX_H,
-        ),
-    ];
-    match tiers.into_iter().find(|(_, _, given, max)| given > max) {
-        None => Ok(()),
-        Some((tier, unit, given, max)) => {
-            let message = format!("{tier} can be at most {max} {unit}, not {given}");
-            Err(Response::refused(RejectionKind::Limit, message))
+    for period in PERIODS {
+        let given = period.of(*retention);
+        let limit = period.unit.limit();
+        if given > limit {
+            let name = period.tier.map_or("the point-in-time window", Tier::name);
+            let message = format!("{name} can be at most {limit} {}s, not {given}", period.unit.name());
+            return Err(Response::refused(RejectionKind::Limit, message));
         }
     }
+    Ok(())
 }

@@ -17,9 +17,7 @@ impl Command {
             Command::PublishRepair { repaired, .. } if repaired.is_copy => Feature::Filters,
             Command::SetFilter { leaving: Some(_), .. } => Feature::FilterTrash,
             Command::SetFilter { .. } | Command::AddDeployment { filter: Some(_), .. } => Feature::Filters,
-            Command::SetSchedule { retention, .. } if retention.yearly_snapshot_retention_years > 0 => {
-                Feature::YearlySnapshots
-            }
+            Command::SetSchedule { retention, .. } => retention.feature().unwrap_or(Feature::Format2),
             Command::RecordMembers { .. } => Feature::SourceMembers,
             Command::SetHeadStop { .. } => Feature::HeadStops,
             Command::Copy(_) => Feature::Copies,

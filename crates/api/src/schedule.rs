@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_backup::tasks::groom::when::{self, Decision, GroomInputs};
-use headwater_cluster::retention::{RetentionPlan, Tier};
+use headwater_cluster::retention::RetentionPlan;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::timetable::ReferenceTime;
-use headwater_cluster::{Command, GroomReport, Grooming, Response, Retention, State};
+use headwater_cluster::{Command, GroomReport, Grooming, Response, State};
 use headwater_model::{DeploymentName, KeyName, Phase, ReplicaSetId, SnapshotId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
@@ -70,12 +70,7 @@ impl Schedules {
             interval_seconds: timetable.interval_s,
             reference,
             zone,
-            snapshot_retention_days: retention.snapshot_retention_days,
-            daily_snapshot_retention_days: retention.daily_snapshot_retention_days,
-            weekly_snapshot_retention_weeks: retention.weekly_snapshot_retention_weeks,
-            monthly_snapshot_retention_months: retention.monthly_snapshot_retention_months,
-            yearly_snapshot_retention_years: retention.yearly_snapshot_retention_years,
-            point_in_time_window_hours: retention.point_in_time_window_hours,
+            retention,
             stop_balancer: deployment.balancer.stop,
             next: timetable
                 .after(self.ctx.now_ms())
@@ -231,29 +226,11 @@ fn change_command(
 ) -> Result<Command, RequestError> {
     let deployment = state.deployments.get(name);
     let old = &deployment.ok_or_else(|| not_found("deployment", name))?.schedule;
-    let was = old.retention;
     Ok(Command::SetSchedule {
         name: name.clone(),
         interval_s: change.interval_seconds.unwrap_or(old.timetable.interval_s),
         reference: reference(&old.timetable.reference, change, now_ms)?,
-        retention: Retention {
-            snapshot_retention_days: change.snapshot_retention_days.unwrap_or(was.snapshot_retention_days),
-            daily_snapshot_retention_days: change
-                .daily_snapshot_retention_days
-                .unwrap_or(was.daily_snapshot_retention_days),
-            weekly_snapshot_retention_weeks: change
-                .weekly_snapshot_retention_weeks
-                .unwrap_or(was.weekly_snapshot_retention_weeks),
-            monthly_snapshot_retention_months: change
-                .monthly_snapshot_retention_months
-                .unwrap_or(was.monthly_snapshot_retention_months),
-            yearly_snapshot_retention_years: change
-                .yearly_snapshot_retention_years
-                .unwrap_or(was.yearly_snapshot_retention_years),
-            point_in_time_window_hours: change
-                .point_in_time_window_hours
-                .unwrap_or(was.point_in_time_window_hours),
-        },
+        retention: change.retention.applied_to(old.retention),
         now_ms,
     })
 }
@@ -284,18 +261,6 @@ pub(crate) fn explain(view: &mut SnapshotView, plan: Option<&RetentionPlan>) {
     view.kept_because = kept.map_or_else(Vec::new, |(_, reasons)| {
         reasons.iter().map(|reason| reason.text().to_owned()).collect()
     });
-}
-
-/// The name of a tier.
-pub(crate) fn tier_text(tier: &Tier) -> String {
-    match tier {
-        Tier::Base => "base",
-        Tier::Daily => "daily",
-        Tier::Weekly => "weekly",
-        Tier::Monthly => "monthly",
-        Tier::Yearly => "yearly",
-    }
-    .to_owned()
 }
 
 fn reference_text(reference: &ReferenceTime) -> (String, String) {

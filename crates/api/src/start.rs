@@ -279,18 +279,10 @@ fn tuned(settings: &Settings) -> Tuning {
 }
 
 fn copy_target(copy: &CopySettings) -> CopyTarget {
-    let (given, usual) = (&copy.retention, Retention::default());
     CopyTarget {
         name: copy.name.clone(),
         uri: copy.uri.clone(),
-        retention: Retention {
-            snapshot_retention_days: given.base.unwrap_or(usual.snapshot_retention_days),
-            daily_snapshot_retention_days: given.daily.unwrap_or(usual.daily_snapshot_retention_days),
-            weekly_snapshot_retention_weeks: given.weekly.unwrap_or(usual.weekly_snapshot_retention_weeks),
-            monthly_snapshot_retention_months: given.monthly.unwrap_or(usual.monthly_snapshot_retention_months),
-            yearly_snapshot_retention_years: given.yearly.unwrap_or(usual.yearly_snapshot_retention_years),
-            point_in_time_window_hours: given.window.unwrap_or(usual.point_in_time_window_hours),
-        },
+        retention: copy.retention.applied_to(Retention::default()),
         interval: Duration::from_secs(copy.interval_seconds),
         store: Arc::default(),
     }

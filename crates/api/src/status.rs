@@ -24,7 +24,7 @@ use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
 
 use crate::keys::encryption_view;
 use crate::router::Router;
-use crate::schedule::{explain, tier_text};
+use crate::schedule::explain;
 use crate::{checkpoints, warnings};
 
 /// The state of the backups, and what can be restored.
@@ -247,7 +247,7 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
         documents: image.map_or(0, |i| i.documents),
         collections: image.map_or(0, |i| i.collections),
         reason: snapshot.reason.clone(),
-        tiers: snapshot.tiers.iter().map(tier_text).collect(),
+        tiers: snapshot.tiers.iter().map(|tier| tier.name().to_owned()).collect(),
         expires: snapshot.expires_ms.map(rfc3339),
         keep: snapshot.keep,
         kept_because: Vec::new(),

@@ -258,11 +258,8 @@ impl Writer {
             let detail = "the copy has another deployment of this name, or a later initial sync of it: give the copy an empty store";
             return Err(StoreError::refused(directory.as_str(), detail));
         }
-        let mut retention = self.target.retention;
-        // An older leader could not read a catalog with this tier.
-        if !ctx.control.state().has(Feature::YearlySnapshots) {
-            retention.yearly_snapshot_retention_years = 0;
-        }
+        // An older leader could not read a catalog with a newer tier.
+        let retention = self.target.retention.readable_at(ctx.control.state().level);
         contents.follow(first, directory, retention, ctx.now_ms());
         let Some(key) = contents
             .state

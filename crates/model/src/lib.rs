@@ -17,6 +17,7 @@ pub mod pattern;
 pub mod phase;
 pub mod readable;
 pub mod redact;
+pub mod retention;
 #[cfg(feature = "schema")]
 mod schema;
 pub mod server_version;

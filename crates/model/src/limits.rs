@@ -329,6 +329,17 @@ pub const SNAPSHOTS_WAITING_PER_SET: usize = 8;
 /// have to be read, which takes a tenth of a millisecond: five seconds at most.
 pub const COUNT_CHANGES_MAX: u64 = 50_000;
 
+/// The longest retention in hours, which the point-in-time window is counted in: a year.
+pub const RETENTION_MAX_HOURS: u32 = 366 * 24;
+/// The longest retention in days: ten years.
+pub const RETENTION_MAX_DAYS: u32 = 3660;
+/// The longest retention in weeks: ten years.
+pub const RETENTION_MAX_WEEKS: u32 = 523;
+/// The longest retention in months: ten years.
+pub const RETENTION_MAX_MONTHS: u32 = 120;
+/// The longest retention in years. Some laws demand records for a lifetime.
+pub const RETENTION_MAX_YEARS: u32 = 100;
+
 /// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
 pub const UNKNOWN_OPTIONS_MAX: usize = 8;
 /// Requests that read the past of one deployment on one daemon at once. Each may fill a memtable and keep a core busy.

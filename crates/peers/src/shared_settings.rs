@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use headwater_cluster::NodeId;
 use headwater_cluster::copies::CopySettings;
+use headwater_model::retention::{PERIODS, Unit};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::settings::Tuning;
@@ -25,23 +26,26 @@ pub struct SharedSettings {
     pub values: BTreeMap<String, String>,
 }
 
+/// Daemons of different releases compare this text, so it names a newer tier only if that is on.
 fn described(copy: &CopyTarget) -> String {
-    let retention = &copy.retention;
-    // Daemons of different releases compare this text.
-    let yearly = match retention.yearly_snapshot_retention_years {
-        0 => String::new(),
-        years => format!(", yearly {years}"),
-    };
+    let mut periods = Vec::new();
+    for period in PERIODS {
+        let count = period.of(copy.retention);
+        let suffix = match period.unit {
+            Unit::Months | Unit::Years => "",
+            unit => unit.suffix(),
+        };
+        if count > 0 || period.feature.is_none() {
+            periods.push(format!("{} {count}{suffix}", period.name));
+        }
+    }
+
+    let seconds = copy.interval.as_secs();
     format!(
-        "{} in {} every {} s (base {}d, daily {}d, weekly {}w, monthly {}{yearly}, window {}h)",
+        "{} in {} every {seconds} s ({})",
         copy.name,
         copy.uri,
-        copy.interval.as_secs(),
-        retention.snapshot_retention_days,
-        retention.daily_snapshot_retention_days,
-        retention.weekly_snapshot_retention_weeks,
-        retention.monthly_snapshot_retention_months,
-        retention.point_in_time_window_hours
+        periods.join(", ")
     )
 }
 

@@ -4,6 +4,7 @@
 //! Every implementation names all fields of its request. So a new field does not compile before someone has decided what an
 //! older daemon would do with it.
 
+use headwater_model::retention::PERIODS;
 use headwater_model::{Feature, KeyRole, Level, NamespaceFilter};
 
 use crate::access::CreateKey;
@@ -148,20 +149,18 @@ impl Request for ScheduleChange {
             interval_seconds: _,
             reference: _,
             zone: _,
-            snapshot_retention_days: _,
-            daily_snapshot_retention_days: _,
-            weekly_snapshot_retention_weeks: _,
-            monthly_snapshot_retention_months: _,
-            yearly_snapshot_retention_years,
-            point_in_time_window_hours: _,
+            retention,
             stop_balancer: _,
         } = self;
 
-        Needs::default().when(
-            yearly_snapshot_retention_years.is_some_and(|years| years > 0),
-            "yearly retention",
-            Feature::YearlySnapshots,
-        )
+        let mut needs = Needs::default();
+        for period in PERIODS {
+            if let Some(feature) = period.feature {
+                let is_on = retention.get(period).is_some_and(|count| count > 0);
+                needs = needs.when(is_on, &format!("{} retention", period.name), feature);
+            }
+        }
+        needs
     }
 }
 

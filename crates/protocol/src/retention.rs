@@ -1,7 +1,8 @@
 //! The requests and answers of the user's API for schedules, retention, holds and garbage collection.
 
+use headwater_model::retention::{Retention, RetentionChange};
 use headwater_model::{DeploymentName, ReplicaSetId};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::admin::{At, Position, SnapshotView};
 
@@ -17,19 +18,9 @@ pub struct ScheduleView {
     pub reference: String,
     /// The time zone of `reference`: an offset such as `+01:00`, or a name such as `Europe/Berlin`.
     pub zone: String,
-    /// Days that every snapshot is kept.
-    pub snapshot_retention_days: u32,
-    /// Days that the first snapshot of each day is kept; 0 for no daily snapshots.
-    pub daily_snapshot_retention_days: u32,
-    /// Weeks that the first snapshot of each week is kept; 0 for no weekly snapshots.
-    pub weekly_snapshot_retention_weeks: u32,
-    /// Months that the first snapshot of each month is kept; 0 for no monthly snapshots.
-    pub monthly_snapshot_retention_months: u32,
-    /// Years that the first snapshot of each year is kept; 0 for no yearly snapshots.
-    #[serde(default)]
-    pub yearly_snapshot_retention_years: u32,
-    /// Hours back from now in which every point in time can be restored.
-    pub point_in_time_window_hours: u32,
+    /// How long snapshots and oplog are kept.
+    #[serde(flatten, serialize_with = "every_period")]
+    pub retention: Retention,
     /// Whether the balancer of a sharded cluster is stopped while a snapshot is taken.
     #[serde(default)]
     pub stop_balancer: bool,
@@ -40,6 +31,11 @@ pub struct ScheduleView {
     /// Whether the answer shows the schedule after a proposed change. Nothing was changed then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+}
+
+/// The stored form leaves out a newer tier that is off, but an answer has them all.
+fn every_period<S: Serializer>(retention: &Retention, serializer: S) -> Result<S::Ok, S::Error> {
+    RetentionChange::from(*retention).serialize(serializer)
 }
 
 /// Changes to a schedule. Fields that are left out stay as they are.
@@ -56,24 +52,9 @@ pub struct ScheduleChange {
     /// `Europe/Berlin`.
     #[serde(default)]
     pub zone: Option<String>,
-    /// Days that every snapshot is kept.
-    #[serde(default)]
-    pub snapshot_retention_days: Option<u32>,
-    /// Days that the first snapshot of each day is kept; 0 for no daily snapshots.
-    #[serde(default)]
-    pub daily_snapshot_retention_days: Option<u32>,
-    /// Weeks that the first snapshot of each week is kept; 0 for no weekly snapshots.
-    #[serde(default)]
-    pub weekly_snapshot_retention_weeks: Option<u32>,
-    /// Months that the first snapshot of each month is kept; 0 for no monthly snapshots.
-    #[serde(default)]
-    pub monthly_snapshot_retention_months: Option<u32>,
-    /// Years that the first snapshot of each year is kept; 0 for no yearly snapshots.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub yearly_snapshot_retention_years: Option<u32>,
-    /// Hours back from now in which every point in time can be restored.
-    #[serde(default)]
-    pub point_in_time_window_hours: Option<u32>,
+    /// How long snapshots and oplog are kept.
+    #[serde(flatten)]
+    pub retention: RetentionChange,
     /// Whether the balancer of a sharded cluster is stopped while a snapshot is taken.
     #[serde(default)]
     pub stop_balancer: Option<bool>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use headwater_config::quantity::{days, hours, months, weeks, years};
+use headwater_config::retention::{WrittenRetention, parser};
 use headwater_config::settings::on_or_off;
 use headwater_config::yaml::{self, Scalar};
 use headwater_model::pattern::Pattern;
@@ -84,7 +84,7 @@ struct Deployment {
     password_env: Scalar,
     encrypt: Scalar,
     schedule: Schedule,
-    retention: Retention,
+    retention: WrittenRetention<Scalar>,
     filter: Option<Filter>,
 }
 
@@ -121,17 +121,6 @@ struct Schedule {
     reference_time: Scalar,
     zone: Scalar,
     stop_balancer: Scalar,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Retention {
-    base: Scalar,
-    daily: Scalar,
-    weekly: Scalar,
-    monthly: Scalar,
-    yearly: Scalar,
-    window: Scalar,
 }
 
 /// The deployments of a file, ordered by name.
@@ -233,12 +222,7 @@ impl Deployment {
             interval_seconds: schedule.interval.get("interval", deployment::interval_seconds)?,
             reference,
             zone: zone.or(its_zone),
-            snapshot_retention_days: retention.base.get("base", days)?,
-            daily_snapshot_retention_days: retention.daily.get("daily", days)?,
-            weekly_snapshot_retention_weeks: retention.weekly.get("weekly", weeks)?,
-            monthly_snapshot_retention_months: retention.monthly.get("monthly", months)?,
-            yearly_snapshot_retention_years: retention.yearly.get("yearly", years)?,
-            point_in_time_window_hours: retention.window.get("window", hours)?,
+            retention: retention.parse(|period, value| value.get(period.name, parser(period.unit)))?,
             stop_balancer: schedule.stop_balancer.get("stopBalancer", on_or_off)?,
         };
         headwater_api::check_schedule(name, &change).map_err(|fault| yaml::without_uris(&fault))?;

@@ -3,6 +3,7 @@
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::duration_text;
+use headwater_model::retention::PERIODS;
 use headwater_model::{DeploymentName, NamespaceFilter, redact};
 use headwater_protocol::admin::{AddDeployment, ChangeSource, DeploymentState, DeploymentView};
 use headwater_protocol::needs::{Needs, Request as _};
@@ -30,7 +31,7 @@ pub enum Action {
 /// A setting that differs, by its key in the file.
 #[derive(Serialize)]
 pub struct Change {
-    pub key: &'static str,
+    pub key: String,
     pub from: Option<String>,
     pub to: String,
 }
@@ -114,7 +115,7 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
     {
         let (from, to) = (known.map(|known| known.filter.to_string()), filter.to_string());
         changes.push(Change {
-            key: "filter",
+            key: "filter".to_owned(),
             from,
             to,
         });
@@ -177,8 +178,8 @@ fn conflicts(wanted: &Wanted, current: &Current) -> Vec<String> {
     }
     // A deployment that no agent has reached has nothing to lose.
     let has_backups = !current.deployment.replica_sets.is_empty() || !current.schedule.snapshots.is_empty();
-    let hours = current.preview.point_in_time_window_hours;
-    if has_backups && hours < current.schedule.point_in_time_window_hours {
+    let hours = current.preview.retention.point_in_time_window_hours;
+    if has_backups && hours < current.schedule.retention.point_in_time_window_hours {
         found.push(format!(
             "a shorter point-in-time window deletes oplog, and apply never deletes a backup. If you intend it, run \
              `headwater schedule set {} --window {hours}h` first",
@@ -189,16 +190,8 @@ fn conflicts(wanted: &Wanted, current: &Current) -> Vec<String> {
 }
 
 fn notes(current: &Current, new_source: bool) -> Vec<String> {
-    let tiers = |view: &ScheduleView| {
-        [
-            view.snapshot_retention_days,
-            view.daily_snapshot_retention_days,
-            view.weekly_snapshot_retention_weeks,
-            view.monthly_snapshot_retention_months,
-            view.yearly_snapshot_retention_years,
-        ]
-    };
-    let is_shorter = std::iter::zip(tiers(&current.schedule), tiers(&current.preview)).any(|(old, new)| new < old);
+    let mut tiers = PERIODS.iter().filter(|period| period.tier.is_some());
+    let is_shorter = tiers.any(|tier| tier.of(current.preview.retention) < tier.of(current.schedule.retention));
     let is_stopped = current.deployment.state == DeploymentState::Stopped;
     let notes = [
         is_shorter.then_some("the shorter retention applies to new snapshots; existing ones keep their expiry dates"),
@@ -215,32 +208,28 @@ fn complete(view: &ScheduleView) -> ScheduleChange {
         interval_seconds: Some(view.interval_seconds),
         reference: Some(view.reference.clone()),
         zone: Some(view.zone.clone()),
-        snapshot_retention_days: Some(view.snapshot_retention_days),
-        daily_snapshot_retention_days: Some(view.daily_snapshot_retention_days),
-        weekly_snapshot_retention_weeks: Some(view.weekly_snapshot_retention_weeks),
-        monthly_snapshot_retention_months: Some(view.monthly_snapshot_retention_months),
-        yearly_snapshot_retention_years: Some(view.yearly_snapshot_retention_years),
-        point_in_time_window_hours: Some(view.point_in_time_window_hours),
+        retention: view.retention.into(),
         stop_balancer: Some(view.stop_balancer),
     }
 }
 
 /// Every setting as the file would spell it.
-fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> [(&'static str, Option<String>); 12] {
-    let period = |count: Option<u32>, unit: &str| count.map(|count| format!("{count}{unit}"));
+fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> Vec<(String, Option<String>)> {
     let interval = of.interval_seconds.map(|s| duration_text(s.saturating_mul(1000)));
-    [
+    let general = [
         ("uri", uri),
         ("encrypt", encrypt.map(|on| on.to_string())),
         ("schedule.interval", interval),
         ("schedule.referenceTime", of.reference.clone()),
         ("schedule.zone", of.zone.clone()),
         ("schedule.stopBalancer", of.stop_balancer.map(|on| on.to_string())),
-        ("retention.base", period(of.snapshot_retention_days, "d")),
-        ("retention.daily", period(of.daily_snapshot_retention_days, "d")),
-        ("retention.weekly", period(of.weekly_snapshot_retention_weeks, "w")),
-        ("retention.monthly", period(of.monthly_snapshot_retention_months, "mo")),
-        ("retention.yearly", period(of.yearly_snapshot_retention_years, "y")),
-        ("retention.window", period(of.point_in_time_window_hours, "h")),
-    ]
+    ];
+
+    let mut settings = Vec::from(general.map(|(key, value)| (key.to_owned(), value)));
+    for period in PERIODS {
+        let count = of.retention.get(period);
+        let value = count.map(|count| format!("{count}{}", period.unit.suffix()));
+        settings.push((format!("retention.{}", period.name), value));
+    }
+    settings
 }

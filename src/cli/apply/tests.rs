@@ -130,7 +130,7 @@ fn other_hosts_start_an_initial_sync_only_on_request() {
 
 #[test]
 fn a_shorter_tier_is_applied_with_a_note_and_leaves_the_timetable_alone() {
-    let current = existing(|view| view.daily_snapshot_retention_days = 3);
+    let current = existing(|view| view.retention.daily_snapshot_retention_days = 3);
     let entry = planned("uriEnv: A, schedule: {zone: UTC}, retention: {daily: 3}", &current);
     assert_eq!(
         json!(entry.changes),
@@ -143,7 +143,7 @@ fn a_shorter_tier_is_applied_with_a_note_and_leaves_the_timetable_alone() {
 #[test]
 fn a_shorter_window_over_backups_and_other_encryption_are_conflicts() {
     let exit = |keys, current: &Current| plan::check(&[planned(keys, current)]).map_err(|failure| failure.exit);
-    let mut current = existing(|view| view.point_in_time_window_hours = 1);
+    let mut current = existing(|view| view.retention.point_in_time_window_hours = 1);
     assert_eq!(
         exit("uriEnv: A, retention: {window: 1h}", &current),
         Err(Exit::Conflict)
@@ -172,7 +172,7 @@ fn all_deployments_can_share_anchors() {
     let wanted = parse(&format!("{shared}deployments:\n{}", each.collect::<String>())).unwrap();
     assert_eq!(wanted.len(), count);
     let is_whole = |one: &Wanted| {
-        one.schedule.interval_seconds == Some(3600) && one.schedule.yearly_snapshot_retention_years == Some(7)
+        one.schedule.interval_seconds == Some(3600) && one.schedule.retention.yearly_snapshot_retention_years == Some(7)
     };
     assert!(wanted.iter().all(is_whole));
     assert!(parse("deployment: {}").err().unwrap().contains("unknown field"));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
+use headwater_model::retention::{Retention, RetentionChange};
 use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::actors::NodeActors;
@@ -197,7 +198,7 @@ pub fn all() -> Result<Vec<Document>> {
         read::<Status>("Status")?,
         read::<DeploymentView>("Deployment")?,
         read::<Timeline>("Timeline")?,
-        read::<ScheduleView>("Schedule")?,
+        answer("Schedule", &schedules()?),
         read::<GroomView>("Groom")?,
         read::<RestoreView>("Restore")?,
         read::<CheckStatus>("CheckStatus")?,
@@ -240,7 +241,7 @@ pub fn all() -> Result<Vec<Document>> {
     let requests = vec![
         sent::<AddDeployment>("AddDeployment")?,
         sent::<SnapshotChange>("SnapshotChange")?,
-        sent::<ScheduleChange>("ScheduleChange")?,
+        request::<ScheduleChange>("ScheduleChange", &schedule_changes()?, &[])?,
         sent::<GroomRequest>("GroomRequest")?,
         request::<PlanRequest>("RestoreRequest", &plan_requests()?, names::<RestoreRequest>()?)?,
         request::<RestoreOrder>("RestoreOrder", &order, names::<RestoreRequest>()?)?,
@@ -279,6 +280,23 @@ pub fn all() -> Result<Vec<Document>> {
 
 fn filter() -> Result<Value> {
     again::<NamespaceFilter>(json!({ "include": ["a.*"], "exclude": ["a.b"] }))
+}
+
+fn schedules() -> Result<Vec<Value>> {
+    let with = |dry_run| {
+        let own = json!({
+            "deployment": "a", "interval_seconds": 7, "reference": "a", "zone": "a", "next": ["a"],
+            "snapshots": values::<SnapshotView>()?, "dry_run": dry_run,
+        });
+        joined::<ScheduleView>(values::<Retention>()?, own)
+    };
+    Ok([with(true)?, with(false)?].concat())
+}
+
+fn schedule_changes() -> Result<Vec<Value>> {
+    let with = |own| joined::<ScheduleChange>(values::<RetentionChange>()?, own);
+    let whole = json!({ "interval_seconds": 7, "reference": "a", "zone": "a", "stop_balancer": true });
+    Ok([with(whole)?, with(json!({}))?].concat())
 }
 
 fn changed_sources() -> Result<Vec<Value>> {
