@@ -132,7 +132,7 @@ pub mod restores {
 pub mod retention {
     pub use crate::apply::snapshots::add_complete;
     pub use crate::plan::retention::*;
-    pub use crate::plan::retention_policy::{Reason, RetentionPlan};
+    pub use crate::plan::retention_policy::RetentionPlan;
     pub use crate::records::retention::*;
 }
 

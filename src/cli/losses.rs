@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_cluster::retention::Reason;
-use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, KeepReason, ReplicaSetId, SnapshotId};
 use headwater_protocol::admin::{DeploymentView, Position, SnapshotView, Timeline, TimelineRange};
 use serde::Serialize;
 
@@ -20,7 +19,7 @@ pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
     }
     let goes = |view: &SnapshotView| {
         let is_old = view.at.is_some_and(|at| i64::from(at.t) * 1000 <= last_ms);
-        let is_held = view.kept_because.iter().any(|reason| reason == Reason::Hold.text());
+        let is_held = view.reasons_to_keep().any(|(reason, _)| reason == KeepReason::Hold);
         is_old && view.complete && !view.keep && !is_held && newest.get(&view.replica_set) != Some(&view.at)
     };
     views.into_iter().filter(goes).collect()

@@ -7,7 +7,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::milliseconds;
-use headwater_model::{DeploymentName, Feature, SnapshotId};
+use headwater_model::{DeploymentName, Feature, KeepReason, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::SnapshotChange;
 
@@ -314,18 +314,16 @@ pub fn expires(view: &SnapshotView) -> String {
 
 /// The reason why a snapshot is kept, as text.
 pub fn retention_reason(view: &SnapshotView) -> String {
-    /// The service's text for a snapshot that has not expired yet.
-    const BY_RETENTION: &str = "its date has not come";
-    let reason = |reason: &String| match (reason.as_str(), view.tiers.last()) {
-        (BY_RETENTION, Some(tier)) if tier == "base" => "retention: all".to_owned(),
-        (BY_RETENTION, Some(tier)) => format!("retention: {tier}"),
-        (BY_RETENTION, None) => "retention".to_owned(),
-        (other, _) => other.to_owned(),
+    let reason = |(reason, text): (KeepReason, &str)| match (reason, view.tiers.last()) {
+        (KeepReason::NotExpired, Some(tier)) if tier == "base" => "retention: all".to_owned(),
+        (KeepReason::NotExpired, Some(tier)) => format!("retention: {tier}"),
+        (KeepReason::NotExpired, None) => "retention".to_owned(),
+        _ => text.to_owned(),
     };
     match (view.complete, view.kept_because.is_empty()) {
         (false, _) => "it is in progress".to_owned(),
         (true, true) => "it is expired, and deleted soon".to_owned(),
-        (true, false) => view.kept_because.iter().map(reason).collect::<Vec<_>>().join(", "),
+        (true, false) => view.reasons_to_keep().map(reason).collect::<Vec<_>>().join(", "),
     }
 }
 

@@ -9,9 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{Feature, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
+use headwater_model::{Feature, Incarnation, KeepReason, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use super::retention_policy::{self, CompletedSnapshot, Reason, RecoveryImagePosition, RetentionInputs, RetentionPlan};
+use super::retention_policy::{self, CompletedSnapshot, RecoveryImagePosition, RetentionInputs, RetentionPlan};
 use crate::queries::{checkpoints, copies, holds, sharding};
 use crate::records::holds::RetainedPeriod;
 use crate::records::levels::Level;
@@ -141,7 +141,7 @@ fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Opti
     let awaited = plan
         .dropped
         .extract_if(.., |id| copies::awaits_snapshot(state, set, id, now_ms));
-    plan.kept.extend(awaited.map(|id| (id, [Reason::Copy].into())));
+    plan.kept.extend(awaited.map(|id| (id, [KeepReason::Copy].into())));
     let copied_to = copies::awaits_oplog(state, set, backup.incarnation, now_ms);
     let restores = used(state, set).filter(|image| image.incarnation == backup.incarnation);
     if let Some(read_from) = restores
@@ -275,22 +275,4 @@ pub fn may_expire(state: &State, set: &ReplicaSetId, id: &SnapshotId, now_ms: i6
     plan_member_retention(state, set, id, Level::OWN, now_ms)
         .dropped
         .contains(id)
-}
-
-impl Reason {
-    /// The reason as text.
-    pub fn text(self) -> &'static str {
-        match self {
-            Reason::Keep => "marked to be kept",
-            Reason::NotExpired => "its date has not come",
-            Reason::Window => "the point-in-time window begins at it",
-            Reason::LastGood => "it is the last good one",
-            Reason::Newest => "it is the newest one",
-            Reason::InUse => "a restore reads it",
-            Reason::Hold => "a hold keeps it",
-            Reason::Trash => "an entry of the trash keeps it",
-            Reason::Copy => "a second copy does not have it yet",
-            Reason::Repair => "the instants after a repair begin at it",
-        }
-    }
 }

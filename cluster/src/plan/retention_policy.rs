@@ -1,6 +1,6 @@
 //! Which snapshots stay, and which oplog between them. The first store and each copy use this planner.
 //!
-//! A snapshot stays until its expiry, which [`super::tiers`] or a user has set, and beyond that while a [`Reason`] applies: for
+//! A snapshot stays until its expiry, which [`super::tiers`] or a user has set, and beyond that while a [`KeepReason`] applies: for
 //! example, a user has marked it, or it is the last good one.
 //!
 //! The window spans all incarnations. Each has a snapshot of its own with which restores begin.
@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_model::{Incarnation, Optime, SnapshotId, Ts};
+use headwater_model::{Incarnation, KeepReason, Optime, SnapshotId, Ts};
 
 use crate::records::holds::RetainedPeriod;
 
@@ -42,36 +42,11 @@ pub struct CompletedSnapshot {
     pub leads_to: Option<Optime>,
 }
 
-/// Why a snapshot stays.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
-    /// A user marked it to be kept.
-    Keep,
-    /// It has not expired.
-    NotExpired,
-    /// Restores to the first instants of the point-in-time window begin with it.
-    Window,
-    /// It is the last good one of its replica set.
-    LastGood,
-    /// It is the newest one, and lacks collections.
-    Newest,
-    /// A restore reads it.
-    InUse,
-    /// A hold keeps it until a user releases the hold.
-    Hold,
-    /// Restores to the instants after a repair within the point-in-time window begin with it.
-    Repair,
-    /// It would stay but for a deletion that waits in the trash.
-    Trash,
-    /// A second copy does not have it yet.
-    Copy,
-}
-
 /// What happens to the snapshots and the oplog of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionPlan {
     /// Snapshots that stay, each with all reasons.
-    pub kept: Vec<(SnapshotId, BTreeSet<Reason>)>,
+    pub kept: Vec<(SnapshotId, BTreeSet<KeepReason>)>,
     /// Snapshots to be removed.
     pub dropped: Vec<SnapshotId>,
     /// No restorable instant needs oplog of the present incarnation before this position; `None`: all is needed.
@@ -86,7 +61,7 @@ impl RetentionPlan {
     pub(crate) fn keep_for_trash(&mut self, other: &RetentionPlan) {
         let staying = self.dropped.extract_if(.., |id| !other.dropped.contains(id));
         self.kept
-            .extend(staying.map(|id| (id, BTreeSet::from([Reason::Trash]))));
+            .extend(staying.map(|id| (id, BTreeSet::from([KeepReason::Trash]))));
         let both = self.oplog_needed().zip(other.oplog_needed());
         self.need_oplog(both.map(|(own, others)| [own, others].concat()).unwrap_or_default());
     }
@@ -192,19 +167,19 @@ pub fn plan(
         let is = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
         let is_after = |other: &&CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
         let reasons = [
-            (Reason::Keep, snapshot.keep),
+            (KeepReason::Keep, snapshot.keep),
             (
-                Reason::NotExpired,
+                KeepReason::NotExpired,
                 snapshot.expires_ms.is_none_or(|until| until > today_ms),
             ),
-            (Reason::Window, bases.iter().any(|base| is(Some(base)))),
-            (Reason::Repair, snapshot.is_repair && bases.iter().any(is_after)),
-            (Reason::LastGood, is(last_good)),
-            (Reason::Newest, snapshot.is_incomplete && is(newest)),
-            (Reason::InUse, snapshot.in_use),
-            (Reason::Hold, is_held(snapshot)),
+            (KeepReason::Window, bases.iter().any(|base| is(Some(base)))),
+            (KeepReason::Repair, snapshot.is_repair && bases.iter().any(is_after)),
+            (KeepReason::LastGood, is(last_good)),
+            (KeepReason::Newest, snapshot.is_incomplete && is(newest)),
+            (KeepReason::InUse, snapshot.in_use),
+            (KeepReason::Hold, is_held(snapshot)),
         ];
-        let reasons: BTreeSet<Reason> = reasons
+        let reasons: BTreeSet<KeepReason> = reasons
             .into_iter()
             .filter(|(_, holds)| *holds)
             .map(|(reason, _)| reason)
@@ -358,10 +333,10 @@ mod tests {
         assert_eq!(
             kept,
             [
-                (id(0), vec![Reason::Keep]),
-                (id(2), vec![Reason::InUse]),
-                (id(4), vec![Reason::Window]),
-                (id(6), vec![Reason::LastGood]),
+                (id(0), vec![KeepReason::Keep]),
+                (id(2), vec![KeepReason::InUse]),
+                (id(4), vec![KeepReason::Window]),
+                (id(6), vec![KeepReason::LastGood]),
             ]
         );
         assert_eq!(plan.dropped, [id(1), id(3), id(5)]);

@@ -2,9 +2,9 @@
 
 use headwater_cluster::catalog::{Catalog, CatalogEntry};
 use headwater_cluster::integrity::{Check, CheckState};
-use headwater_cluster::retention::{self, Reason};
+use headwater_cluster::retention;
 use headwater_cluster::{Command, Response, State, apply};
-use headwater_model::{Incarnation, limits};
+use headwater_model::{Incarnation, KeepReason, limits};
 
 use crate::samples::{
     ask_check, at, complete, complete_at, deployment, done, full, image, repair, report_damage, request, routine, set,
@@ -140,7 +140,7 @@ fn a_repair_comes_after_every_image_and_stays_while_the_window_needs_it() {
     assert!(differed(5_999) && !differed(6_000));
     let kept = retention::plan(&state, &set(), 7_000_000).unwrap().kept;
     let (_, reasons) = kept.iter().find(|(id, _)| *id == snapshot("repaired")).unwrap();
-    assert!(reasons.contains(&Reason::Repair), "{reasons:?}");
+    assert!(reasons.contains(&KeepReason::Repair), "{reasons:?}");
     let pieces = Catalog::of(&state).pieces;
     assert!(pieces.iter().any(|piece| matches!(piece, CatalogEntry::Repair { .. })));
 }

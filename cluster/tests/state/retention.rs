@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_cluster::command::PinnedImage;
 use headwater_cluster::copies::{CopyCommand, Reach};
-use headwater_cluster::retention::{Reason, Retention, Tier};
+use headwater_cluster::retention::{Retention, Tier};
 use headwater_cluster::timetable::ReferenceTime;
 use headwater_cluster::{Command, Hold, HoldCause, RejectionKind, Response, State, apply, codec, retention};
-use headwater_model::{Epoch, Incarnation, Phase, ReplicaSetId};
+use headwater_model::{Epoch, Incarnation, KeepReason, Phase, ReplicaSetId};
 
 use crate::samples::*;
 
@@ -218,7 +218,7 @@ fn three() -> State {
 
 const DAY_30_MS: i64 = (NEW_YEAR_S + 30 * DAY_S) as i64 * 1000;
 
-fn reasons(state: &State, id: &str) -> Vec<Reason> {
+fn reasons(state: &State, id: &str) -> Vec<KeepReason> {
     let plan = retention::plan(state, &set(), DAY_30_MS).unwrap();
     let kept = plan.kept.into_iter().find(|(kept, _)| kept.as_str() == id);
     kept.map_or_else(Vec::new, |(_, reasons)| reasons.into_iter().collect())
@@ -242,7 +242,10 @@ fn what_a_copy_lacks_stays_until_it_is_copied_or_three_days_old() {
     (31..=36).for_each(|n| take_and_expire(&mut state, day(n)));
     let kept = |state: &State| {
         let plan = retention::plan(state, &set(), i64::from(day(36)) * 1000).unwrap();
-        let awaited = plan.kept.iter().filter(|(_, reasons)| reasons.contains(&Reason::Copy));
+        let awaited = plan
+            .kept
+            .iter()
+            .filter(|(_, reasons)| reasons.contains(&KeepReason::Copy));
         (awaited.count(), plan.oplog_needed_from.unwrap().ts.seconds())
     };
     assert_eq!(kept(&state), (2, day(33)));
@@ -265,7 +268,7 @@ fn what_a_copy_lacks_stays_until_it_is_copied_or_three_days_old() {
 #[test]
 fn the_last_good_the_kept_and_the_used_are_never_expired() {
     let mut state = three();
-    assert_eq!(reasons(&state, "d20"), [Reason::Window, Reason::LastGood]);
+    assert_eq!(reasons(&state, "d20"), [KeepReason::Window, KeepReason::LastGood]);
     let keep = |keep| Command::UpdateSnapshot {
         set: set(),
         id: snapshot("d0"),
@@ -281,7 +284,7 @@ fn the_last_good_the_kept_and_the_used_are_never_expired() {
         uses: uses(10, 10),
     };
     done(&mut state, &create);
-    assert_eq!(reasons(&state, "d10"), [Reason::InUse]);
+    assert_eq!(reasons(&state, "d10"), [KeepReason::InUse]);
     for id in ["d0", "d10", "d20"] {
         let refused = apply(&mut state, &expire(id, DAY_30_MS));
         assert_eq!(refused.rejection(), Some(RejectionKind::OutOfOrder), "{id}");
@@ -446,8 +449,8 @@ fn what_a_hold_names_stays_until_it_is_released() {
     let day = |day: u32| NEW_YEAR_S + day * DAY_S;
     // A loss ten days ago: its window reaches back to the day before, where restores begin with the snapshot of day 10.
     done(&mut state, &hold_at(day(20)));
-    assert_eq!(reasons(&state, "d0"), [Reason::Hold]);
-    assert_eq!(reasons(&state, "d10"), [Reason::Hold]);
+    assert_eq!(reasons(&state, "d0"), [KeepReason::Hold]);
+    assert_eq!(reasons(&state, "d10"), [KeepReason::Hold]);
     for id in ["d0", "d10"] {
         assert!(apply(&mut state, &expire(id, DAY_30_MS)).is_refused(), "{id}");
     }
@@ -518,7 +521,7 @@ fn oplog_between_a_hold_and_the_window_goes_and_nothing_is_restored_through_it()
 fn a_hold_keeps_nothing_that_was_made_after_its_instant() {
     let mut state = three();
     done(&mut state, &hold_at(NEW_YEAR_S + 5 * DAY_S));
-    assert_eq!(reasons(&state, "d0"), [Reason::Hold]);
+    assert_eq!(reasons(&state, "d0"), [KeepReason::Hold]);
     assert_eq!(reasons(&state, "d10"), []);
 }
 

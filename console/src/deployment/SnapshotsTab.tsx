@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { MissingCollections, SnapshotView, Timeline } from "../../generated/api";
+import type { KeepReason, MissingCollections, SnapshotView, Timeline } from "../../generated/api";
 import { formatBytes, formatTime, formatZoned, toMs } from "../model/format";
 import { parseTime } from "../model/instant";
 import { isLastSound } from "../model/losses";
@@ -22,16 +22,16 @@ import { Losses } from "./Losses";
 const REASONS: Record<string, string> = { schedule: "scheduled", demand: "on demand", sync: "initial sync" };
 
 /** These reasons only keep a snapshot from expiring: the daemon still deletes it on request. */
-const PROTECTIONS: Record<string, string> = {
-  "a restore reads it": "Delete it although a restore reads it",
-  "marked to be kept": "Delete it although it is marked to be kept",
+const PROTECTIONS: Partial<Record<KeepReason, string>> = {
+  in_use: "Delete it although a restore reads it",
+  keep: "Delete it although it is marked to be kept",
 };
 
 /** Names the tier of a snapshot that has not expired yet. The daemon's “last good one” sounds as if others were bad. */
-function retentionText(reason: string, { tiers }: SnapshotView) {
-  if (reason === "it is the last good one") return "it is the newest usable one";
+function retentionText(reason: KeepReason, { tiers, keep_reasons, kept_because }: SnapshotView) {
+  if (reason === "last_good") return "it is the newest usable one";
   const tier = tiers.at(-1)?.replace("base", "standard");
-  return tier && reason === "its date has not come" ? `${tier} retention` : reason;
+  return tier && reason === "not_expired" ? `${tier} retention` : kept_because[keep_reasons.indexOf(reason)];
 }
 
 /** What a snapshot leaves out on purpose. */
@@ -94,7 +94,7 @@ export function SnapshotsTab() {
                   <Detailed detail={scopeText(row, showsAll(row))}>{REASONS[row.reason] ?? row.reason}</Detailed>
                 ),
                 Expires: (row) => (
-                  <Detailed detail={row.kept_because.map((reason) => <p key={reason}>{retentionText(reason, row)}</p>)}>
+                  <Detailed detail={row.keep_reasons.map((reason) => <p key={reason}>{retentionText(reason, row)}</p>)}>
                     {row.keep ? "never (kept)" : <Time of={row.expires} />}
                   </Detailed>
                 ),
@@ -118,7 +118,7 @@ export function SnapshotsTab() {
 
 function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Timeline }) {
   const { api, name, showsAll } = useDeployment();
-  const { id, keep, expires, logical_bytes, kept_because } = snapshot;
+  const { id, keep, expires, logical_bytes, keep_reasons } = snapshot;
   function setExpiry(values: FormValues) {
     const expires_ms = parseTime(values.text("expires"), timeZone.value);
     if (expires_ms <= Date.now()) throw new Error("This time is in the past. To remove the snapshot now, delete it.");
@@ -151,12 +151,12 @@ function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Tim
           Snapshot {id} ({formatBytes(logical_bytes)} of data) will be deleted.
         </p>
         <Notice tone="bad">
-          {kept_because.includes("a hold keeps it") &&
+          {keep_reasons.includes("hold") &&
             "A hold keeps it, so the deletion will be rejected. Release the hold first."}
         </Notice>
         <DeletionOutlook />
         <Losses timeline={timeline} going={[id]} />
-        {kept_because.map(
+        {keep_reasons.map(
           (reason) => PROTECTIONS[reason] && <Choice key={reason} required label={PROTECTIONS[reason]} />,
         )}
         {isLastSound(timeline.snapshots, id) && (

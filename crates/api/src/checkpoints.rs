@@ -66,6 +66,7 @@ fn open_view(set: ReplicaSetId, id: &SnapshotId, checkpoint: &Checkpoint) -> Sna
         expires: None,
         keep: false,
         kept_because: Vec::new(),
+        keep_reasons: Vec::new(),
         damaged: None,
         members: checkpoint.members.keys().filter_map(member).collect(),
         is_of_member: false,

@@ -258,9 +258,12 @@ fn done(report: GroomReport) -> GroomDone {
 /// Adds to the view of a snapshot the reasons why it is kept.
 pub(crate) fn explain(view: &mut SnapshotView, plan: Option<&RetentionPlan>) {
     let kept = plan.and_then(|plan| plan.kept.iter().find(|(id, _)| *id == view.id));
-    view.kept_because = kept.map_or_else(Vec::new, |(_, reasons)| {
-        reasons.iter().map(|reason| reason.text().to_owned()).collect()
-    });
+    view.keep_reasons = kept.into_iter().flat_map(|(_, reasons)| reasons).copied().collect();
+    view.kept_because = view
+        .keep_reasons
+        .iter()
+        .map(|reason| reason.text().to_owned())
+        .collect();
 }
 
 fn reference_text(reference: &ReferenceTime) -> (String, String) {

@@ -251,6 +251,7 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
         expires: snapshot.expires_ms.map(rfc3339),
         keep: snapshot.keep,
         kept_because: Vec::new(),
+        keep_reasons: Vec::new(),
         damaged: state
             .damage_of(set, id)
             .map(|(object, damage)| format!("{object}: {}", damage.detail)),

@@ -8,6 +8,7 @@ pub mod driver_error;
 pub mod eviction;
 pub mod feature;
 pub mod ids;
+pub mod keep_reason;
 pub mod key_role;
 pub mod limits;
 pub mod namespace;
@@ -31,6 +32,7 @@ pub use ids::{
     BlockId, CollectionUuid, DataKeyId, DeploymentName, Epoch, Incarnation, InvalidName, KeyName, MasterKeyId,
     ReplicaSetId, SnapshotId, WrappedKey,
 };
+pub use keep_reason::KeepReason;
 pub use key_role::KeyRole;
 pub use namespace::Namespace;
 pub use namespace_filter::NamespaceFilter;

@@ -2,7 +2,8 @@
 //! `docs/reference/api.md`.
 
 use headwater_model::{
-    AlertKind, DataKeyId, DeploymentName, Incarnation, MasterKeyId, NamespaceFilter, ReplicaSetId, SnapshotId,
+    AlertKind, DataKeyId, DeploymentName, Incarnation, KeepReason, MasterKeyId, NamespaceFilter, ReplicaSetId,
+    SnapshotId,
 };
 pub use headwater_model::{BackupState, Phase};
 use serde::{Deserialize, Serialize};
@@ -377,6 +378,9 @@ pub struct SnapshotView {
     /// Every reason that keeps it now, for people. Empty if it is about to be deleted.
     #[serde(default)]
     pub kept_because: Vec<String>,
+    /// The same reasons in the same order, for programs. Empty from a daemon before 0.5.0.
+    #[serde(default)]
+    pub keep_reasons: Vec<KeepReason>,
     /// The damage that prevents a full restore, for people; `null` if none is known.
     #[serde(default)]
     pub damaged: Option<String>,
@@ -398,6 +402,16 @@ pub struct SnapshotView {
     /// In the answer that requests it: why it may lack writes that were confirmed before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Behind>,
+}
+
+impl SnapshotView {
+    /// Every reason that keeps it, with its text, from a daemon of any release.
+    pub fn reasons_to_keep(&self) -> impl Iterator<Item = (KeepReason, &str)> {
+        self.kept_because.iter().enumerate().map(|(index, text)| {
+            let sent = self.keep_reasons.get(index).copied();
+            (sent.unwrap_or_else(|| KeepReason::of_text(text)), text.as_str())
+        })
+    }
 }
 
 /// The points in time that can be restored.

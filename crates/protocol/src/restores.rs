@@ -258,6 +258,9 @@ pub struct RestorePlanView {
     /// The size of the collections that are missing in `namespaces`, as BSON, in bytes.
     #[serde(default)]
     pub bytes_left_out: u64,
+    /// What the filter of the backup kept, for people. It is absent if the backup has every collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_filter: Option<String>,
     /// Users and roles that are restored, such as `user shop.app`.
     #[serde(default)]
     pub accounts: Vec<String>,

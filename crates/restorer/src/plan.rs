@@ -146,6 +146,7 @@ pub(super) async fn view(
         namespaces: namespaces(chosen),
         namespaces_left_out: 0,
         bytes_left_out: 0,
+        backup_filter: chosen.selection.backup_filter().map(ToString::to_string),
         accounts: chosen.accounts.clone(),
         search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
         behind: None,

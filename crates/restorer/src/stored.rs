@@ -51,6 +51,7 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     let left_out = view.namespaces.split_off(fits.count());
     view.namespaces_left_out += left_out.len() as u64;
     view.bytes_left_out += left_out.iter().map(|n| n.bytes).sum::<u64>();
+    view.backup_filter = few(view.backup_filter.as_slice()).pop();
     // Viewers and support bundles see this view, and a filter may quote personal data.
     view.rules.iter_mut().for_each(|rules| rules.collections.clear());
     let mut used = 0;
@@ -127,6 +128,7 @@ mod tests {
             namespaces,
             namespaces_left_out: 0,
             bytes_left_out: 0,
+            backup_filter: None,
             accounts: vec!["user shop.app".to_owned(); 1000],
             search_indexes: Vec::new(),
             expiring: Vec::new(),

@@ -110,14 +110,7 @@ impl Restore {
         }
         let chosen = match (done.left_out.is_empty(), self.chosen()) {
             (false, all) if all == "everything" => "a part of the backup".to_owned(),
-            (true, all) if all == "everything" => {
-                let filter = done
-                    .plan
-                    .remarks
-                    .iter()
-                    .find_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
-                filter.map_or(all, |filter| filter.trim().to_owned())
-            }
+            (true, all) if all == "everything" => backup_filter(&done.plan).map_or(all, str::to_owned),
             (_, chosen) => chosen,
         };
         let chosen = match &done.plan.rules {
@@ -146,6 +139,15 @@ impl Restore {
         let to = self.to(&done.plan.to);
         text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
     }
+}
+
+/// What the filter of the backup kept. A daemon before 0.5.0 says that only in a remark.
+fn backup_filter(plan: &RestorePlanView) -> Option<&str> {
+    let mut remarked = plan
+        .remarks
+        .iter()
+        .filter_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
+    plan.backup_filter.as_deref().or(remarked.next().map(str::trim))
 }
 
 /// The image that the restore starts from, as text.

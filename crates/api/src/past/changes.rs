@@ -101,7 +101,7 @@ impl Reading {
                     .any(|burst| burst.first <= one.last && one.first <= burst.last)
         };
         let incidents: Vec<_> = incidents.into_iter().filter(is_found).take(limit).collect();
-        for line in coverage.into_iter().chain(example.map(PastLine::Difference)) {
+        for line in coverage.lines().into_iter().chain(example.map(PastLine::Difference)) {
             out.send(line).await?;
         }
         for incident in incidents {

@@ -101,7 +101,7 @@ impl Reading {
                 Err(refusal) => return Err(refusal),
             }
         }
-        for line in coverage {
+        for line in coverage.lines() {
             out.send(line).await?;
         }
         for version in versions.finish() {
@@ -153,13 +153,13 @@ impl Reading {
         )))
     }
 
-    /// Chooses what is searched, with the lines that report it and its gaps. Without `since` the search covers the last `seconds`.
+    /// Chooses what is searched, and finds its gaps. Without `since` the search covers the last `seconds`.
     pub(super) async fn window(
         &self,
         since: Option<&At>,
         until: Option<&At>,
         seconds: u32,
-    ) -> Result<(Window<'_>, Vec<PastLine>), RequestError> {
+    ) -> Result<(Window<'_>, Coverage), RequestError> {
         let (mut stored, mut newest) = (Vec::new(), Ts::ZERO);
         for set in self.subject.sets() {
             let (bases, ranges, _) = inventory(set).await?;
@@ -184,8 +184,8 @@ impl Reading {
             .into_iter()
             .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
             .collect();
-        let lines = coverage(&window, &self.eras(&window).await)?;
-        Ok((window, lines))
+        let coverage = coverage(&window, &self.eras(&window).await)?;
+        Ok((window, coverage))
     }
 
     /// The eras of a cluster within a window, as far as they can be read.
@@ -216,14 +216,34 @@ impl Reading {
     }
 }
 
-/// The lines that say where a search begins and ends, and what it cannot see in between.
-fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Vec<PastLine>, RequestError> {
+/// Where a search begins and ends, and what it cannot see in between.
+pub(super) struct Coverage {
+    pub from: Ts,
+    pub to: Ts,
+    /// The description of each oplog that has gaps.
+    pub gaps: Vec<String>,
+}
+
+impl Coverage {
+    /// The lines that tell the user.
+    pub fn lines(self) -> Vec<PastLine> {
+        let mut lines = vec![PastLine::From(self.from.into()), PastLine::To(self.to.into())];
+        lines.extend(self.gaps.into_iter().map(PastLine::Remark));
+        lines
+    }
+}
+
+fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Coverage, RequestError> {
     let all = || window.iter().flat_map(|(_, stretches)| stretches);
     let (from, to) = (all().map(|one| one.start.until).min(), all().map(|one| one.until).max());
     let Some((from, to)) = from.zip(to) else {
         return Err(refused("the backup has nothing between --since and --until".to_owned()));
     };
-    let mut lines = vec![PastLine::From(from.into()), PastLine::To(to.into())];
+    let mut coverage = Coverage {
+        from,
+        to,
+        gaps: Vec::new(),
+    };
     for (set, stretches) in window {
         let mut bounds = vec![from];
         bounds.extend(stretches.iter().flat_map(|one| [one.start.until, one.until]));
@@ -253,11 +273,11 @@ fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Vec<PastLine>, RequestE
         }
         gaps.retain(|gap| gap[0] < gap[1]);
         if let Some((first, last)) = gaps.first().zip(gaps.last()) {
-            lines.push(PastLine::Remark(format!(
+            coverage.gaps.push(format!(
                 "the oplog of {} is incomplete between {} and {}, so changes may be missing there; see `headwater timeline`",
                 set.id, first[0], last[1]
-            )));
+            ));
         }
     }
-    Ok(lines)
+    Ok(coverage)
 }

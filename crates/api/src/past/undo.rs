@@ -9,7 +9,6 @@ use headwater_past::replay::Interest;
 use headwater_past::undo::{CatalogPlan, Intent, NEARBY_SECONDS, Survey, UndoPlan};
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_protocol::past::PastLine;
 use headwater_restore::naming::Namespaces;
 
 use super::reading::Reading;
@@ -114,15 +113,13 @@ impl Reading {
     /// entries are written.
     async fn unbroken_window(&self, since: Ts) -> Result<Window<'_>, RequestError> {
         let (window, coverage) = self.window(Some(&At::Position(since.into())), None, 0).await?;
-        for line in coverage {
-            match line {
-                PastLine::From(from) if Ts::from(from) > since => {
-                    return Err(broken(&format!("the stored oplog begins at {}", Ts::from(from))));
-                }
-                PastLine::Remark(gap) => return Err(broken(&gap)),
-                _ => {}
-            }
+        if coverage.from > since {
+            return Err(broken(&format!("the stored oplog begins at {}", coverage.from)));
         }
+        if let Some(gap) = coverage.gaps.first() {
+            return Err(broken(gap));
+        }
+
         match window
             .iter()
             .find_map(|(set, stretches)| Some((&set.id, stretches.get(1)?.start.until)))

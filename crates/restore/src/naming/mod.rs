@@ -165,6 +165,11 @@ impl Selection {
         Selection { backed_up, ..self }
     }
 
+    /// The filter of the backup, if it has one.
+    pub fn backup_filter(&self) -> Option<&NamespaceFilter> {
+        (!self.backed_up.is_empty()).then_some(&self.backed_up)
+    }
+
     /// Whether the whole backup is restored, accounts aside.
     pub fn is_everything(&self) -> bool {
         self.include.is_empty() && self.exclude.is_empty()
