@@ -64,7 +64,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         .await
         .context("cannot open the control state")?;
     let trusted = calls.cloned().map_or_else(|| ca_certificates::watch(None, &host), Ok);
-    let trusted = trusted.map_err(|failure| anyhow::anyhow!(failure.message))?;
+    let trusted = trusted.map_err(|failure| anyhow::anyhow!(failure.one_line()))?;
     let channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
     let machine = ThisMachine {
         settings: settings.clone(),
@@ -159,7 +159,7 @@ pub fn directories(settings: &Settings) -> Measure {
 fn tls(settings: &Settings, host: &Host) -> anyhow::Result<Option<(TlsAcceptor, Authorities)>> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let acceptor = TlsAcceptor::open(&tls.cert, &tls.key).context("TLS cannot be set up")?;
-    let ca = ca_certificates::watch(tls.ca.as_deref(), host).map_err(|failure| anyhow::anyhow!(failure.message))?;
+    let ca = ca_certificates::watch(tls.ca.as_deref(), host).map_err(|failure| anyhow::anyhow!(failure.one_line()))?;
     Ok(Some((acceptor, ca)))
 }
 

@@ -47,6 +47,21 @@ pub(crate) enum DiskError {
     Wrong(String),
 }
 
+impl DiskError {
+    /// Why the process ends. Only proven damage is called so, since its fix discards the node's directory.
+    fn exit_text(&self) -> String {
+        match self {
+            DiskError::Kv(KvError::Damaged { .. })
+            | DiskError::Codec(CodecError::Checksum { .. } | CodecError::Decode { .. })
+            | DiskError::Wrong(_) => format!("the Raft log is damaged: {self}"),
+            DiskError::Kv(KvError::Failed { .. }) => {
+                format!("cannot use the Raft log: {self}; check the disk and its free space, then restart the daemon")
+            }
+            DiskError::Kv(_) | DiskError::Codec(_) => format!("cannot use the Raft log: {self}"),
+        }
+    }
+}
+
 /// Whether a gap between log entries is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GapPolicy {
@@ -188,9 +203,7 @@ impl Disk {
         result: Result<T, DiskError>,
     ) -> Result<T, StorageError> {
         result.map_err(|error| {
-            self.host
-                .exit
-                .exit(ExitReason::Storage(format!("the Raft log is damaged: {error}")));
+            self.host.exit.exit(ExitReason::Storage(error.exit_text()));
             StorageIOError::new(subject, verb, AnyError::new(&error)).into()
         })
     }

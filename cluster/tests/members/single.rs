@@ -276,3 +276,27 @@ async fn a_flush_that_never_ends_ends_the_process() {
     };
     assert!(text.contains("did not end within 60 seconds"), "{text}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_cannot_be_written_is_not_called_damaged() {
+    let exits = Arc::new(ExitReasons::default());
+    let host = Host {
+        exit: exits.clone(),
+        ..Host::real().unwrap()
+    };
+    let disk = MemoryDisk::new();
+    let control = Control::start(&host, Arc::new(disk.open()), NODE, Settings::single(NODE))
+        .await
+        .unwrap();
+    control.submit(add_key(1)).await.unwrap();
+
+    disk.fail_flushes(1);
+    assert!(control.submit(add_key(2)).await.is_err());
+
+    let text = exits.0.lock().unwrap()[0].text().to_owned();
+    assert!(!text.contains("damaged"), "{text}");
+    assert!(
+        text.contains("failed at flush") && text.contains("free space"),
+        "{text}"
+    );
+}

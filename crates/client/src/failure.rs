@@ -46,6 +46,14 @@ impl CommandError {
         }
     }
 
+    /// The message with its advice, for an error of another type that has only one text.
+    pub fn one_line(&self) -> String {
+        match &self.help {
+            Some(help) => format!("{}; {help}", self.message),
+            None => self.message.clone(),
+        }
+    }
+
     /// As one JSON document.
     pub fn json(&self) -> serde_json::Value {
         serde_json::json!({ "error": {

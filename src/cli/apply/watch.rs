@@ -31,14 +31,14 @@ pub async fn run(command: &Apply, global: &Global) -> Outcome {
                 let applied = async { command.apply(&global.client()?, &wanted, global.output).await }.await;
                 due = applied.err().map(|failure| {
                     pause = LONGEST_PAUSE.min(pause * 2);
-                    eprintln!("error: {}; trying again in {} s", failure.message, pause.as_secs());
+                    eprintln!("error: {}; trying again in {} s", failure.one_line(), pause.as_secs());
                     Instant::now() + pause
                 });
             }
             tokio::time::sleep(READ_EVERY).await;
             let (found, fault) = match command.read() {
                 Ok(found) => (Some(found), None),
-                Err(failure) => (None, Some(failure.message)),
+                Err(failure) => (None, Some(failure.one_line())),
             };
             if let Some(fault) = fault.as_ref().filter(|_| fault != reported) {
                 eprintln!("error: {fault}; waiting for a change");

@@ -57,10 +57,7 @@ impl MongodbObjects {
                 return Ok(written);
             }
         }
-        Err(StoreError::unavailable(
-            key,
-            "other processes keep writing and removing it",
-        ))
+        Err(contended(key))
     }
 
     async fn insert_inline(&self, key: &str, bytes: &Bytes) -> Result<Put, StoreError> {
@@ -77,6 +74,7 @@ impl MongodbObjects {
         }
         let apart = self.write_chunks(key, bytes).await?;
         let object = named(key, bytes.len(), apart);
+        let mut cause = contended(key);
         for _ in 0..TRIES {
             let mut session = self.session(key).await?;
             let inserted = async {
@@ -95,13 +93,10 @@ impl MongodbObjects {
                     self.drop_chunks(key, apart).await?;
                     return Ok(Put::Exists);
                 }
-                Err(halt) => self.judged(key, halt).await?,
+                Err(error) => cause = self.pause_after(key, error).await?,
             }
         }
-        Err(StoreError::unavailable(
-            key,
-            "the store's replica set rejects transactions",
-        ))
+        Err(cause)
     }
 
     pub(super) async fn replace(&self, key: &str, bytes: &Bytes) -> Result<(), StoreError> {
@@ -133,6 +128,7 @@ impl MongodbObjects {
     /// Replaces the object of a key by `new`, or removes it. The chunks of the old object are added to `pending`, and
     /// those of the new one are removed from it.
     async fn exchange(&self, key: &str, new: Option<RawDocumentBuf>, apart: Option<BlobId>) -> Result<(), StoreError> {
+        let mut cause = contended(key);
         for _ in 0..TRIES {
             let old = self.current_blob(key).await?;
             if apart.is_some() && old == apart {
@@ -176,21 +172,18 @@ impl MongodbObjects {
                 // Another process replaced or removed the object since it was read.
                 Err(TransactionError::Lost) => {}
                 Err(TransactionError::Driver(error)) if failure::is_taken(&error) => {}
-                Err(halt) => self.judged(key, halt).await?,
+                Err(error) => cause = self.pause_after(key, error).await?,
             }
         }
-        Err(StoreError::unavailable(
-            key,
-            "the store's replica set rejects transactions",
-        ))
+        Err(cause)
     }
 
-    /// Waits if a retry may succeed; otherwise fails.
-    async fn judged(&self, key: &str, halt: TransactionError) -> Result<(), StoreError> {
-        match halt {
+    /// Waits if a retry may succeed, and returns what to report if none does. Otherwise it fails.
+    async fn pause_after(&self, key: &str, error: TransactionError) -> Result<StoreError, StoreError> {
+        match error {
             TransactionError::Driver(error) if failure::is_passing(&error) => {
                 tokio::time::sleep(PAUSE).await;
-                Ok(())
+                Ok(failure::of(key, &error))
             }
             TransactionError::Driver(error) => Err(failure::of(key, &error)),
             TransactionError::Lost => Err(StoreError::unavailable(
@@ -270,4 +263,8 @@ async fn commit(session: &mut ClientSession) -> Result<(), TransactionError> {
         }
     }
     Ok(session.commit_transaction().await?)
+}
+
+fn contended(key: &str) -> StoreError {
+    StoreError::unavailable(key, "other processes keep writing and removing it")
 }
