@@ -3,12 +3,16 @@
 use headwater_model::Feature;
 
 use super::Command;
+use super::trash::TrashCommand;
 
 impl Command {
     /// The newest feature that a daemon needs to read this command. One that came after format 2 has a line here. Without
     /// format 2, the commands that format 1 can hold are readable too.
     pub(crate) fn feature(&self) -> Feature {
         match self {
+            Command::Trash(TrashCommand::Requested { command, .. }) => {
+                std::cmp::max_by_key(Feature::Trash, command.feature(), |feature| feature.level())
+            }
             Command::Trash(_) | Command::AddDeployment { directory: Some(_), .. } => Feature::Trash,
             Command::RecordLocks(_) => Feature::ObjectLocks,
             Command::ReportDamage { damage, .. } if !(damage.ranges.is_empty() && damage.unreadable.is_empty()) => {

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use headwater_cluster::levels::Level;
-use headwater_cluster::{Command, Control, ControlError, NodeId, Response, Settings, State, codec};
+use headwater_cluster::trash::{Requester, TrashCommand};
+use headwater_cluster::{Command, Control, ControlError, NodeId, Response, Retention, Settings, State, codec};
 use headwater_host::memory::MemoryDisk;
 use headwater_host::real::SledKv;
 use headwater_host::{ExitReason, FlushLimit, Host, Kv, KvError, Op, Pair};
+use headwater_model::Feature;
 
 use crate::process::{ExitReasons, add_key, key, start};
 
@@ -299,4 +301,41 @@ async fn a_disk_that_cannot_be_written_is_not_called_damaged() {
         text.contains("failed at flush") && text.contains("free space"),
         "{text}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_needs_its_feature_also_when_it_names_its_user() {
+    let host = Host::real().unwrap();
+    let disk = Arc::new(MemoryDisk::new().open());
+    let control = Control::start(&host, disk, NODE, Settings::single(NODE)).await.unwrap();
+    let begin = Command::BeginCluster {
+        cluster: "c".to_owned(),
+        nodes: [(NODE, "h1:1".to_owned())].into(),
+    };
+    assert!(!control.submit(begin).await.unwrap().is_refused());
+
+    let raise = Command::RaiseLevel {
+        level: Feature::Trash.level(),
+        nodes: [NODE].into(),
+    };
+    assert_eq!(control.submit(raise).await, Ok(Response::Done));
+
+    let command = Box::new(Command::SetSchedule {
+        name: "shop".parse().unwrap(),
+        interval_s: 3600,
+        reference: Default::default(),
+        retention: Retention {
+            yearly_snapshot_retention_years: 7,
+            ..Retention::default()
+        },
+        now_ms: 0,
+    });
+    let by = Requester {
+        key: "admin".into(),
+        at_ms: 0,
+    };
+    let answer = control
+        .submit(Command::Trash(TrashCommand::Requested { by, command }))
+        .await;
+    assert_eq!(answer, Err(ControlError::TooNew(Feature::YearlySnapshots)));
 }
