@@ -11,6 +11,7 @@ use crate::conda::Bundle;
 
 const MONGOSH: &str = "2.12.0";
 const PYMONGO: &str = "4.20.3";
+const PYMONGOCRYPT: &str = "1.21.2";
 
 const BUNDLES: &[Bundle] = &[
     Bundle {
@@ -84,5 +85,16 @@ pub fn pymongo(script: &str) -> Result<Command> {
     command
         .args(["-c", script])
         .env("PYTHONPATH", python_package("pymongo", PYMONGO)?);
+    Ok(command)
+}
+
+/// Like [`pymongo`], with MongoDB's library for encrypted fields.
+pub fn encrypting_pymongo(script: &str) -> Result<Command> {
+    let packages = [
+        python_package("pymongo", PYMONGO)?,
+        python_package("pymongocrypt", PYMONGOCRYPT)?,
+    ];
+    let mut command = pymongo(script)?;
+    command.env("PYTHONPATH", std::env::join_paths(packages)?);
     Ok(command)
 }

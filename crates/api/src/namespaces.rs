@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Namespace};
 use headwater_protocol::admin::{Destination, PlannedNamespace, RestoreRequest};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::lists::{NamespaceView, Namespaces, NamespacesRequest};
@@ -39,13 +39,15 @@ fn listed(collections: &[PlannedNamespace], request: &NamespacesRequest) -> Vec<
         if request.database.as_ref().is_some_and(|only| only != database) {
             continue;
         }
-        let name = if request.databases {
-            database
-        } else {
-            collection.from.as_str()
+        // Users choose from this list, and a state collection cannot be chosen apart from its owner.
+        let owner = Namespace::parse(&collection.from).and_then(|name| name.encrypted_owner());
+        let name = match owner {
+            _ if request.databases => database.to_owned(),
+            Some(owner) => owner.to_string(),
+            None => collection.from.clone(),
         };
-        let view = views.entry(name).or_insert_with(|| NamespaceView {
-            name: name.to_owned(),
+        let view = views.entry(name.clone()).or_insert_with(|| NamespaceView {
+            name,
             ..NamespaceView::default()
         });
         view.documents += collection.documents;

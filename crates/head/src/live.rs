@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::Namespace;
-use headwater_oplog::collection::BUCKETS;
+use headwater_model::owner::BUCKETS;
 
 use crate::collection::Collection;
 

@@ -14,6 +14,7 @@ pub mod limits;
 pub mod namespace;
 pub mod namespace_filter;
 pub mod optime;
+pub mod owner;
 pub mod pattern;
 pub mod phase;
 pub mod readable;

@@ -478,6 +478,8 @@ pub const RULES_MAX_BYTES: usize = RESTORE_TEXT_MAX_BYTES / 2;
 pub const MASK_SECRET_MIN_BYTES: usize = 16;
 /// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const RESTORES_RESUMABLE: usize = 8;
+/// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.
+pub const SEARCH_INDEX_DELETION_S: u64 = 300;
 /// Remarks about one restore that are kept, including those on omitted data; the others are only counted…
 pub const RESTORE_REMARKS_KEPT: usize = 16;
 /// …of which omissions leave so many to the other remarks…

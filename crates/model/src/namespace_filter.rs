@@ -1,6 +1,5 @@
 //! Which collections of a deployment are backed up.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -65,14 +64,14 @@ impl NamespaceFilter {
             return included(&|pattern| pattern.covers(&name.db))
                 && !self.exclude.iter().any(|pattern| pattern.reaches_into(&name.db));
         }
-        let name = as_users_see(name);
+        let name = name.as_users_see();
         let matches = |pattern: &Pattern| pattern.matches(&name);
         included(&matches) && !self.exclude.iter().any(matches)
     }
 
     /// The include patterns that match none of these collections.
     pub fn unmatched<'a>(&'a self, names: &'a [Namespace]) -> impl Iterator<Item = &'a Pattern> {
-        let is_matched = |pattern: &Pattern| names.iter().any(|name| pattern.matches(&as_users_see(name)));
+        let is_matched = |pattern: &Pattern| names.iter().any(|name| pattern.matches(&name.as_users_see()));
         self.include.iter().filter(move |pattern| !is_matched(pattern))
     }
 
@@ -82,18 +81,8 @@ impl NamespaceFilter {
             .iter()
             .filter(|name| name.is_backed_up() && name.db != "config" && !is_transient(&name.coll));
         let leaving = lasting.filter(|name| self.includes(name) && !next.includes(name));
-        leaving.map(|name| as_users_see(name).to_string()).collect()
+        leaving.map(|name| name.as_users_see().to_string()).collect()
     }
-}
-
-fn as_users_see(name: &Namespace) -> Cow<'_, Namespace> {
-    owner(&name.coll).map_or(Cow::Borrowed(name), |coll| Cow::Owned(Namespace::new(&name.db, coll)))
-}
-
-/// The collection that users see, for the buckets of a time series and the state of an encrypted collection.
-fn owner(coll: &str) -> Option<&str> {
-    coll.strip_prefix("system.buckets.")
-        .or_else(|| Some(coll.strip_prefix("enxcol_.")?.rsplit_once('.')?.0))
 }
 
 /// Whether a collection is filled under this name and then renamed. Its final name is not known yet, and may be an excluded one.
@@ -150,6 +139,7 @@ mod tests {
             ("shop.system.buckets.log", false),
             ("hr.system.buckets.people", true),
             ("hr.enxcol_.people.esc", true),
+            ("hr.enxcol_.people.ecoc.compact", true),
             ("crm.tmp.agg_out.1", true),
             ("shop.tmp.agg_out.1", false),
             ("shop.tmpAb3xY.renameCollection", false),

@@ -92,6 +92,11 @@ impl Pattern {
         self.with_captures(namespace, |_| ()).is_some()
     }
 
+    /// Whether the pattern matches a namespace or its [owner](Namespace::owner).
+    pub fn selects(&self, namespace: &Namespace) -> bool {
+        self.matches(namespace) || namespace.owner().is_some_and(|(owner, _)| self.matches(&owner))
+    }
+
     /// Whether the pattern can match a name in this database.
     pub fn reaches_into(&self, db: &str) -> bool {
         self.db.as_ref().is_none_or(|glob| glob.captures(db).is_some())

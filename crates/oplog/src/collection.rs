@@ -12,7 +12,7 @@ use crate::raw::{self, BsonError, Element, kind};
 
 pub use canonical::Canonical;
 pub use modify::{Modified, modified, with_pre_images};
-pub use series::{BUCKETS, Converted, SeriesForm, converted, is_time_series, names_buckets, shows_mixed_schema};
+pub use series::{Converted, SeriesForm, converted, is_time_series, names_buckets, shows_mixed_schema};
 
 /// The index specs of a new collection, from its options and the spec in its `create` entry.
 pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<Bytes>, BsonError> {

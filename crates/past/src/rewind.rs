@@ -84,7 +84,13 @@ impl Rewind {
     pub async fn check(&self, live: Option<CollectionUuid>) -> Result<Vec<String>, RequestError> {
         let (name, at) = (&self.namespace, self.wanted.at);
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
-        let restore = format!("`headwater restore --at {at} --ns-include {name}` restores the whole collection");
+        let whole = name.as_users_see();
+        let restore = format!("`headwater restore --at {at} --ns-include {whole}` restores the whole collection");
+        if let Some(owner) = name.encrypted_owner() {
+            return conflict(format!(
+                "{name} is a part of {owner}, whose queries would miss documents after a rewind; {restore}"
+            ));
+        }
         if self.keep_newer.as_ref().is_some_and(|then| then.at < at) {
             return Err(RequestError::invalid(
                 "--keep-newer is before --to; pass the time at which the mistake ended",

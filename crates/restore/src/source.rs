@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use bson::{Bson, Document, doc};
 use bytes::Bytes;
 use headwater_head::LostRange;
+use headwater_model::owner::BUCKETS;
 use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
-use headwater_oplog::collection::BUCKETS;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use crate::definitions;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::scratch::scratch_in_memory;
 use headwater_model::ids::CONFIG_SHARD;
+use headwater_model::owner::{COMPACTING, Role};
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest, Topology};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::dbpath::renamed_sets;
@@ -58,7 +59,11 @@ pub(super) async fn check_new_cluster(
     if let Some(why) = source_fcv(&*catalog.config).await?.as_deref().and_then(unsupported) {
         return Err(RequestError::new(RequestErrorKind::Conflict, why));
     }
-    let (filter, mut all) = (catalog.config.filter(), catalog.collections.iter());
+
+    // Filters before 0.5.0 left out the state of a compaction. Such a backup still gives a cluster, and lists that as an omission.
+    let all = catalog.collections.iter();
+    let mut all = all.filter(|(name, _)| !matches!(name.owner(), Some((_, Role::State(COMPACTING)))));
+    let filter = catalog.config.filter();
     match all.find(|(name, one)| one.definition.is_partial && name.is_backed_up() && filter.includes(name)) {
         Some((name, _)) => Err(refused(format!("the new cluster would lack {name}: {UNCOPIED}"))),
         None => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_model::Ts;
+use headwater_model::{Namespace, Ts};
 use headwater_protocol::incidents::{Incident, IncidentState};
 
 use super::selection::options;
@@ -77,7 +77,9 @@ fn ways_to_read(source: &Named, incident: &Incident) -> Vec<(&'static str, Strin
             .is_some_and(|(_, name)| name.starts_with("system."))
     };
     let parts = || incident.parts.iter().filter(|part| !is_system(&part.namespace));
-    let mut names: BTreeSet<String> = parts().map(|part| part.namespace.clone()).collect();
+    let whole = |part: &str| Namespace::parse(part).map_or(part.to_owned(), |part| part.as_users_see().to_string());
+    let wholes = incident.parts.iter().map(|part| whole(&part.namespace));
+    let mut names: BTreeSet<String> = wholes.filter(|name| !is_system(name)).collect();
     if names.len() > COLLECTIONS_NAMED {
         names = names
             .iter()

@@ -59,8 +59,8 @@ impl ReplicaSetContext {
     }
 }
 
-/// Whether a collection matches one of the patterns.
+/// Whether a collection or its owner matches one of the patterns.
 pub fn matcher(patterns: &BTreeSet<String>) -> impl Fn(&Namespace) -> bool + Send + Sync + 'static {
     let patterns: Vec<Pattern> = patterns.iter().filter_map(|text| Pattern::new(text).ok()).collect();
-    move |namespace| patterns.iter().any(|pattern| pattern.matches(namespace))
+    move |namespace| patterns.iter().any(|pattern| pattern.selects(namespace))
 }

@@ -11,7 +11,8 @@ use futures::future::AbortHandle;
 use futures::stream::{FuturesUnordered, StreamExt};
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
-use headwater_model::{CollectionUuid, limits};
+use headwater_model::owner::{COMPACTING, Role};
+use headwater_model::{CollectionUuid, Namespace, limits};
 use headwater_node::work::WorkError;
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::slices::SMALL_COLLECTIONS;
@@ -154,6 +155,7 @@ impl InitialSyncMerge {
             runs.entry(group.collection).or_default().extend(run);
         }
         runs.extend(self.small_collections().await?);
+        let unscanned = self.unscanned(&runs);
         let mut merging: Running<(Arc<CollectionMeta>, Built)> = FuturesUnordered::new();
         for meta in self.metas.values() {
             let (meta, builder) = (meta.clone(), self.builder.clone());
@@ -178,7 +180,24 @@ impl InitialSyncMerge {
             let (meta, built) = built??;
             head.add_collection(&meta, built);
         }
+        for uuid in unscanned {
+            head.leave_out(uuid);
+        }
         Ok(head)
+    }
+
+    /// The collections that the filter may include although no agent was asked to scan them, because daemons before 0.5.0 did not
+    /// know the owner of a compaction's state. They must be copied later, instead of counting as empty.
+    fn unscanned(&self, runs: &BTreeMap<CollectionUuid, Vec<SortedRun>>) -> Vec<CollectionUuid> {
+        if self.begin.filter.is_empty() {
+            return Vec::new();
+        }
+
+        let unscanned = self.metas.values().filter(|meta| {
+            let name = Namespace::new(&meta.db, &meta.name);
+            matches!(name.owner(), Some((_, Role::State(COMPACTING)))) && !runs.contains_key(&meta.uuid)
+        });
+        unscanned.map(|meta| meta.uuid).collect()
     }
 
     /// The runs of the collections that came whole in common slices. They replace any others.

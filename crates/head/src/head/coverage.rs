@@ -151,7 +151,8 @@ impl Head {
             .is_some_and(|repair| repair.lock().copies.contains_key(&uuid))
     }
 
-    pub(super) fn leave_out(&mut self, collection: CollectionUuid) {
+    /// Removes the documents of a collection, which is partial from now on.
+    pub fn leave_out(&mut self, collection: CollectionUuid) {
         let is_whole = self.collection(collection).is_some_and(|one| !one.is_partial);
         if let Some(repair) = self.repair.upgrade().filter(|_| is_whole || self.is_copied(collection)) {
             repair.lock().follow(collection, &Effect::Clear { collection });

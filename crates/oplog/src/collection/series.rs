@@ -6,12 +6,10 @@
 use bson::{Document, RawArrayBuf, RawDocument, RawDocumentBuf, doc, rawdoc};
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_model::owner::BUCKETS;
 
 use super::fields::Fields;
 use crate::raw::{self, BsonError, Element, kind};
-
-/// How the name of a collection with buckets begins, with a feature compatibility version below 9.0.
-pub const BUCKETS: &str = "system.buckets.";
 
 /// The mark of a series whose buckets may have values of different types in one field. Releases before 5.2 made such
 /// buckets.

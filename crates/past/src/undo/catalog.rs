@@ -209,8 +209,12 @@ impl<'a> Planner<'a> {
     }
 
     fn conflict(&mut self, name: &Namespace, detail: String) {
+        let conflict = match name.encrypted_owner() {
+            // Advice to drop or rename a state collection would damage its owner.
+            Some(owner) => (owner, format!("{ENCRYPTED}; {}", self.restore(name))),
+            None => (name.clone(), detail),
+        };
         // Every shard logs a change of an index.
-        let conflict = (name.clone(), detail);
         if !self.plan.conflicts.contains(&conflict) {
             self.plan.conflicts.push(conflict);
         }
@@ -221,10 +225,7 @@ impl<'a> Planner<'a> {
             let at = self.start.at;
             return format!("`headwater restore --at {at} --all-users --to-dir ./dump` gives the users and roles");
         }
-        let name = Namespace::new(
-            &name.db,
-            name.coll.trim_start_matches(headwater_oplog::collection::BUCKETS),
-        );
+        let name = name.as_users_see();
         format!(
             "`headwater restore --at {} --ns-include {name}` restores the whole collection",
             self.start.at
@@ -278,6 +279,11 @@ impl<'a> Planner<'a> {
                     self.conflict(new, detail.to_owned());
                 }
             } else if now == oldest || now == Some(old) {
+            } else if new.owner().is_some() || replaces && before(event).is_ok_and(is_encrypted) {
+                // A compaction or a restore has renamed it, and what it belongs to cannot go back with it.
+                self.plan.fates.insert(uuid, None);
+                let detail = format!("its parts cannot be renamed back one by one; {}", self.restore(new));
+                self.conflict(new, detail);
             } else if is_only && !is_gone && !replaces && (is_written || is_taken) {
                 self.staying.insert(uuid, event);
                 if now == Some(new) {
@@ -616,16 +622,19 @@ fn differ(one: (&Document, &[Document]), other: (&Document, &[Document])) -> boo
     !one.differing_parts(&other).is_empty()
 }
 
+const ENCRYPTED: &str = "it uses Queryable Encryption";
+
+fn is_encrypted(collection: &PointInTimeCollection) -> bool {
+    collection.options.contains_key("encryptedFields")
+}
+
 /// Why single documents of a collection cannot be put back.
 fn unwritable(collection: &PointInTimeCollection) -> Option<&'static str> {
     let (name, has) = (&collection.namespace, |option| collection.options.contains_key(option));
     let reasons = [
         (collection.is_capped(), "it is capped"),
         (has("timeseries"), "it is a time series"),
-        (
-            has("encryptedFields") || name.coll.starts_with("enxcol_."),
-            "it uses Queryable Encryption",
-        ),
+        (is_encrypted(collection) || name.encrypted_owner().is_some(), ENCRYPTED),
         (!is_users(name) && !holds_views(name), "it is a system collection"),
     ];
     reasons

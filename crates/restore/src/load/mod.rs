@@ -298,10 +298,10 @@ impl Load<'_> {
                 }
                 // The cause of a fault may hit the next collection too, which would then be lost as well.
                 Round::DropFirst(_) if self.outcomes.first().is_some() => {}
-                Round::DropFirst(at) => {
-                    self.each(&[*at], Step::Documents, |item, making| self.rehearse(item, making))
-                        .await?;
-                    self.round(&[*at], groups).await?;
+                Round::DropFirst(group) => {
+                    if self.rehearse_all(group).await? {
+                        self.round(group, groups).await?;
+                    }
                 }
             }
             self.search_indexes(search, false).await?;

@@ -20,6 +20,8 @@ pub(super) struct Survey {
     pub features: Features,
     /// The collections and views of the databases that are written to.
     pub names: BTreeSet<Namespace>,
+    /// Its state collections that belong to a restored collection, and that the point in time lacks. They go with the old one.
+    pub stale_state: BTreeSet<Namespace>,
     pub rights: Rights,
     /// The free space of its disk; `None` if it does not tell.
     pub free_bytes: Option<u64>,
@@ -64,10 +66,18 @@ impl Survey {
         let survey = Survey {
             features: Features::of(&about),
             about,
+            stale_state: stale_state(chosen, &names),
             names,
             rights: status.as_ref().map(Rights::of).unwrap_or_default(),
             free_bytes: free_bytes(target, databases.first().copied()).await?,
         };
+        if settings.drop
+            && !settings.keep_uuids
+            && let Some(why) = survey.parted_state(chosen)
+        {
+            return Err(target.unfit(why));
+        }
+
         let mut names = survey.taken(chosen);
         names.retain(|name| cursor.stage(name).is_none());
         if names.is_empty() || settings.drop {
@@ -77,15 +87,36 @@ impl Survey {
         }
     }
 
+    /// Why the load would replace the state of a collection that stays. A drop without a driver leaves state collections behind,
+    /// so a point in time may have them without their owner.
+    fn parted_state(&self, chosen: &Chosen) -> Option<String> {
+        let mut ownerless = chosen
+            .items
+            .iter()
+            .filter(|item| item.owner.is_none() && self.has(item));
+        ownerless.find_map(|item| {
+            let owner = item.to.encrypted_owner()?;
+            let stays = self.names.contains(&owner) && chosen.items.iter().all(|other| other.to != owner);
+            stays.then(|| {
+                format!(
+                    "its {owner} would stay while {} is replaced, so that queries would miss documents; drop {owner} first, or \
+                     add --ns-exclude '{}'",
+                    item.to,
+                    item.from.as_users_see()
+                )
+            })
+        })
+    }
+
     /// Whether something has the name of an item, or that of its buckets.
     pub fn has(&self, item: &Item) -> bool {
         needs_a_name(item) && (self.names.contains(&item.to) || self.names.contains(&item.to_data()))
     }
 
-    /// The names of the items that it has.
+    /// The names of the items that it has, and their stale state.
     pub fn taken(&self, chosen: &Chosen) -> Vec<Namespace> {
         let taken = chosen.items.iter().filter(|item| self.has(item));
-        taken.map(|item| item.to.clone()).collect()
+        taken.map(|item| &item.to).chain(&self.stale_state).cloned().collect()
     }
 
     /// A remark about what the patterns match at the target, and the restored instant does not have.
@@ -93,7 +124,10 @@ impl Survey {
         let restored: BTreeSet<&Namespace> = chosen.items.iter().map(|item| &item.to).collect();
         let stays = |name: &&Namespace| {
             let is_internal = name.db == "admin" || name.coll.starts_with("system.") || name.coll.starts_with(ASIDE);
-            !is_internal && !restored.contains(name) && chosen.selection.leads_to(name)
+            !is_internal
+                && !restored.contains(name)
+                && !self.stale_state.contains(name)
+                && chosen.selection.leads_to(&name.as_users_see())
         };
         let names: Vec<Namespace> = self.names.iter().filter(stays).cloned().collect();
         let advice = "drop what is newer, or the database mixes two points in time";
@@ -105,6 +139,15 @@ impl Survey {
             )
         })
     }
+}
+
+fn stale_state(chosen: &Chosen, at_target: &BTreeSet<Namespace>) -> BTreeSet<Namespace> {
+    let mut stale: BTreeSet<Namespace> = chosen.items.iter().flat_map(Item::state_collections).collect();
+    stale.retain(|name| at_target.contains(name));
+    for item in &chosen.items {
+        stale.remove(&item.to);
+    }
+    stale
 }
 
 /// A database that does not exist yet reports no disk, so `admin` is asked then.

@@ -10,7 +10,7 @@ use super::create::{self, CreatePlan};
 use super::create_items::{NO_COLLECTION, already_exists};
 use super::schedule::aside;
 use super::target::{ExistingItem, majority};
-use super::{Load, LoadError, Stage, rights};
+use super::{Load, LoadError, Stage, Step, rights};
 use crate::naming::{Item, Kind};
 
 impl Load<'_> {
@@ -45,7 +45,19 @@ impl Load<'_> {
                 self.drop(item, &making.name).await?;
             }
         }
+        self.drop_stale_state(item).await?;
         self.ledger.advance(&item.to, Stage::Done { documents, bytes }).await
+    }
+
+    /// The next compaction would take the state of the replaced collection for its own unfinished work.
+    async fn drop_stale_state(&self, item: &Item) -> Result<(), LoadError> {
+        for state in item.state_collections() {
+            if self.settings.drop && self.survey.stale_state.contains(&state) {
+                self.ledger.confirm_ownership().await?;
+                self.drop_collection(&state).await?;
+            }
+        }
+        Ok(())
     }
 
     /// A rename replaces only a collection, and the buckets of a series need a view that fits them.
@@ -103,9 +115,25 @@ impl Load<'_> {
         self.replace(item, making).await
     }
 
+    /// Rehearses collections that belong together. Returns whether all of them can be delivered, so that the old ones may go.
+    pub(super) async fn rehearse_all(&self, group: &[usize]) -> Result<bool, LoadError> {
+        self.each(group, Step::Documents, |item, making| self.rehearse(item, making))
+            .await?;
+
+        let mut names = group.iter().map(|at| &self.items[*at].0.to);
+        let Some(rejected) = names.find(|name| self.ledger.is_left_out(&name.to_string())) else {
+            return Ok(self.outcomes.first().is_none());
+        };
+        self.each(group, Step::Documents, |item, _| {
+            self.leave_out(item, format!("it belongs to {rejected}"))
+        })
+        .await?;
+        Ok(false)
+    }
+
     /// Checks that an item can be delivered, before the old one is dropped: the user has the rights, the backup has all its
     /// documents, and the target takes its definition.
-    pub(super) async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+    async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
         self.survey.rights.require(rights::needed(item, making, true))?;
         if let Some(uuid) = item.uuid() {
             let mut rows = self.source.rows(uuid, None).await?;

@@ -2,17 +2,18 @@
 //!
 //! With `drop`, a collection is built under a temporary name and then renamed over the old one. All collections form one
 //! *round*, so that they are replaced within moments of each other. There are more rounds if the disk may not hold all of them
-//! twice, and one for each collection that must be dropped first.
+//! twice, and one for each collection that must be dropped first, with its parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_model::owner::Role;
 use headwater_model::{Namespace, readable};
 
 use super::create::{CreatePlan, making};
 use super::prepare::Survey;
 use super::{Cursor, Settings, Stage, is_own};
 use crate::load::error::cite;
-use crate::naming::{ASIDE, Chosen, Item, Kind, STATE_PREFIX, parts};
+use crate::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 /// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.
 const READABLE_BYTES: usize = 200;
@@ -22,8 +23,8 @@ const READABLE_BYTES: usize = 200;
 pub(super) enum Round {
     /// Nothing is dropped before its replacement is complete.
     Safe(Vec<usize>),
-    /// The collection is dropped, and then loaded.
-    DropFirst(usize),
+    /// A collection and its parts, of which at least one is dropped before it is loaded.
+    DropFirst(Vec<usize>),
 }
 
 /// The plan of a load.
@@ -67,17 +68,27 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
                     .entry(why.unwrap_or_default())
                     .or_default()
                     .push(item.to.clone());
-                risky.push(Round::DropFirst(at));
+                risky.push(at);
             }
             _ if is_own(item) => safe.push(at),
             _ => {}
         }
     }
     let groups = groups(chosen);
+    let group_of = |at: usize| groups.get(&chosen.items[at].to).unwrap_or(&chosen.items[at].to);
+    let mut risky_groups: BTreeMap<&Namespace, Vec<usize>> = BTreeMap::new();
+    for at in risky {
+        risky_groups.entry(group_of(at)).or_default().push(at);
+    }
+
     let mut together: BTreeMap<&Namespace, (u64, Vec<usize>)> = BTreeMap::new();
     for at in safe {
+        if let Some(group) = risky_groups.get_mut(group_of(at)) {
+            group.push(at);
+            continue;
+        }
         let item = &chosen.items[at];
-        let (twice, members) = together.entry(groups.get(&item.to).unwrap_or(&item.to)).or_default();
+        let (twice, members) = together.entry(group_of(at)).or_default();
         *twice += item
             .data
             .as_ref()
@@ -102,7 +113,7 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
         .free_bytes
         .map_or(u64::MAX, |free| free.saturating_sub(new_bytes));
     let mut rounds = within(together.into_values(), spare);
-    rounds.extend(risky);
+    rounds.extend(risky_groups.into_values().map(Round::DropFirst));
     Schedule {
         items,
         rounds,
@@ -116,9 +127,9 @@ fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String>
     let (features, to) = (survey.features, &item.to);
     let is_series = item.kind == Kind::TimeSeries;
     // The old collection counts too, and shows by its state collection that it is encrypted.
-    let state = Namespace::new(&to.db, format!("{STATE_PREFIX}{}.esc", to.coll));
+    let state = Role::State("esc").of(to);
     let is_guarded =
-        is_series || item.is_encrypted() || to.coll.starts_with(STATE_PREFIX) || survey.names.contains(&state);
+        is_series || item.is_encrypted() || to.encrypted_owner().is_some() || survey.names.contains(&state);
     let is_fixed = is_guarded && !features.renames_guarded() || is_series && features.stores_series_under_own_name();
     let cure = if !settings.sets_aside {
         "finish the upgrade of the daemons".to_owned()
@@ -210,6 +221,7 @@ mod tests {
         let survey = Survey {
             features: Features::of_release((8, 0)),
             names: chosen.items.iter().map(|item| item.to.clone()).collect(),
+            stale_state: BTreeSet::new(),
             rights: Default::default(),
             free_bytes: Some(free_bytes),
             about: Default::default(),
@@ -242,8 +254,14 @@ mod tests {
     #[test]
     fn what_cannot_be_renamed_comes_last_and_alone() {
         let (rounds, warning) = planned(&["system.js", "z"], 400);
-        assert_eq!(rounds, [Round::Safe(vec![1]), Round::DropFirst(0)]);
+        assert_eq!(rounds, [Round::Safe(vec![1]), Round::DropFirst(vec![0])]);
         assert!(warning.contains("is complete: shop.system.js"), "{warning}");
+    }
+
+    #[test]
+    fn the_parts_of_a_collection_are_dropped_in_one_round() {
+        let (rounds, _) = planned(&["system.fs.chunks", "system.fs.files"], 400);
+        assert_eq!(rounds, [Round::DropFirst(vec![0, 1])]);
     }
 
     #[test]

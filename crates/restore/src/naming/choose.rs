@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::Bson;
+use headwater_model::owner::Role;
 use headwater_model::{CollectionUuid, Namespace};
 
-use super::{ASIDE, Accounts, BUCKETS, NamingError, Selection, needs, view};
+use super::{ASIDE, Accounts, BUCKETS, NamingError, Selection, needs, state, view};
 use crate::search::SearchIndex;
 use crate::source::{PointInTimeCollection, PointInTimeView};
 use crate::timeseries::is_time_series;
@@ -57,6 +58,8 @@ pub struct Item {
     pub data: Option<PointInTimeCollection>,
     /// For users and roles: which are restored. `None` for all.
     pub scope: Option<AccountScope>,
+    /// For a state collection: the name of its encrypted collection, if the backup has that.
+    pub owner: Option<Namespace>,
 }
 
 /// Some of the users and roles.
@@ -77,6 +80,7 @@ impl Item {
             kind,
             data,
             scope: None,
+            owner: None,
         }
     }
 
@@ -88,7 +92,7 @@ impl Item {
     /// The same, if the item had another name.
     pub(crate) fn data_of(&self, name: &Namespace) -> Namespace {
         match self.kind {
-            Kind::TimeSeries => Namespace::new(&name.db, format!("{BUCKETS}{}", name.coll)),
+            Kind::TimeSeries => Role::Buckets.of(name),
             _ => name.clone(),
         }
     }
@@ -112,7 +116,17 @@ impl Item {
 
     /// Whether it is a collection with Queryable Encryption.
     pub(crate) fn is_encrypted(&self) -> bool {
-        self.option(needs::ENCRYPTED).is_some()
+        self.option(state::ENCRYPTED).is_some()
+    }
+
+    /// The state collections that it may have at the target.
+    pub(crate) fn state_collections(&self) -> impl Iterator<Item = Namespace> + use<> {
+        state::collections(self).into_values()
+    }
+
+    /// Whether the backup has only its definition.
+    pub(super) fn is_partial(&self) -> bool {
+        self.data.as_ref().is_some_and(|data| data.is_partial)
     }
 
     pub(super) fn option(&self, name: &str) -> Option<&Bson> {
@@ -176,9 +190,15 @@ pub fn choose(
     let unfinished = offered.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
     let unfinished = unfinished.filter(|(name, _)| selection.includes(name)).count();
 
+    state::mark_owners(&mut offered);
+    state::check_patterns(selection, &offered)?;
+
     let mut items = BTreeMap::new();
-    for (from, item) in offered.iter().filter(|(from, _)| selection.includes(from)) {
-        if item.data.as_ref().is_some_and(|data| data.is_partial) {
+    for (from, item) in offered
+        .iter()
+        .filter(|(from, item)| item.owner.is_none() && selection.includes(from))
+    {
+        if item.is_partial() {
             left_out.push(format!("{from}: {UNCOPIED}"));
             continue;
         }
@@ -196,7 +216,7 @@ pub fn choose(
             },
         );
     }
-    needs::bring_along(&mut items, &offered, selection)?;
+    left_out.extend(state::bring_along(&mut items, &offered));
     for item in items.values() {
         check_target(&item.from, &item.to)?;
     }
@@ -296,11 +316,10 @@ pub(crate) fn is_setting(name: &str) -> bool {
 }
 
 fn seen_name(collection: &PointInTimeCollection) -> Namespace {
-    let Namespace { db, coll } = &collection.namespace;
-    let series = coll
-        .strip_prefix(BUCKETS)
-        .filter(|_| is_time_series(&collection.options));
-    Namespace::new(db, series.unwrap_or(coll))
+    match collection.namespace.owner() {
+        Some((series, Role::Buckets)) if is_time_series(&collection.options) => series,
+        _ => collection.namespace.clone(),
+    }
 }
 
 /// Refuses a pattern without a match. It is probably a typing error, and would silently restore too little or too much.
@@ -318,14 +337,14 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingE
         }
     };
     for pattern in selection.include.iter().chain(&selection.exclude) {
-        if !names.iter().any(|name| pattern.matches(name)) {
+        if !names.iter().any(|name| pattern.selects(name)) {
             return Err(fault(pattern.text()));
         }
     }
     for pattern in &selection.include {
         if !names
             .iter()
-            .any(|name| pattern.matches(name) && selection.backed_up.includes(name))
+            .any(|name| pattern.selects(name) && selection.backed_up.includes(name))
         {
             return Err(NamingError::Filtered {
                 pattern: pattern.text().to_owned(),
@@ -336,7 +355,7 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingE
     for rename in &selection.renames {
         if !names
             .iter()
-            .any(|name| selection.includes(name) && rename.from().matches(name))
+            .any(|name| selection.includes(name) && rename.from().selects(name))
         {
             return Err(fault(rename.from().text()));
         }

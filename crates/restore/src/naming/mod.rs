@@ -1,6 +1,6 @@
 //! Decides what is restored, and under which name. Pure.
 //!
-//! Users name collections as they see them. For a time-series collection they give its own name, and its buckets follow. If a
+//! Users name collections as they see them. The buckets of a time series and the state of an encrypted collection follow. If a
 //! collection is renamed, views that read it are changed, too. Which internal collections are restored follows from the table in
 //! `docs/internals/oplog.md`, "Namespaces".
 
@@ -8,23 +8,24 @@ mod choose;
 mod names;
 mod needs;
 mod pattern;
+mod state;
 mod view;
 
+use headwater_model::owner::Role;
 use headwater_model::pattern::InvalidPattern;
 use headwater_model::{Namespace, NamespaceFilter};
 use headwater_protocol::admin::Rename;
 
 pub use choose::{AccountScope, Chosen, FILTERED, Item, Kind, UNCOPIED, choose};
+pub use headwater_model::owner::BUCKETS;
 pub use headwater_model::pattern::Pattern;
 pub use names::Namespaces;
 pub use pattern::Renaming;
 pub(crate) use {
     choose::{QUERY_SHAPES, is_setting},
-    needs::{STATE_PREFIX, parts},
+    needs::parts,
 };
 
-/// Prefix of the collection that stores a time-series collection.
-pub const BUCKETS: &str = "system.buckets.";
 /// Prefix of the name under which a restore builds the replacement of a collection.
 pub const ASIDE: &str = "headwater-restore.";
 
@@ -101,6 +102,14 @@ pub enum NamingError {
         "{collection} needs {state}, or queries by its encrypted fields give wrong results; exclude both or neither"
     )]
     StateExcluded {
+        /// The encrypted collection, by its name in the backup.
+        collection: String,
+        /// Its state collection.
+        state: String,
+    },
+    /// A pattern includes a state collection without its encrypted collection.
+    #[error("{state} is a part of {collection}, and cannot be restored without it; name {collection} instead")]
+    StateAlone {
         /// The encrypted collection, by its name in the backup.
         collection: String,
         /// Its state collection.
@@ -200,13 +209,13 @@ impl Selection {
 
     /// Whether the patterns choose a name.
     pub fn includes(&self, namespace: &Namespace) -> bool {
-        (self.include.is_empty() || self.include.iter().any(|p| p.matches(namespace)))
+        (self.include.is_empty() || self.include.iter().any(|pattern| pattern.selects(namespace)))
             && !self.excludes(namespace)
             && self.backed_up.includes(namespace)
     }
 
     fn excludes(&self, namespace: &Namespace) -> bool {
-        self.exclude.iter().any(|pattern| pattern.matches(namespace))
+        self.exclude.iter().any(|pattern| pattern.selects(namespace))
     }
 
     /// Whether a collection of settings is restored. They affect every database of the target, so `*` does not choose them.
@@ -216,6 +225,13 @@ impl Selection {
     }
 
     fn renamed(&self, namespace: &Namespace) -> Result<Namespace, NamingError> {
+        if let Some((owner, role @ Role::State(_))) = namespace.owner() {
+            let renamed = self.renamed(&owner)?;
+            if renamed != owner {
+                return Ok(role.of(&renamed));
+            }
+        }
+
         self.renames
             .iter()
             .find_map(|r| r.apply(namespace))

@@ -12,7 +12,7 @@ pub enum Namespaces {
     Nothing,
     /// One collection; a star in its name is an ordinary character.
     One(Namespace),
-    /// Those that match a pattern.
+    /// Those that match a pattern, with their buckets and state collections.
     Matching(Vec<Pattern>),
     /// Those of users, without the server's own.
     OfUsers,
@@ -35,7 +35,7 @@ impl Namespaces {
         let is_named = match self {
             Namespaces::Nothing => false,
             Namespaces::One(one) => one == namespace,
-            Namespaces::Matching(patterns) => patterns.iter().any(|pattern| pattern.matches(namespace)),
+            Namespaces::Matching(patterns) => patterns.iter().any(|pattern| pattern.selects(namespace)),
             Namespaces::OfUsers => is_users(namespace),
             Namespaces::All => true,
         };

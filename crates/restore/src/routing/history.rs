@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bson::rawdoc;
+use headwater_model::owner::Role;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::collection::SeriesForm;
 use headwater_oplog::effect::Effect;
@@ -158,7 +159,7 @@ fn change(effect: Effect, names: &mut BTreeMap<CollectionUuid, Namespace>) -> Op
         } => {
             let name = match form {
                 SeriesForm::Single => series,
-                SeriesForm::Buckets { .. } => Namespace::new(&series.db, format!("system.buckets.{}", series.coll)),
+                SeriesForm::Buckets { .. } => Role::Buckets.of(&series),
             };
             (vec![collection], Some((name, collection)))
         }

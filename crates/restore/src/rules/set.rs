@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bson::{Document, RawBsonRef, RawDocument, RawDocumentBuf, doc};
+use headwater_model::owner::Role;
 use headwater_model::{CollectionUuid, Namespace, readable};
 use headwater_oplog::raw::{self, Writer};
 use headwater_protocol::admin::{MaskKind, OtherCollections, PlannedRule, RestoreRule, RestoreRules, RulesView};
@@ -11,7 +12,7 @@ use headwater_query::{Collation, Context, Filter, Projection, QueryError, parse_
 
 use super::mask::{Masks, names};
 use crate::definitions;
-use crate::naming::{BUCKETS, Chosen, Item, Kind, Pattern};
+use crate::naming::{Chosen, Item, Kind, Pattern};
 use crate::source::PointInTimeCollection;
 
 /// A rule as it applies to the documents of some collections.
@@ -131,13 +132,15 @@ impl RuleSet {
             let (Kind::Collection | Kind::TimeSeries, Some(data)) = (&item.kind, &item.data) else {
                 continue;
             };
-            let rule = patterns.iter().position(|pattern| pattern.matches(&item.from));
+            let rule = rule_of(item, &patterns);
             let action = match (rule, rules.others) {
                 (Some(number), _) => rewrite(item, (number, rules), version, &mut known),
                 (None, OtherCollections::Keep) => Ok(Action::Keep),
                 (None, OtherCollections::Empty) => Ok(Action::Empty),
                 (None, OtherCollections::Reject) => {
-                    without_rule.push(&item.from);
+                    if item.owner.is_none() {
+                        without_rule.push(&item.from);
+                    }
                     continue;
                 }
             };
@@ -160,15 +163,17 @@ impl RuleSet {
 
     /// Queries on encrypted fields give wrong results unless a collection and its state collections stay as they are.
     fn require_whole_encryption(&self, chosen: &Chosen) -> Result<(), String> {
-        let is_part = |item: &&Item| item.is_encrypted() || item.from.coll.starts_with(crate::naming::STATE_PREFIX);
-        let mut parts = chosen
-            .items
-            .iter()
-            .filter(is_part)
-            .filter_map(|item| self.0.get(&item.uuid()?));
-        match parts.find(|part| !matches!(part.action, Action::Keep)) {
-            Some(Applied { name, .. }) => Err(format!(
-                "{name} belongs to Queryable Encryption, which no rule can change; give it a rule with only ns, or leave it out \
+        let is_changed = |item: &&Item| {
+            let applied = item.uuid().and_then(|uuid| self.0.get(&uuid));
+            applied.is_some_and(|applied| !matches!(applied.action, Action::Keep))
+        };
+        // The encrypted collections come first, since their rules are those of their state collections too.
+        let encrypted = chosen.items.iter().filter(|item| item.is_encrypted());
+        let states = chosen.items.iter().filter(|item| item.from.encrypted_owner().is_some());
+
+        match encrypted.chain(states).find(is_changed) {
+            Some(Item { from, .. }) => Err(format!(
+                "{from} belongs to Queryable Encryption, which no rule can change; give it a rule with only ns, or leave it out \
                  with --ns-exclude"
             )),
             None => Ok(()),
@@ -220,12 +225,23 @@ impl RuleSet {
     }
 }
 
+/// The number of the rule for an item. A state collection has that of its owner, unless a rule has its very name.
+fn rule_of(item: &Item, patterns: &[Pattern]) -> Option<usize> {
+    let first = |name| patterns.iter().position(|pattern| pattern.matches(name));
+    match (&item.owner, first(&item.from)) {
+        (Some(_), Some(own)) if patterns[own].names_one_collection() => Some(own),
+        (Some(owner), _) => first(owner),
+        (None, own) => own,
+    }
+}
+
 /// Every rule must be the first match of a collection in the backup, also of one that the restore leaves out. Otherwise it is
 /// misspelt, or lies behind a wider rule that would restore in the clear what it masks.
 fn require_matches(patterns: &[Pattern], all: &[PointInTimeCollection]) -> Result<(), String> {
-    let name = |one: &PointInTimeCollection| {
-        let Namespace { db, coll } = &one.namespace;
-        Namespace::new(db, coll.strip_prefix(BUCKETS).unwrap_or(coll))
+    // Files of 0.4.0 had to name the state collections, so a rule may still do that.
+    let name = |one: &PointInTimeCollection| match one.namespace.owner() {
+        Some((series, Role::Buckets)) => series,
+        _ => one.namespace.clone(),
     };
     let names = Vec::from_iter(all.iter().map(name));
     let first = |name: &Namespace| patterns.iter().position(|pattern| pattern.matches(name));

@@ -4,6 +4,7 @@ mod advice;
 mod definitions;
 mod dependencies;
 mod dumps;
+mod encrypted_fields;
 mod every_target;
 mod from_store;
 mod latest;

@@ -252,3 +252,31 @@ fn names_no_server_takes_are_refused() {
         assert!(matches!(fault, NamingError::Target { .. }), "{to}: {fault}");
     }
 }
+
+#[test]
+fn state_collections_follow_the_definition_of_their_owner_and_a_partial_one_is_an_omission() {
+    let fields = doc! { "escCollection": "counters", "ecocCollection": "enxcol_.old.ecoc" };
+    let mut backup = vec![collection("d.patients", doc! { "encryptedFields": fields })];
+    let others = [
+        "d.counters",
+        "d.enxcol_.old.ecoc",
+        "d.enxcol_.old.ecoc.compact",
+        "d.events",
+    ];
+    backup.extend(others.map(|name| collection(name, doc! {})));
+    // A filter of 0.4.0 has left it out.
+    backup[3].is_partial = true;
+    let including = |pattern: &str| {
+        choose(
+            backup.clone(),
+            Vec::new(),
+            &Selection::new(&[pattern.to_owned()], &[], false)?,
+        )
+    };
+
+    let patients = including("d.patients").unwrap();
+    assert_eq!(pairs(&patients), ["d.counters", "d.enxcol_.old.ecoc", "d.patients"]);
+    assert!(patients.left_out[0].starts_with("d.enxcol_.old.ecoc.compact: "));
+    assert_eq!(pairs(&including("d.e*").unwrap()), ["d.events"]);
+    assert!(matches!(including("d.counters"), Err(NamingError::StateAlone { .. })));
+}
