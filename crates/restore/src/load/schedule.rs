@@ -39,7 +39,8 @@ pub(super) struct Schedule<'a> {
 
 /// The temporary name of a collection. It is the same in every restore, so that the next one removes what a cancelled one left.
 pub(super) fn aside(to: &Namespace) -> Namespace {
-    let coll = if to.to_string().len() <= READABLE_BYTES {
+    // Servers reject `.system.` anywhere within a name.
+    let coll = if to.to_string().len() <= READABLE_BYTES && !to.coll.starts_with("system.") {
         to.coll.clone()
     } else {
         format!(

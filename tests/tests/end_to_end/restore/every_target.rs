@@ -128,6 +128,15 @@ impl Backup<'_> {
         let target = self.env.mongod(server(RELEASE).mongod).await?;
         let done = self.restore(&["--to-uri", &target.uri()]).await?;
         self.seen.is_at(target.client(), &done).await?;
+        // Every kind of object replaces itself.
+        commands(
+            target.client(),
+            "shop",
+            "{delete: 'system.js', deletes: [{q: {}, limit: 0}]}",
+        )
+        .await?;
+        let done = self.restore(&["--to-uri", &target.uri(), "--drop"]).await?;
+        self.seen.is_at(target.client(), &done).await?;
         for (option, of_tool) in [("--to-archive", "--archive"), ("--to-dir", "--dir")] {
             let (path, target) = (
                 self.env.new_folder("dump")?.join("out"),
