@@ -2,18 +2,26 @@
 //!
 //! mongot deletes the indexes of a collection that is replaced, and a search without its index finds nothing instead of failing. So
 //! a load lists the target's own before it writes, saves them in its cursor, and creates them again.
+//! Atlas keeps the name of such an index instead, so a name that is taken proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bson::{Document, doc};
-use headwater_model::Namespace;
+use headwater_model::{Namespace, limits};
+use tokio::time::Instant;
 
 use super::prepare::Survey;
 use super::target::{code, error_code};
-use super::{Load, LoadError, Settings, Stage, Target};
+use super::{Load, LoadError, Settings, Stage, Target, is_own};
 use crate::load::error::cite;
 use crate::naming::Chosen;
 use crate::search::SearchIndex;
+
+/// The states of a listed index from which it does not become queryable.
+const DEAD: [&str; 3] = ["DOES_NOT_EXIST", "DELETING", "FAILED"];
+/// Pause between two looks at an index that is being deleted.
+const DELETION_EVERY: Duration = Duration::from_secs(1);
 
 /// The search indexes that replacing collections would delete at a target.
 #[derive(Default)]
@@ -45,6 +53,12 @@ impl Endangered {
                     let rows = match list_of(target, &name).await? {
                         Listing::Rows(rows) => rows,
                         Listing::NoMongot => return Ok(Endangered::default()),
+                        Listing::Silent => {
+                            return Err(target.unfit(format!(
+                                "its mongot does not answer, so replacing {name} would lose the search indexes there; start \
+                                 mongot, or drop the collections first"
+                            )));
+                        }
                         // Most servers cannot index a view.
                         Listing::Rejected if kind == "view" => continue,
                         Listing::Rejected => {
@@ -78,7 +92,37 @@ impl Endangered {
 enum Listing {
     Rows(Vec<Document>),
     NoMongot,
+    /// The mongot does not answer.
+    Silent,
     Rejected,
+}
+
+/// What a target has under the name of an index.
+enum Presence {
+    /// An index that is queryable, or is being built.
+    Alive,
+    /// An index in one of the states [`DEAD`].
+    Dead(String),
+    Absent,
+    /// The target does not list its indexes.
+    Unknown,
+}
+
+impl Presence {
+    async fn of(index: &SearchIndex, target: &Target) -> Result<Presence, LoadError> {
+        let Listing::Rows(rows) = list_of(target, &index.on).await? else {
+            return Ok(Presence::Unknown);
+        };
+
+        let row = rows
+            .iter()
+            .find(|row| row.get_str("name").is_ok_and(|name| name == index.name));
+        Ok(match row.map(|row| row.get_str("status")) {
+            None => Presence::Absent,
+            Some(Ok(status)) if DEAD.contains(&status) => Presence::Dead(status.to_owned()),
+            Some(_) => Presence::Alive,
+        })
+    }
 }
 
 async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadError> {
@@ -90,10 +134,7 @@ async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadError
     };
     match (error_code(&error), target.error("$listSearchIndexes", &error)) {
         (Some(code), _) if code::NO_MONGOT.contains(&code) => Ok(Listing::NoMongot),
-        (Some(code::COMMAND_FAILED), _) => Err(target.unfit(format!(
-            "its mongot does not answer, so replacing {name} would lose the search indexes there; start mongot, or drop \
-             the collections first"
-        ))),
+        (Some(code::COMMAND_FAILED), _) => Ok(Listing::Silent),
         (_, LoadError::Refused { .. } | LoadError::Unauthorized { .. }) => Ok(Listing::Rejected),
         (_, fault) => Err(fault),
     }
@@ -117,8 +158,48 @@ pub(super) fn wanted(own: &[SearchIndex], chosen: &Chosen) -> (Vec<SearchIndex>,
     (all.cloned().collect(), remarks)
 }
 
-/// Creates an index, unless it exists. Returns why the target does not take it.
+/// Creates an index, unless it exists and works. Returns why the target does not take it.
 pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
+    match Presence::of(index, target).await? {
+        Presence::Dead(_) => recreate(target, index).await,
+        Presence::Alive | Presence::Absent | Presence::Unknown => create(target, index).await,
+    }
+}
+
+/// Creates an index in place of whatever has its name. Returns why the target does not take it.
+async fn recreate(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
+    const TAKEN: &str = "the index of a former collection has its name";
+    if !is_taken(target, index).await? {
+        return create(target, index).await;
+    }
+
+    let command = doc! { "dropSearchIndex": &index.on.coll, "name": &index.name };
+    if let Err(error) = target.try_run(&index.on.db, &command).await
+        && is_taken(target, index).await?
+    {
+        return match target.error("dropSearchIndex", &error) {
+            LoadError::Refused { detail, .. } => Ok(Some(format!("{TAKEN}, and cannot be dropped: {detail}"))),
+            LoadError::Unauthorized { .. } => Ok(Some(format!("{TAKEN}; the user needs the action dropSearchIndex"))),
+            error => Err(error),
+        };
+    }
+
+    let deadline = Instant::now() + Duration::from_secs(limits::SEARCH_INDEX_DELETION_S);
+    while is_taken(target, index).await? {
+        if Instant::now() > deadline {
+            return Ok(Some(format!("{TAKEN}, and is still being deleted")));
+        }
+        tokio::time::sleep(DELETION_EVERY).await;
+    }
+    create(target, index).await
+}
+
+async fn is_taken(target: &Target, index: &SearchIndex) -> Result<bool, LoadError> {
+    let presence = Presence::of(index, target).await?;
+    Ok(matches!(presence, Presence::Alive | Presence::Dead(_)))
+}
+
+async fn create(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     let command = match index.command() {
         Ok(command) => command,
         Err(why) => return Ok(Some(why)),
@@ -138,14 +219,28 @@ pub async fn create_search_index(target: &Target, index: &SearchIndex) -> Result
 /// What became of the search indexes of one attempt. They are not in the cursor, since each attempt tries all of them again.
 pub(super) struct SearchIndexes {
     waiting: Vec<SearchIndex>,
+    /// Those that the target has accepted, until they are looked up there.
+    accepted: Vec<SearchIndex>,
     /// Each with the reason why it is missing, if it is.
     pub tried: BTreeMap<String, Option<String>>,
 }
 
 impl SearchIndexes {
     pub fn new(waiting: Vec<SearchIndex>) -> SearchIndexes {
-        let tried = BTreeMap::new();
-        SearchIndexes { waiting, tried }
+        SearchIndexes {
+            waiting,
+            accepted: Vec::new(),
+            tried: BTreeMap::new(),
+        }
+    }
+
+    fn leave_out(&mut self, index: &SearchIndex, why: String) {
+        tracing::warn!(
+            command = index.planned().command,
+            why,
+            "a search index is left out of a restore"
+        );
+        self.tried.insert(index.to_string(), Some(why));
     }
 }
 
@@ -155,15 +250,46 @@ impl Load<'_> {
         let is_due =
             |index: &mut SearchIndex| is_last || matches!(self.ledger.stage(&index.on), Some(Stage::Done { .. }));
         for index in Vec::from_iter(all.waiting.extract_if(.., is_due)) {
-            let why = create_search_index(self.target, &index).await?;
-            if let Some(why) = &why {
-                tracing::warn!(
-                    command = index.planned().command,
-                    why,
-                    "a search index is left out of a restore"
-                );
+            let rejection = if self.is_new_collection(&index.on) {
+                recreate(self.target, &index).await?
+            } else {
+                create_search_index(self.target, &index).await?
+            };
+            match rejection {
+                Some(why) => all.leave_out(&index, why),
+                None => all.accepted.push(index),
             }
-            all.tried.insert(index.to_string(), why);
+        }
+
+        if is_last {
+            self.look_up_search_indexes(all).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether this attempt has put the collection in place. An index that it has already is then one of the former collection,
+    /// also if its status does not show that yet.
+    fn is_new_collection(&self, name: &Namespace) -> bool {
+        !self.resumed
+            && matches!(self.ledger.stage(name), Some(Stage::Done { .. }))
+            && !self.ledger.is_left_out(&name.to_string())
+            && self.items.iter().any(|(item, _)| item.to == *name && is_own(item))
+    }
+
+    /// An index counts as restored only if the target lists it in the end.
+    async fn look_up_search_indexes(&self, all: &mut SearchIndexes) -> Result<(), LoadError> {
+        for index in std::mem::take(&mut all.accepted) {
+            all.tried.insert(index.to_string(), None);
+            match Presence::of(&index, self.target).await? {
+                Presence::Alive => {}
+                Presence::Dead(status) => {
+                    all.leave_out(&index, format!("the target lists it as {status}; drop it there first"))
+                }
+                Presence::Absent => all.leave_out(&index, "the target accepted it, but does not list it".to_owned()),
+                Presence::Unknown => self.ledger.add_warning(format!(
+                    "{index} is unchecked: that needs the action listSearchIndexes, and a mongot that answers"
+                )),
+            }
         }
         Ok(())
     }

@@ -6,12 +6,12 @@ use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use futures::TryStreamExt;
 use headwater_tests::verification::until_complete;
-use headwater_tests::{Mongod, TestEnvironment};
+use headwater_tests::{Mongod, ReplicaSet, TestEnvironment};
 use mongodb::Client;
 
 use crate::dbpath::shop::commands;
 use crate::setup::case::{Case, count, fill, json, run, says, server};
-use crate::setup::mongot::searching;
+use crate::setup::mongot::{FAILING, LIKE_ATLAS, searching};
 
 /// The type and the definition of each search index of a collection in `shop`.
 async fn listed(client: &Client, collection: &str) -> Result<BTreeMap<String, (String, Document)>> {
@@ -25,6 +25,23 @@ async fn listed(client: &Client, collection: &str) -> Result<BTreeMap<String, (S
         Ok((row.get_str("name")?.to_owned(), defined))
     };
     rows.iter().map(read).collect()
+}
+
+/// Neither a name that is taken nor a command that was accepted makes an index queryable.
+async fn only_a_working_index_counts(case: &Case, at: &str, target: &ReplicaSet) -> Result<()> {
+    let replace = async |collection: &str| {
+        let rename = format!("shop.products={LIKE_ATLAS}.{collection}");
+        case.restore_at(at, &["--to-uri", &target.uri(), "--ns-rename", &rename, "--drop"])
+            .await
+    };
+
+    let products = target.client().database(LIKE_ATLAS).collection::<Document>("products");
+    for _ in 0..2 {
+        says(&replace("products").await?, 0, &[])?;
+        let rows: Vec<Document> = products.list_search_indexes().await?.try_collect().await?;
+        ensure!(rows.len() == 1 && rows[0].get_str("status")? == "READY", "{rows:?}");
+    }
+    says(&replace(FAILING).await?, 12, &["the target lists it as FAILED"])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,6 +93,8 @@ async fn search_indexes_come_back_or_are_named_and_a_replacement_keeps_those_of_
     ];
     says(&case.restore_at(&before, &renamed).await?, 0, &[])?;
     assert_eq!(listed(there, "old").await?, only_words);
+
+    only_a_working_index_counts(&case, &before, &target.set).await?;
 
     // The source keeps an index that the point in time lacks.
     let replaced = case
