@@ -208,6 +208,7 @@ impl Restore {
             NothingToDo::of(
                 self.dbpath.paths(root).into_values().collect(),
                 &self.stamp(self.rules.read()?),
+                self.dbpath.reject_other,
             )
         };
         let found = found().transpose()?;

@@ -68,6 +68,9 @@ pub struct Dbpath {
     /// For Jobs and init containers: do nothing if the directory has a database, and start over after an unfinished restore
     #[arg(long, conflicts_with = "mongod")]
     pub if_empty: bool,
+    /// For Jobs: with --if-empty, fail if the directory has a database that is not from this restore
+    #[arg(long, requires = "if_empty")]
+    pub reject_other: bool,
 }
 
 fn cluster_member(text: &str) -> Result<(String, String), &'static str> {

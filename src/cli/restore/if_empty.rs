@@ -64,7 +64,7 @@ pub struct NothingToDo {
 
 impl NothingToDo {
     /// `None` if the directories are still to be written.
-    pub fn of(paths: Vec<PathBuf>, stamp: &str) -> Outcome<Option<NothingToDo>> {
+    pub fn of(paths: Vec<PathBuf>, stamp: &str, rejects_other: bool) -> Outcome<Option<NothingToDo>> {
         let found = Vec::from_iter(paths.iter().filter_map(|path| Some((path, Finished::at(path)?))));
         let Some((first, _)) = found.first() else {
             return Ok(None);
@@ -82,6 +82,12 @@ impl NothingToDo {
             match (&finished.stamp, finished.is_opened) {
                 (Some(own), true) if own == stamp => {}
                 (Some(own), false) if own == stamp => warnings.extend(unbuilt(path)),
+                (_, true) | (None, false) if rejects_other => {
+                    let why =
+                        format!("nothing was restored, since {shown} has a database that is not from this restore");
+                    return Err(CommandError::new(Exit::Conflict, why)
+                        .help("if you do not need that database, stop its server and empty the directory; or restore elsewhere"));
+                }
                 (_, true) => warnings.push(format!("{shown} has a database that is not from this restore")),
                 (None, false) => warnings.push(format!(
                     "{shown} was restored without --if-empty, so its point in time is unchecked"

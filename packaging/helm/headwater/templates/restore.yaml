@@ -49,6 +49,7 @@ spec:
             - --config={{ include "headwater.settingsFile" $ }}
             - {{ print "--to-dbpath=" (clean (print "/mnt/restored/" ($restore.directory | default ""))) | quote }}
             - --if-empty
+            - --reject-other
             {{- if $restore.sharded }}
             {{- range $other, $its := $restore.members }}
             - {{ print "--cluster-member=" $other "=" (ternary "" (print $its.replicaSet "/") (empty $its.replicaSet)) (join "," $its.hosts) | quote }}

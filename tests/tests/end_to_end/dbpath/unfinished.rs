@@ -149,6 +149,10 @@ async fn if_empty_ends_with_the_right_directory_however_often_it_runs() -> Resul
         0,
         &["not from this restore"],
     )?;
+    for (at, code) in [(&at, 0), (&other, 5)] {
+        let as_a_job = limited(&case.headwater, &format!("{at} --reject-other"), "unlimited").await?;
+        says(&as_a_job, code, &["has a database"])?;
+    }
     assert_eq!(count(mongod.client(), "shop", "orders").await?, 60_000);
     Ok(())
 }

@@ -1,12 +1,13 @@
 //! The Jobs of the chart restore a sharded cluster into volumes.
 
-use headwater_tests::Cluster;
+use headwater_tests::opened::output_of;
+use headwater_tests::{Cluster, Mongod};
 use mongodb::Client;
 
 use super::*;
 use crate::dbpath::replicated::{Started, address, text};
 use crate::dbpath::shop::commands;
-use crate::setup::case::{count, fill, server};
+use crate::setup::case::{count, fill, says, server};
 
 const RELEASE: &str = "8.0";
 
@@ -71,4 +72,33 @@ async fn jobs_restore_a_sharded_cluster_although_one_is_killed() -> Result<()> {
     let mut mongos = Started::new(&program, RELEASE, &mongos)?;
     assert_eq!(count(&mongos.client().await?, "shop", "orders").await?, 5000);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_of_a_job_fails_on_a_volume_that_an_empty_server_has_used() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let volume = env.new_folder("volume")?;
+    Mongod::start(server(RELEASE).mongod, volume.clone())
+        .await?
+        .stop()
+        .await?;
+
+    let members = json!({ "rs0": { "hosts": ["localhost:27017"], "claims": ["data-0"] } });
+    let restore = json!({ "deployment": "shop", "at": "1795343591,42", "directory": "data", "members": members });
+    let mut helm = std::process::Command::new(xtask::tools::program("helm")?);
+    helm.args(["template", "prod"])
+        .arg(workspace().join("packaging/helm/headwater"));
+    let values = [
+        "--set-json",
+        &format!("restore={restore}"),
+        "--set",
+        "store.uri=s3://backups/prod",
+        "-s",
+        "templates/restore.yaml",
+    ];
+    let job: Value = serde_saphyr::from_str(&output_of(helm, &values).await?)?;
+
+    let arguments = job["spec"]["template"]["spec"]["containers"][0]["args"].to_string();
+    let arguments: Vec<String> = serde_json::from_str(&arguments.replace("/mnt/restored", &volume.to_string_lossy()))?;
+    says(&env.headwater()?.run(arguments).await?, 5, &["nothing was restored"])
 }
