@@ -252,7 +252,9 @@ impl Restore {
         self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;
         let request = self.request(source.member.clone(), rules);
         headwater_restore::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
-        let plan = plan(client, &source, &request).await?;
+        let mut plan = plan(client, &source, &request).await?;
+        let misleading_name = sink.as_ref().and_then(Sink::misleading_name);
+        plan.remarks.splice(..0, misleading_name.clone());
         if let Some(directories) = &directories {
             directories.check(&plan)?;
             self.dbpath.check(&conf, &plan)?;
@@ -276,6 +278,7 @@ impl Restore {
             (_, Some(directories)) => directories.receive(client, &started).await?,
             _ => (follow(client, started.id).await?, Vec::new()),
         };
+        done.remarks.extend(misleading_name);
         // The restore was ordered by its position, so only the plan knows that the user meant the present.
         done.plan.behind = plan.behind;
         done.plan.server = plan.server;

@@ -45,6 +45,24 @@ impl Sink {
         }
     }
 
+    /// A warning if the name of the file promises another format, which its reader would then fail on.
+    pub fn misleading_name(&self) -> Option<String> {
+        let Sink::File(path) = self else { return None };
+        let format = match path.extension()?.to_ascii_lowercase().to_str()? {
+            "gz" | "gzip" | "tgz" | "agz" => "gzip",
+            "zst" | "zstd" => "zstd",
+            "bz2" => "bzip2",
+            "xz" => "xz",
+            "zip" => "zip",
+            "tar" => "tar",
+            _ => return None,
+        };
+        Some(format!(
+            "{} is not {format} despite its name, so run mongorestore without --gzip; `--to-archive - | gzip` compresses an archive",
+            path.display()
+        ))
+    }
+
     /// Starts the stream of a restore and writes it.
     pub async fn receive(&self, client: &Client, started: &RestoreView) -> Outcome<RestoreView> {
         let mut progress = Progress::start();

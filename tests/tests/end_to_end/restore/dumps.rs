@@ -22,6 +22,10 @@ async fn what_a_dump_cannot_express_is_an_omission_everywhere() -> Result<()> {
     let ended = case.restore(&["--to-dir", &case.path("dump")?]).await?;
     let last = ended.stdout.trim().lines().last().unwrap_or_default();
     ensure!(ended.code == 12 && last.contains("view shop.v"), "{ended:?}");
+    let misnamed = case
+        .restore(&["--to-archive", &case.path("shop.gz")?, "--dry-run"])
+        .await?;
+    says(&misnamed, 0, &["shop.gz is not gzip"])?;
     let ended = case
         .restore(&["--to-archive", &case.path("archive")?, "--output", "json"])
         .await?;
