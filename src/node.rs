@@ -236,6 +236,7 @@ mod tests {
         let settings = Settings::resolve(&Sources {
             flags,
             env: &|_| None,
+            exists: &|_| false,
             file: None,
         })
         .unwrap();

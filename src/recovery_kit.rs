@@ -4,10 +4,10 @@ use std::path::{PathBuf, absolute};
 
 use headwater_config::copies::written_copies;
 use headwater_config::keys::{STORE_COPIES, STORE_OPLOG_URI, STORE_SYNC_URI, STORE_URI};
+use headwater_config::paths::{SELF_CONTAINED, with_files};
 use headwater_config::settings::text_of;
 use headwater_config::{MasterKeySource, Settings, SettingsError, Sources};
 use headwater_model::StoreUri;
-use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 /// The name of the kit's settings file.
@@ -30,7 +30,7 @@ impl Kit {
     pub fn plan(sources: &Sources<'_>) -> Result<Kit, SettingsError> {
         let settings = Settings::resolve(sources)?;
         let mut kit = Kit {
-            settings: "store:\n".to_owned(),
+            settings: format!("{SELF_CONTAINED}\nstore:\n"),
             second_settings: Vec::new(),
             copies: Vec::new(),
             not_included: Vec::new(),
@@ -70,7 +70,11 @@ impl Kit {
             .zip(written_copies(&text_of(sources, STORE_COPIES)?).unwrap_or_default())
         {
             let uri = kit.add_store(&format!("copy-{}", copy.name), &copy.uri, &written.uri);
-            let text = format!("store:\n  uri: {}\n{}", json!(uri), &kit.settings[encryption_from..]);
+            let text = format!(
+                "{SELF_CONTAINED}\nstore:\n  uri: {}\n{}",
+                json!(uri),
+                &kit.settings[encryption_from..]
+            );
             kit.second_settings.push((format!("recovery-{}.yaml", copy.name), text));
         }
         kit.not_included
@@ -93,53 +97,48 @@ impl Kit {
             ));
             return StoreUri::File(folder).to_string();
         }
-        let (address, options) = uri.split_once('?').unwrap_or((uri, ""));
+        let (address, _) = uri.split_once('?').unwrap_or((uri, ""));
         let mut has_login = address.contains('@') || matches!(store, StoreUri::Mongodb(_));
-        let options = options.split('&').map(|option| match option.split_once('=') {
-            Some((key, path)) if names_file(key) => {
-                has_login |= !key.eq_ignore_ascii_case("caFile");
-                let copy = format!("{name}.{key}");
-                self.copies.push((
-                    copy.clone(),
-                    percent_decode_str(path).decode_utf8_lossy().into_owned().into(),
-                ));
-                format!("{key}={copy}")
-            }
-            _ => option.to_owned(),
+        let uri = with_files(uri, |option, path| {
+            has_login |= !option.eq_ignore_ascii_case("caFile");
+            let copy = format!("{name}.{option}");
+            self.copies.push((copy.clone(), path.into()));
+            Some(copy)
         });
-        let options = options.collect::<Vec<_>>().join("&");
         if !has_login {
             self.not_included.push(format!(
                 "the credentials of {store}, which come from the environment or the machine"
             ));
         }
-        format!("{address}?{options}").trim_end_matches('?').to_owned()
+        uri
     }
 
-    /// The instructions that are saved with the kit.
-    pub fn instructions(&self) -> String {
+    /// The instructions that are saved with the kit. `deployments` are those that the store has.
+    pub fn instructions(&self, deployments: &[String]) -> String {
         let second = self
             .second_settings
             .iter()
             .map(|(file, _)| format!("If the store is lost too, {file} takes the place of {SETTINGS}.\n\n"));
         format!(
             "Recovery kit of Headwater {version}. It opens every backup: keep it in a safe place, apart from the store.\n\n\
-             Run these commands in this directory. A drill, which changes nothing:\n\n  \
-             headwater cluster recover --config {SETTINGS} --dry-run\n\n\
-             A recovery, only if every daemon is lost, since it locks them out:\n\n  \
+             To get the data back, restore it. This needs no daemon, and only reads the store:\n\n  \
+             headwater restore {name} --config {SETTINGS} --at latest --with-users --to-uri mongodb://HOST\n\n\
+             If data was lost at the source, choose a point in time before that for --at. This lists them:\n\n  \
+             headwater timeline --config {SETTINGS}\n\n\
+             The commands work in any directory, if you pass the path of {SETTINGS}.\n\n\
+             To continue the backups after every daemon is lost, recover the cluster. The dry run changes nothing,\n\
+             but the recovery locks the former daemons out:\n\n  \
+             headwater cluster recover --config {SETTINGS} --dry-run\n  \
              headwater cluster recover --config {SETTINGS} --dir node\n  \
-             headwater daemon --config {SETTINGS} --dir node &\n  \
-             headwater timeline --key-file node/admin.key\n  \
-             headwater restore NAME --at latest --to-uri mongodb://HOST --key-file node/admin.key\n\n\
+             headwater daemon --config {SETTINGS} --dir node\n\n\
              {second}Not in this kit:\n- {missing}\n",
+            name = match deployments {
+                [only] => only.as_str(),
+                _ => "NAME",
+            },
             version = env!("CARGO_PKG_VERSION"),
             second = second.collect::<String>(),
             missing = self.not_included.join("\n- "),
         )
     }
-}
-
-fn names_file(option: &str) -> bool {
-    let option = option.to_ascii_lowercase();
-    option.ends_with("file") && option != "profile"
 }

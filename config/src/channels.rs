@@ -353,6 +353,7 @@ mod tests {
         let sources = Sources {
             flags: vec![],
             env: &|_| None,
+            exists: &|_| false,
             file: Some(("f", &text)),
         };
         let settings = Settings::resolve(&sources).map_err(|error| error.to_string())?;

@@ -104,6 +104,7 @@ mod tests {
         let sources = Sources {
             flags: vec![],
             env: &|_| None,
+            exists: &|_| false,
             file: Some(("h.yaml", text)),
         };
         Settings::resolve(&sources)

@@ -6,6 +6,7 @@
 //!
 //! - [`keys`]: the table of keys, with the environment variable of each.
 //! - [`file`](mod@file): parses a settings file into values with line numbers.
+//! - [`paths`]: where the files are that a settings file names.
 //! - [`yaml`]: what all YAML files of the program share.
 //! - [`quantity`]: durations and byte counts as people write them.
 //! - [`channels`]: the settings of channels that notify people of alerts.
@@ -16,6 +17,7 @@ pub mod channels;
 pub mod copies;
 pub mod file;
 pub mod keys;
+pub mod paths;
 pub mod quantity;
 pub mod retention;
 pub mod settings;

@@ -1,7 +1,7 @@
 //! The settings of a node and an agent.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use headwater_model::limits::{self, MIB};
@@ -11,6 +11,7 @@ use crate::channels::{self, Channels};
 use crate::copies::{CopySettings, copies};
 use crate::file::{self, FileValue};
 use crate::keys::{self, Key};
+use crate::paths;
 use crate::quantity::{bytes, milliseconds};
 
 /// A settings file with every key, what it means, and its default.
@@ -175,6 +176,8 @@ pub struct Sources<'a> {
     pub flags: Vec<(Key, &'static str, String)>,
     /// The environment.
     pub env: &'a dyn Fn(&str) -> Option<String>,
+    /// Whether a path exists.
+    pub exists: &'a dyn Fn(&Path) -> bool,
     /// Name and text of the settings file.
     pub file: Option<(&'a str, &'a str)>,
 }
@@ -185,7 +188,7 @@ impl Settings {
     /// ```
     /// # use headwater_config::{Settings, Sources};
     /// let file = Some(("headwater.yaml", "snapshots:\n  interval: 2h\n"));
-    /// let settings = Settings::resolve(&Sources { flags: vec![], env: &|_| None, file }).unwrap();
+    /// let settings = Settings::resolve(&Sources { flags: vec![], env: &|_| None, exists: &|_| false, file }).unwrap();
     /// assert_eq!(settings.snapshot_interval_seconds, 7200);
     /// ```
     pub fn resolve(sources: &Sources<'_>) -> Result<Settings, SettingsError> {
@@ -282,11 +285,11 @@ pub(crate) struct Lookup<'a> {
 
 impl<'a> Lookup<'a> {
     fn new(sources: &'a Sources<'a>) -> Result<Self, SettingsError> {
-        let file = sources
-            .file
-            .map(|(name, text)| file::parse(name, text))
-            .transpose()?
-            .unwrap_or_default();
+        let mut file = std::collections::BTreeMap::new();
+        if let Some((name, text)) = sources.file {
+            file = file::parse(name, text)?;
+            paths::locate(&mut file, name, text, sources.exists);
+        }
         Ok(Lookup { sources, file })
     }
 
@@ -468,7 +471,12 @@ mod tests {
 
     fn sources<'a>(env: &'a dyn Fn(&str) -> Option<String>, file: Option<(&'a str, &'a str)>) -> Sources<'a> {
         let flags = vec![];
-        Sources { flags, env, file }
+        Sources {
+            flags,
+            env,
+            exists: &|_| false,
+            file,
+        }
     }
 
     fn from_file(text: &str) -> Result<Settings, SettingsError> {
@@ -504,6 +512,7 @@ mod tests {
             port(Sources {
                 flags: flag,
                 env: &env,
+                exists: &|_| false,
                 file
             }),
             1

@@ -154,6 +154,7 @@ impl Run {
         let sources = Sources {
             flags: Vec::new(),
             env: &|_| None,
+            exists: &|_| false,
             file: None,
         };
         let all = DAEMONS.iter().take(self.parts.draw.daemons);

@@ -187,6 +187,7 @@ pub fn resolved<T, const N: usize>(
     Ok(resolve(&Sources {
         flags,
         env: &typed::variable,
+        exists: &Path::exists,
         file,
     })?)
 }

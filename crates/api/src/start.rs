@@ -312,6 +312,7 @@ mod tests {
         let sources = Sources {
             flags: vec![],
             env: &|_| None,
+            exists: &|_| false,
             file: Some(("headwater.yaml", text)),
         };
         let settings = Settings::resolve(&sources).unwrap();

@@ -67,6 +67,7 @@ fn channels_of(values: &[(&str, &str)], ca_pem: Option<&[u8]>) -> Vec<Arc<dyn Ch
     let sources = Sources {
         flags: vec![],
         env: &|_| None,
+        exists: &|_| false,
         file: Some(("f", &text)),
     };
     let settings = Settings::resolve(&sources).unwrap();

@@ -61,16 +61,14 @@ impl Export {
         let (settings, kit) = daemon::resolved(flags, self.config.as_deref(), |sources| {
             Ok((Settings::resolve(sources)?, Kit::plan(sources)?))
         })?;
-        let mut files = vec![
-            ("README.txt".to_owned(), kit.instructions()),
-            (recovery_kit::SETTINGS.to_owned(), kit.settings),
-        ];
-        files.extend(kit.second_settings);
-        for (name, file) in kit.copies {
+        let mut files = vec![(recovery_kit::SETTINGS.to_owned(), kit.settings.clone())];
+        files.extend(kit.second_settings.clone());
+        for (name, file) in kit.copies.clone() {
             let content = read_pem(&file).map_err(|e| file_error("read", &file, &e))?;
             files.push((name, String::from_utf8_lossy(&content).into_owned()));
         }
         let deployments = recoverable(&settings).await?;
+        files.insert(0, ("README.txt".to_owned(), kit.instructions(&deployments)));
         if !self.dry_run {
             write(folder, &files)?;
         }

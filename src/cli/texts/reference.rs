@@ -58,6 +58,9 @@ net:
 
 Durations take the units `ms`, `s`, `m`, `h`, `d` and `w`, as in `1h30m`. Sizes take units such as `MB` and `MiB`.
 The default store is the directory `store` in `node.dir`.
+
+Paths are relative to the working directory. If the master key file or a file in a store's URI is not there, Headwater looks
+beside the settings file. With the line `# headwater: files are beside this one`, which a recovery kit has, it looks only there.
 ";
 
 /// Puts URL patterns in code spans, so that Markdown does not make links of them.

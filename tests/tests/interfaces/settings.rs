@@ -57,6 +57,7 @@ pub fn takes(key: Key, value: &str) -> bool {
     let sources = Sources {
         flags,
         env: &|_| None,
+        exists: &|_| false,
         file: None,
     };
     Settings::resolve(&sources).is_ok()
@@ -119,6 +120,7 @@ pub fn values_are_read() -> Result<()> {
     let settings = Settings::resolve(&Sources {
         flags: Vec::new(),
         env: &|_| None,
+        exists: &|_| false,
         file: Some(("headwater.yaml", text)),
     })?;
     let values = [

@@ -1,10 +1,11 @@
 //! The drill: a recovery kit and the store bring the data back after the daemon's machine is lost.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use headwater_tests::verification::{compare, restored, until_stored};
 use headwater_tests::{Headwater, Process, S3, TestEnvironment, until};
 
 use super::{back_up, is_private, master_keys, private_file};
+use crate::setup::case::{says, server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()> {
@@ -55,22 +56,37 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     let safe = env.path().join("safe");
     std::fs::rename(kit, &safe)?;
     let new = env.headwater()?;
-    let in_kit = |line: &str| {
+    // The working directory has other keys under the same name.
+    let elsewhere = env.new_folder("elsewhere")?;
+    std::fs::rename(master_keys(&elsewhere, "b")?, elsewhere.join("master.keys"))?;
+    let settings = safe.join("recovery.yaml").display().to_string();
+    let with_kit = |line: &str| {
         let mut command = new.command(line.split(' '));
-        command.args([
-            "--config",
-            "recovery.yaml",
-            "--listen",
-            &format!("127.0.0.1:{}", new.port()),
-        ]);
-        command.arg("--dir").arg(new.node_folder()).current_dir(&safe);
+        command.args(["--config", &settings, "--listen", &format!("127.0.0.1:{}", new.port())]);
+        command.arg("--dir").arg(new.node_folder()).current_dir(&elsewhere);
         command
     };
-    for line in ["cluster recover --dry-run", "cluster recover --yes --force"] {
-        let ended = Headwater::end(in_kit(line)).await?;
-        ensure!(ended.code == 0, "{ended:?}");
+    says(&Headwater::end(with_kit("cluster recover --dry-run")).await?, 0, &[])?;
+
+    let spare = env.mongod(server(source.release()).mongod).await?;
+    let readme = std::fs::read_to_string(safe.join("README.txt"))?;
+    let readme = readme
+        .replace("recovery.yaml", &settings)
+        .replace("mongodb://HOST", &format!("{} --yes", spare.uri()));
+    let mut lines = readme.lines().filter_map(|line| line.strip_prefix("  headwater "));
+    for expected in ["Restored", "default"] {
+        let mut command = new.command(lines.next().context("too few commands")?.split(' '));
+        command.current_dir(&elsewhere);
+        says(&Headwater::end(command).await?, 0, &[expected])?;
     }
-    let _daemon = Process::start("the new daemon", &mut in_kit("daemon"))?;
+    compare(source.client(), spare.client(), "the first command of the README").await?;
+
+    says(
+        &Headwater::end(with_kit("cluster recover --yes --force")).await?,
+        0,
+        &[],
+    )?;
+    let _daemon = Process::start("the new daemon", &mut with_kit("daemon"))?;
     until("the new daemon", || async {
         Ok((new.run(["timeline"]).await?.code == 0).then_some(()))
     })
