@@ -8,7 +8,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::Settings;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
-use headwater_store::ownership;
+use headwater_store::layout;
 
 use crate::node::{control_folder, places};
 
@@ -30,7 +30,7 @@ pub fn require_of_stores(stores: &StoreUris) -> Outcome {
 /// Checks a store, if it is a directory.
 pub fn require_of_store(store: &StoreUri) -> Outcome {
     match store {
-        StoreUri::File(dir) => require(dir, &dir.join(ownership::KEY)),
+        StoreUri::File(dir) => require(dir, &dir.join(layout::CLAIM)),
         _ => Ok(()),
     }
 }

@@ -11,6 +11,7 @@ use headwater_model::StoreUri;
 use headwater_model::limits::DOCTOR_STORE_S;
 use headwater_protocol::diagnosis::Diagnosis;
 use headwater_store::backend::open::{self, Access, StoreUris};
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError, unless_immutable};
 use headwater_store::ownership;
 use tokio::time::{Instant, timeout};
@@ -22,7 +23,7 @@ pub async fn of_open_store(subject: &str, uri: &StoreUri, objects: &dyn Objects,
     let test = async {
         match ownership::owner(objects).await? {
             Some(_) => round_trip(objects, host).await,
-            None => Err(StoreError::NotFound(ownership::KEY.to_owned())),
+            None => Err(StoreError::NotFound(layout::CLAIM.to_owned())),
         }
     };
     judged(subject, uri, test).await
@@ -34,7 +35,7 @@ pub async fn of_copy(subject: &str, copy: &CopySettings, host: &Host) -> Diagnos
     let test = async {
         let read = open::open(&places, Access::Read, host).await?;
         if ownership::owner(read.objects.as_ref()).await?.is_none() {
-            return Err(StoreError::NotFound(ownership::KEY.to_owned()));
+            return Err(StoreError::NotFound(layout::CLAIM.to_owned()));
         }
         round_trip(open::open(&places, Access::Write, host).await?.objects.as_ref(), host).await
     };
@@ -112,7 +113,7 @@ async fn judged(subject: &str, uri: &StoreUri, test: impl Future<Output = Result
 }
 
 async fn round_trip(objects: &dyn Objects, host: &Host) -> Result<(), StoreError> {
-    let key = format!("probe/{:016x}-doctor", host.entropy.number());
+    let key = layout::probe(host.entropy.number(), "doctor");
     let content = Bytes::from(key.clone());
     objects.put_new(&key, content.clone()).await?;
     let (read, listed) = (objects.get(&key).await, objects.list(&key).await);

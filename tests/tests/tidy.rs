@@ -273,6 +273,30 @@ fn tests_run_the_program_with_the_features_that_users_get() -> Result<()> {
 }
 
 #[test]
+fn only_the_layout_spells_the_keys_of_the_store() -> Result<()> {
+    let pieces = [
+        "\"rs/",
+        "}images/",
+        "}oplog/",
+        "}blocks/",
+        "}sync/",
+        "}fence/",
+        "\"/images/",
+        "\"/manifest/",
+    ];
+    let mut wrong = Vec::new();
+    for (path, text) in files(&["rs"])? {
+        let exempt = ["store/src/layout/", "test", "golden", "examples/", "simulation/"];
+        if !exempt.iter().any(|part| path.contains(part)) {
+            let code = without_tests(&text);
+            let spelt = pieces.iter().filter(|piece| code.contains(**piece));
+            wrong.extend(spelt.map(|piece| format!("{path} has {piece}: ask headwater_store::layout")));
+        }
+    }
+    none(wrong)
+}
+
+#[test]
 fn no_file_is_longer_than_one_can_read() -> Result<()> {
     let long = files(&["rs"])?.into_iter().filter_map(|(path, text)| {
         let lines = text.lines().count();

@@ -1,5 +1,6 @@
 //! The known damage, and repairs.
 
+use headwater_model::image_key::is_of_another_image;
 use headwater_model::{Incarnation, Phase, ReplicaSetId, SnapshotId, Ts};
 
 use crate::records::integrity::{Damage, DamageKind, Integrity, Repair};
@@ -56,7 +57,7 @@ impl State {
         self.damage_of_image(set, snapshot)
             .all(|(object, damage)| match damage.kind {
                 // Later images of the same head have manifests of their own.
-                DamageKind::Image => object.contains("/images/") && !object.ends_with(&image.name),
+                DamageKind::Image => is_of_another_image(object, &image.name),
                 kind => kind.is_of_blocks() && !damage.unreadable.contains(&image.name),
             })
     }

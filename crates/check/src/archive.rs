@@ -5,14 +5,14 @@ use headwater_cluster::integrity::{CheckKind, Damage, DamageKind};
 use headwater_model::readable::some_of;
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
-use headwater_store::repository;
+use headwater_store::layout;
 
 use super::run::Run;
 
 impl Run {
     /// Records archived packs as damage, and returns whether there are any. The rest of the check could not read them either.
     pub async fn find_archived(&mut self) -> Result<bool, WorkError> {
-        let object = format!("{}archived", repository::prefix(self.set.repository.replica_set()));
+        let object = layout::archived(self.set.repository.replica_set());
         let packs = self.set.repository.blocks().archived_packs().await?;
         if packs.is_empty() {
             return self.sound(&object).await.map(|()| false);

@@ -11,6 +11,7 @@ use headwater_head::inspect::{BlockError, Inspection};
 use headwater_model::{Incarnation, Phase};
 use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
+use headwater_store::layout;
 use headwater_store::objects::StoreError;
 
 use super::damage::repair_or_record;
@@ -57,7 +58,8 @@ impl Run {
             .integrity_of(&self.set.id)
             .into_iter()
             .flat_map(|known| &known.damage);
-        for (pack, damage) in known.filter(|(pack, damage)| damage.kind.is_of_blocks() && pack.ends_with(".pack")) {
+        for (pack, damage) in known.filter(|(pack, damage)| damage.kind.is_of_blocks() && layout::packs::is_pack(pack))
+        {
             if findings.iter().all(|found| found.object != *pack) {
                 let lost = store.blocks_in(pack).intersection(&store.lost()).copied().collect();
                 findings.push(Finding {
@@ -139,10 +141,7 @@ impl Run {
             finding.detail = wrong.clone();
             finding.lost.extend(store.blocks_in(key));
         }
-        let unlocated = format!(
-            "{}blocks",
-            headwater_store::repository::prefix(self.set.repository.replica_set())
-        );
+        let unlocated = layout::packs::unknown(self.set.repository.replica_set());
         match findings.get_mut(LOST_PACK) {
             Some(finding) => finding.object = unlocated,
             None if extent.1 => self.sound(&unlocated).await?,
@@ -187,12 +186,8 @@ impl Run {
             Err(StoreError::NotFound(_)) => Err("it is missing".to_owned()),
             Err(other) => return Err(other.into()),
         };
-        let object = format!(
-            "{}images/{:016x}/{}",
-            headwater_store::repository::prefix(self.set.repository.replica_set()),
-            name.0.0,
-            name.1
-        );
+        let directory = layout::images::directory(&layout::prefix(self.set.repository.replica_set()), name.0);
+        let object = layout::images::key(&directory, &name.1);
         let wrong = match &decoded {
             Ok(image) => needed.image.as_ref().and_then(|named| mismatch(image, named)),
             Err(detail) => Some(detail.clone()),

@@ -8,6 +8,7 @@ use headwater_cluster::retention;
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_model::{Incarnation, Optime};
 use headwater_node::work::WorkError;
+use headwater_store::layout;
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::Walked;
 use tokio::time::Instant;
@@ -150,7 +151,7 @@ impl Run {
                     }
                 }
                 // If a single slice is damaged, the walk below finds out which one.
-                Err(StoreError::Damaged { key, detail }) if !read || key.contains("/manifest/") => {
+                Err(StoreError::Damaged { key, detail }) if !read || layout::oplog::is_manifest(&key) => {
                     self.broken(incarnation, key, detail, None).await?;
                 }
                 Err(StoreError::Damaged { .. }) => {}

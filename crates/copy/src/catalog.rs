@@ -17,6 +17,7 @@ use headwater_node::needs::needs;
 use headwater_recovery::catalog::format::{Part, StoredCatalog};
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::fence::Fence;
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::{ownership, release};
 
@@ -41,7 +42,7 @@ pub struct CopyCatalog {
 
 /// An error after which the copy must be claimed again.
 pub(super) fn rejected(why: &str) -> StoreError {
-    StoreError::refused(ownership::KEY, why)
+    StoreError::refused(layout::CLAIM, why)
 }
 
 /// A store without room for a marker may still have some for the catalog that gives up old backups.
@@ -115,7 +116,7 @@ impl CopyCatalog {
         if let Some(part) = part {
             self.contents.add(
                 part.open(directory, &key)
-                    .map_err(|fault| StoreError::damaged(catalog::FOLDER, fault))?,
+                    .map_err(|fault| StoreError::damaged(layout::CATALOGS, fault))?,
             );
             self.sealed.remove(directory);
         }

@@ -13,6 +13,7 @@ use headwater_node::copies::CopyTarget;
 use headwater_node::history::marking::Marking;
 use headwater_recovery::catalog::format::{Part, StoredCatalog};
 use headwater_store::fence::Fence;
+use headwater_store::layout;
 use headwater_store::markers::{self, KNOCK_ANSWERED_WITHIN};
 use headwater_store::objects::{self, Objects, StoreError};
 use headwater_store::{ownership, release};
@@ -61,9 +62,16 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
         (None, None) if had_backups => Err(rejected(
             "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
         )),
-        (_, None) if !objects.list_part("rs/", objects::Part::Outline).await?.is_empty() => Err(rejected(
-            "the store has backups but no readable catalog: give the copy an empty store",
-        )),
+        (_, None)
+            if !objects
+                .list_part(layout::REPLICA_SETS, objects::Part::Outline)
+                .await?
+                .is_empty() =>
+        {
+            Err(rejected(
+                "the store has backups but no readable catalog: give the copy an empty store",
+            ))
+        }
         (None, None) => Ok(Claim::Missing),
         (Some(claim), _) if claim == own => Ok(Claim::Own),
         // Only a copy has a fence of its own, so this is not a first store that has lost its claim.

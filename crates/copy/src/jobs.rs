@@ -9,9 +9,10 @@ use headwater_model::{Epoch, Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption::{Location, Purpose};
 use headwater_store::fence::Fence;
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::pack::PackSettings;
-use headwater_store::repository::{self, Repository};
+use headwater_store::repository::Repository;
 
 use super::blocks::{Maintained, Pair, Share, is_damage};
 use super::checks::AskedCheck;
@@ -61,7 +62,7 @@ impl Job {
             .get(set)
             .map(|grooming| grooming.condemned.clone())
             .unwrap_or_default();
-        let fence = Fence::claim(objects.clone(), &repository::prefix(set), self.epoch).await?;
+        let fence = Fence::claim(objects.clone(), &layout::prefix(set), self.epoch).await?;
         Ok(Pair {
             first: unfenced(ctx, &ctx.objects, state, set).await?,
             copy: Repository::open_fenced(objects, &ctx.host, set, fence, &condemned, PackSettings::default()).await?,

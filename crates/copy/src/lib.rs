@@ -29,8 +29,8 @@ use headwater_node::copies::CopyTarget;
 use headwater_node::history;
 use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_peers::shared_settings::SharedSettings;
+use headwater_store::layout;
 use headwater_store::objects::StoreError;
-use headwater_store::ownership;
 use writer::{Running, Writer};
 
 /// The longest pause between two rounds, and so before a new snapshot is copied. A round without work only listens for a knock.
@@ -137,7 +137,7 @@ impl Copier {
         let error = self.round(target).await.err();
         // After any other error the job goes on, so that a bad line does not start hours of work again.
         if matches!(&error, Some(StoreError::Fenced { .. }))
-            || matches!(&error, Some(StoreError::Refused { key, .. }) if key == ownership::KEY)
+            || matches!(&error, Some(StoreError::Refused { key, .. }) if key == layout::CLAIM)
         {
             (self.writer, self.job) = (None, MaybeDone::Gone);
         }

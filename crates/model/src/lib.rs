@@ -8,6 +8,7 @@ pub mod driver_error;
 pub mod eviction;
 pub mod feature;
 pub mod ids;
+pub mod image_key;
 pub mod keep_reason;
 pub mod key_role;
 pub mod limits;

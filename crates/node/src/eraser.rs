@@ -3,8 +3,8 @@
 use futures::stream::{self, StreamExt, TryStreamExt};
 use headwater_cluster::trash::Remains;
 use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_store::layout;
 use headwater_store::objects::{Objects, Part, StoreError};
-use headwater_store::repository;
 use headwater_store::sealed::record;
 
 /// Objects that one step deletes, in a few seconds on a bucket. Delays are counted between two steps.
@@ -59,7 +59,7 @@ impl Eraser {
         let mut keys = Vec::new();
         for set in &self.remains.sets {
             let set = ReplicaSetId::new(self.directory.clone(), set).map_err(|e| StoreError::refused(set, e))?;
-            let prefix = repository::prefix(&set);
+            let prefix = layout::prefix(&set);
             match objects.list_part(&prefix, Part::Live).await {
                 // This listing passes every delete marker, and may never end. It could find only stray slices.
                 Err(error @ StoreError::Unavailable { .. })
@@ -70,7 +70,7 @@ impl Eraser {
                 listed => keys.extend(listed?.into_iter().map(|object| object.key)),
             }
         }
-        let goes_last = |key: &String| matches!(key.rsplit('/').nth(1), Some("manifest" | "segment"));
+        let goes_last = |key: &String| layout::oplog::is_manifest(key) || layout::oplog::is_segment(key);
         self.is_last_round = keys.iter().all(goes_last);
         keys.retain(|key| self.is_last_round || !goes_last(key));
         Ok(keys)

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use headwater_cluster::{Addresses, Identity, IdentityError, NodeId, Program};
 use headwater_host::{Host, Kv, Transport};
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::ownership::ClusterTraces;
 use headwater_store::{ownership, release};
@@ -216,7 +217,7 @@ fn claim_missing(cluster: &str) -> StoreError {
         "the store is empty, though cluster {cluster} has used its store before: it is not mounted, or it is a \
          different store. Mount it, or configure the previous store; nothing was written to the empty one"
     );
-    StoreError::refused(ownership::KEY, detail)
+    StoreError::refused(layout::CLAIM, detail)
 }
 
 /// Waits until the store answers, and returns the cluster that owns it.

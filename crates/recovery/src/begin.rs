@@ -16,8 +16,8 @@ use headwater_node::submit::submit;
 use headwater_peers::join::FIRST;
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::fence::Fence;
+use headwater_store::layout::prefix;
 use headwater_store::objects::{Objects, StoreError};
-use headwater_store::repository::prefix;
 use headwater_store::sealed::Keyring;
 use headwater_store::{ownership, release};
 

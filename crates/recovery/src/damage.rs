@@ -6,8 +6,8 @@ use headwater_cluster::catalog::CatalogEntry;
 use headwater_cluster::integrity::{Damage, DamageKind};
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot};
 use headwater_model::{ReplicaSetId, SnapshotId};
+use headwater_store::layout;
 use headwater_store::oplog_store::Walked;
-use headwater_store::repository::prefix;
 
 use crate::scan::FoundReplicaSet;
 
@@ -54,7 +54,7 @@ pub(super) fn found(
                 format!("some blocks of {first}{others} are in no pack"),
             )
         };
-        all.push((format!("{}blocks", prefix(set)), blocks));
+        all.push((layout::packs::unknown(set), blocks));
     }
     for (incarnation, contents) in &there.incarnations {
         for walked in &contents.broken {

@@ -6,6 +6,7 @@ use headwater_cluster::catalog::{CatalogEntry, Directories};
 use headwater_model::DeploymentName;
 use headwater_store::backend::bucket::{S3Bucket, Version};
 use headwater_store::catalog::{self, CatalogName};
+use headwater_store::layout;
 use headwater_store::objects::StoreError;
 use headwater_store::sealed::Keyring;
 use jiff::Timestamp;
@@ -39,7 +40,7 @@ pub async fn catalogs(
     limit: usize,
 ) -> Result<Vec<PastCatalog>, StoreError> {
     bucket.require_versions().await?;
-    let (mut listing, mut newest) = (bucket.versions(catalog::FOLDER, until), Vec::new());
+    let (mut listing, mut newest) = (bucket.versions(layout::CATALOGS, until), Vec::new());
     while let Some(histories) = listing.next_page().await? {
         newest.extend(histories.into_values().filter_map(|history| {
             let mut versions = history.into_iter().rev().skip_while(|version| version.size.is_none());

@@ -16,7 +16,7 @@ use headwater_cluster::retention::Tier;
 use headwater_cluster::trash::Item;
 use headwater_cluster::{Deployment, ImageRef, NodeId, ReplicaSet, Snapshot};
 use headwater_model::{DeploymentName, Epoch, Incarnation, Phase, ReplicaSetId, SnapshotId, Ts, redact};
-use headwater_store::images::epoch_of;
+use headwater_store::layout::images::epoch_of;
 use serde::Serialize;
 
 use super::damage;

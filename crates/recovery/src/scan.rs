@@ -15,11 +15,12 @@ use headwater_head::{Image, LostRange};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, WrappedKey};
 use headwater_store::catalog::{self, CatalogName};
-use headwater_store::images::{ImageStore, epoch_of, position_of};
+use headwater_store::images::ImageStore;
+use headwater_store::layout::images::{epoch_of, position_of};
+use headwater_store::layout::{self, Evidence, prefix};
 use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, Part, StoreError};
-use headwater_store::oplog_store::{OplogStore, Walked, slices_from};
-use headwater_store::repository::prefix;
+use headwater_store::oplog_store::{OplogStore, Walked};
 use headwater_store::saved_listing::Extent;
 use headwater_store::sealed::{Keyring, SealedObjects, record};
 use headwater_store::{ownership, release};
@@ -110,8 +111,8 @@ pub async fn scan_store(
     let catalog = found.catalogs.last().and_then(|(_, read)| read.as_ref().ok());
     let pieces = catalog.map_or(&[][..], |catalog| &catalog.pieces);
     let folder = only.map_or_else(
-        || "rs/".to_owned(),
-        |name| format!("rs/{}/", Directories::of(pieces).directory(name)),
+        || layout::REPLICA_SETS.to_owned(),
+        |name| layout::deployment(Directories::of(pieces).directory(name)),
     );
     let outline = objects.list_part(&folder, Part::Outline).await?;
     let saved = Vec::from_iter(
@@ -264,27 +265,21 @@ pub(super) fn separate_damage<T>(read: Result<T, StoreError>) -> Result<Result<T
 
 /// Records what the name of an object shows. If it is the saved listing of the images of an incarnation, it returns that.
 fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) -> Option<(ReplicaSetId, Incarnation)> {
-    let mut parts = key.strip_prefix("rs/")?.split('/');
-    let (deployment, set, kind, name) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-    let id: ReplicaSetId = format!("{deployment}/{set}").parse().ok()?;
+    let (id, evidence) = layout::evidence(key)?;
     let there = sets.entry(id.clone()).or_default();
-    let number = |name: &str| u64::from_str_radix(name, 16).ok();
-    match kind {
-        "fence" => there.epoch = there.epoch.max(Epoch(number(name)?)),
-        "images" | "oplog" | "sync" => {
-            let contents = there.incarnations.entry(Incarnation(number(name)?)).or_default();
-            if let ("images", Some(image)) = (kind, parts.next()) {
-                contents
-                    .images
-                    .insert(image.to_owned(), Err("it was not read".to_owned()));
-            }
+    match evidence? {
+        Evidence::Epoch(epoch) => there.epoch = there.epoch.max(epoch),
+        Evidence::Incarnation(incarnation) => {
+            there.incarnations.entry(incarnation).or_default();
         }
-        "listings" => {
-            let incarnation = Incarnation(number(name.strip_prefix("images-")?)?);
+        Evidence::Image(incarnation, name) => {
+            let images = &mut there.incarnations.entry(incarnation).or_default().images;
+            images.insert(name.to_owned(), Err("it was not read".to_owned()));
+        }
+        Evidence::ListedImages(incarnation) => {
             there.incarnations.entry(incarnation).or_default();
             return Some((id, incarnation));
         }
-        _ => {}
     }
     None
 }
@@ -353,15 +348,18 @@ async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Resul
     keys.extend(markers.iter().map(Marker::key));
     let mut listed = Vec::new();
     for (set, there) in &found.sets {
-        listed.extend(objects.list(&format!("{}fence/", prefix(set))).await?);
+        let prefix = prefix(set);
+        listed.extend(objects.list(&layout::fences::directory(&prefix)).await?);
         if let Some((newest, contents)) = there.incarnations.last_key_value() {
-            let [images, sync, oplog] =
-                ["images", "sync", "oplog"].map(|kind| format!("{}{kind}/{:016x}/", prefix(set), newest.0));
-            listed.extend(objects.list(&sync).await?);
+            listed.extend(objects.list(&layout::sync::directory(&prefix, *newest)).await?);
+
+            let images = layout::images::directory(&prefix, *newest);
             let last_image = contents.images.keys().filter_map(|name| position_of(name)).max();
-            let start = format!("{images}{:016x}", last_image.map_or(0, |at| at.0));
+            let start = layout::images::key(&images, &layout::images::names_from(last_image.unwrap_or_default()));
             listed.extend(objects.list_part(&images, Part::After(&start)).await?);
-            let start = slices_from(&oplog, contents.oplog.map_or(0, |(_, tip)| tip.ts.seconds()));
+
+            let oplog = layout::oplog::directory(&prefix, *newest);
+            let start = layout::oplog::slices_from(&oplog, contents.oplog.map_or(0, |(_, tip)| tip.ts.seconds()));
             listed.extend(objects.list_part(&oplog, Part::After(&start)).await?);
         }
     }

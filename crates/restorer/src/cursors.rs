@@ -9,18 +9,14 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::limits;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::Cursor;
+use headwater_store::layout::cursors;
 use headwater_store::objects::{StoreError, tidied, unless_immutable};
-use headwater_store::repository;
 
 /// What the control state has in place of a cursor that is in the store.
 const IN_THE_STORE: &str = "in the store";
 
-fn folder(set: &ReplicaSetContext) -> String {
-    format!("{}restores/", repository::prefix(set.repository.replica_set()))
-}
-
-fn key(set: &ReplicaSetContext, restore: u64) -> String {
-    format!("{}{restore}/cursor.json", folder(set))
+fn key(set: &ReplicaSetContext, restore: u64, version: &str) -> String {
+    cursors::key(set.repository.replica_set(), restore, version)
 }
 
 /// Makes a cursor durable in the store if it is too long for the control state; returns the text for the control state.
@@ -29,11 +25,13 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
     if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
         return Ok(text);
     }
-    let (key, bytes, mut suffix) = (key(set, restore), Bytes::from(text), String::new());
-    let mut put = set.cursors().put(&key, bytes.clone()).await;
+
+    let bytes = Bytes::from(text);
+    let mut suffix = String::new();
+    let mut put = set.cursors().put(&key(set, restore, ""), bytes.clone()).await;
     if matches!(put, Err(StoreError::Immutable { .. })) {
-        suffix = format!(".{:016x}", set.ctx.host.entropy.number());
-        put = set.cursors().put(&(key + &suffix), bytes).await;
+        suffix = cursors::version(set.ctx.host.entropy.number());
+        put = set.cursors().put(&key(set, restore, &suffix), bytes).await;
     }
     put.map(|()| format!("{IN_THE_STORE}{suffix}"))
         .map_err(|e| e.to_string())
@@ -47,7 +45,7 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
     };
     match kept.strip_prefix(IN_THE_STORE) {
         Some(suffix) => {
-            let stored = set.cursors().get(&(key(set, restore) + suffix)).await?;
+            let stored = set.cursors().get(&key(set, restore, suffix)).await?;
             serde_json::from_slice(&stored).map_err(damaged)
         }
         None if kept.is_empty() => Ok(Cursor::default()),
@@ -57,12 +55,9 @@ pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<C
 
 /// Removes the stored cursors of restores that will not go on.
 pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bool) -> Result<(), StoreError> {
-    let all = folder(set);
+    let all = cursors::directory(set.repository.replica_set());
     for found in set.cursors().list(&all).await? {
-        let id = found
-            .key
-            .strip_prefix(&all)
-            .and_then(|rest| rest.split('/').next()?.parse().ok());
+        let id = cursors::restore_of(&all, &found.key);
         if id.is_some_and(|id| !goes_on(id)) {
             unless_immutable(set.cursors().delete(&found.key).await)?;
         }
@@ -72,6 +67,6 @@ pub async fn remove_all_but(set: &ReplicaSetContext, goes_on: impl Fn(u64) -> bo
 
 /// Removes the stored cursor of a restore that is over.
 pub async fn remove(set: &ReplicaSetContext, restore: u64) {
-    let removed = set.cursors().delete(&key(set, restore)).await;
+    let removed = set.cursors().delete(&key(set, restore, "")).await;
     tidied("the cursor of a restore", removed);
 }

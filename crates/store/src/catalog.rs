@@ -15,13 +15,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
+use crate::layout::{self, CATALOG_FLOORS, CATALOGS};
 use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, list_recent, tidied};
 
-/// The folder of the catalogs.
-pub const FOLDER: &str = "catalog/";
 /// How many catalogs are kept.
 pub const KEPT: usize = 8;
-const FLOORS: &str = "catalog-floor/";
 /// So many of 256 deleted catalogs become the floor. A listing then passes about 64 markers, and 45 a day of former floors.
 const FLOORS_IN_256: u8 = 4;
 const KIND: &str = "catalog";
@@ -55,32 +53,28 @@ struct Read<T> {
 impl CatalogName {
     /// Its key.
     pub fn key(self) -> String {
-        format!("{FOLDER}{:08x}-{:016x}", self.recoveries, self.index)
+        layout::catalog(self.recoveries, self.index)
     }
 
     /// Reads a key; `None` if it is not that of a catalog.
     pub fn parse(key: &str) -> Option<CatalogName> {
-        let (recoveries, index) = key.strip_prefix(FOLDER)?.split_once('-')?;
-        let name = CatalogName {
-            recoveries: u64::from_str_radix(recoveries, 16).ok()?,
-            index: u64::from_str_radix(index, 16).ok()?,
-        };
-        (name.key() == key).then_some(name)
+        let (recoveries, index) = layout::parse_catalog(key)?;
+        Some(CatalogName { recoveries, index })
     }
 }
 
 /// The catalogs, the newest first. It may lack old ones that were put back after their deletion.
 pub async fn list(objects: &dyn Objects) -> Result<Vec<CatalogName>, StoreError> {
-    if objects.bills_requests(FOLDER)
-        && let Some(floor) = objects.list(FLOORS).await?.pop()
+    if objects.bills_requests(CATALOGS)
+        && let Some(floor) = objects.list(CATALOG_FLOORS).await?.pop()
     {
-        let start = floor.key.replacen(FLOORS, FOLDER, 1);
-        let names = newest_first(&objects.list_part(FOLDER, Part::After(&start)).await?);
+        let start = layout::catalog_of_floor(&floor.key);
+        let names = newest_first(&objects.list_part(CATALOGS, Part::After(&start)).await?);
         if names.len() >= KEPT {
             return Ok(names);
         }
     }
-    Ok(newest_first(&objects.list(FOLDER).await?))
+    Ok(newest_first(&objects.list(CATALOGS).await?))
 }
 
 fn newest_first(listed: &[ObjectMeta]) -> Vec<CatalogName> {
@@ -124,7 +118,7 @@ fn seal<T: Serialize>(catalog: &T) -> Result<Bytes, StoreError> {
 pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catalog: &T) -> Result<Put, StoreError> {
     let put = objects.put_new(&name.key(), seal(catalog)?).await?;
     let key_of = |index| CatalogName { index, ..name }.key();
-    let names = newest_first(&list_recent(objects, FOLDER, (name.index, key_of), KEPT + 1).await?);
+    let names = newest_first(&list_recent(objects, CATALOGS, (name.index, key_of), KEPT + 1).await?);
     if let Some(newer) = names.first().filter(|newest| **newest > name) {
         let detail = format!("it has the newer catalog {}", newer.key());
         return Err(StoreError::refused(&name.key(), detail));
@@ -144,16 +138,21 @@ async fn remove(objects: &dyn Objects, names: &[CatalogName]) -> Result<(), Stor
     // Indexes may advance in regular steps, so they are hashed.
     let is_floor = |name: &&CatalogName| blake3::hash(name.key().as_bytes()).as_bytes()[0] < FLOORS_IN_256;
     match names.iter().find(is_floor) {
-        Some(floor) if objects.bills_requests(FOLDER) => raise_floor(objects, *floor).await,
+        Some(floor) if objects.bills_requests(CATALOGS) => raise_floor(objects, *floor).await,
         _ => Ok(()),
     }
 }
 
 async fn raise_floor(objects: &dyn Objects, floor: CatalogName) -> Result<(), StoreError> {
-    let key = floor.key().replacen(FOLDER, FLOORS, 1);
+    let key = layout::floor_of_catalog(&floor.key());
     let text = Bytes::from_static(b"Headwater has deleted the catalogs up to the one with this name.\n");
     objects.put_new(&key, text).await?;
-    for other in objects.list(FLOORS).await?.iter().filter(|other| other.key != key) {
+    for other in objects
+        .list(CATALOG_FLOORS)
+        .await?
+        .iter()
+        .filter(|other| other.key != key)
+    {
         objects.delete(&other.key).await?;
     }
     Ok(())

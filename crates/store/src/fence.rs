@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use headwater_model::Epoch;
 
 use crate::json_record;
+use crate::layout::fences;
 use crate::objects::{Objects, StoreError, tidied};
 
 const KIND: &str = "fence";
@@ -57,7 +58,7 @@ impl Fence {
     fn new(objects: Arc<dyn Objects>, prefix: &str, epoch: Epoch) -> Fence {
         Fence {
             objects,
-            folder: format!("{prefix}fence/"),
+            folder: fences::directory(prefix),
             epoch,
             is_deferred: AtomicBool::new(false),
         }
@@ -78,12 +79,10 @@ impl Fence {
 
     /// The highest epoch that has claimed the fence of `prefix`.
     pub async fn highest(objects: &dyn Objects, prefix: &str) -> Result<Epoch, StoreError> {
-        let folder = format!("{prefix}fence/");
+        let folder = fences::directory(prefix);
         let listed = objects.list(&folder).await?;
-        let epochs = listed
-            .iter()
-            .filter_map(|object| u64::from_str_radix(object.key.strip_prefix(&folder)?, 16).ok());
-        Ok(Epoch(epochs.max().unwrap_or(0)))
+        let epochs = listed.iter().filter_map(|object| fences::parse(&folder, &object.key));
+        Ok(epochs.max().unwrap_or(Epoch(0)))
     }
 
     /// Writes this writer's record, unless there is one of a higher epoch.
@@ -129,8 +128,7 @@ impl Fence {
     async fn lower_epochs(&self) -> Result<Vec<u64>, StoreError> {
         let mut lower = Vec::new();
         for object in self.objects.list(&self.folder).await? {
-            let name = object.key.strip_prefix(&self.folder).unwrap_or_default();
-            let Ok(found) = u64::from_str_radix(name, 16) else {
+            let Some(Epoch(found)) = fences::parse(&self.folder, &object.key) else {
                 continue;
             };
             if found > self.epoch.0 {
@@ -148,6 +146,6 @@ impl Fence {
     }
 
     fn key(&self, epoch: u64) -> String {
-        format!("{}{epoch:016x}", self.folder)
+        fences::key(&self.folder, Epoch(epoch))
     }
 }

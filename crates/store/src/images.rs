@@ -9,11 +9,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{Epoch, Incarnation, ReplicaSetId, Ts};
+use headwater_model::{Incarnation, ReplicaSetId, Ts};
 use headwater_protocol::frame::{self, Frame, FrameKind};
 use serde::{Deserialize, Serialize};
 
 use crate::fence::Fence;
+use crate::layout;
 use crate::objects::{Objects, Put, StoreError, put_unless_same};
 use crate::saved_listing::{Extent, Listed, SavedListing};
 
@@ -47,7 +48,7 @@ impl ImageListing {
 
     /// The images before this position come from a [saved listing](crate::saved_listing). `None` if none was used.
     pub fn saved_before(&self) -> Option<Ts> {
-        position_of(self.listed.saved_before.as_deref()?)
+        layout::images::position_of(self.listed.saved_before.as_deref()?)
     }
 
     /// Leaves out an image that was deleted.
@@ -55,22 +56,6 @@ impl ImageListing {
         let objects = &mut self.listed.objects;
         objects.retain(|object| object.key.strip_prefix(&self.folder) != Some(name));
     }
-}
-
-/// A name for an image. A head can be written several times at one position, for example before and after a compaction
-/// that corrects its counts, so the number makes each image distinct.
-pub fn name(at: Ts, epoch: Epoch, number: u64) -> String {
-    format!("{:016x}-{:016x}-{number:016x}", at.0, epoch.0)
-}
-
-/// The epoch under which an image was written, taken from its name.
-pub fn epoch_of(name: &str) -> Option<Epoch> {
-    u64::from_str_radix(name.split('-').nth(1)?, 16).ok().map(Epoch)
-}
-
-/// The position with which the name of an image begins.
-pub fn position_of(name: &str) -> Option<Ts> {
-    u64::from_str_radix(name.split('-').next()?, 16).ok().map(Ts)
 }
 
 impl ImageStore {
@@ -82,7 +67,7 @@ impl ImageStore {
         incarnation: Incarnation,
         fence: Option<Arc<Fence>>,
     ) -> ImageStore {
-        let folder = format!("{prefix}images/{:016x}/", incarnation.0);
+        let folder = layout::images::directory(prefix, incarnation);
         ImageStore {
             listing: SavedListing::new(&objects, prefix, &folder),
             objects,
@@ -106,7 +91,7 @@ impl ImageStore {
         if name.contains('/') {
             return Err(StoreError::refused(name, "the name of an image must not contain /"));
         }
-        Ok(format!("{}{name}", self.folder))
+        Ok(layout::images::key(&self.folder, name))
     }
 
     /// The key and the bytes of an image that is about to be written.
@@ -171,7 +156,7 @@ impl ImageStore {
     pub async fn save_listing(&self, images: &ImageListing, before: Ts) -> Result<(), StoreError> {
         if self.listing.is_useful() {
             self.writable().await?;
-            let before = format!("{:016x}", before.0);
+            let before = layout::images::names_from(before);
             self.listing.save(&images.listed.objects, &before).await;
         }
         Ok(())

@@ -2,6 +2,7 @@
 //!
 //! * [`objects`]: the interface of a backing store; [`backend`]: its implementations; [`conformance`]: the tests that
 //!   each must pass.
+//! * [`layout`]: the keys of all objects; [`split`]: several backing stores that appear as one.
 //! * [`blocks`]: the interface of a blockstore that a head uses; [`pack`]: the blockstore on top of objects;
 //!   [`memory_blocks`]: blocks in memory.
 //! * [`oplog_store`], [`sync_store`], [`images`]: where oplog slices, sync slices and image manifests are stored.
@@ -24,6 +25,7 @@ pub mod fence;
 pub mod health;
 pub mod images;
 pub mod json_record;
+pub mod layout;
 pub mod markers;
 pub mod memory_blocks;
 pub mod migration;
@@ -38,5 +40,6 @@ mod revisions;
 pub mod saved_listing;
 pub mod sealed;
 mod slice_error;
+pub mod split;
 pub mod store_move;
 pub mod sync_store;

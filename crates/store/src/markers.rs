@@ -11,11 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_model::limits;
 
+use crate::layout::{self, KNOCK, MARKERS};
 use crate::objects::{Objects, StoreError, list_recent, tidied};
 
-/// The directory of the markers.
-pub const FOLDER: &str = "markers/";
-const KNOCK: &str = "knock";
 /// A listing beside a write and a deletion may miss both objects, and still finds an earlier one.
 const KEPT: usize = 3;
 /// One more than a writer adds, so that a backlog shrinks, and a key without the right to delete makes few requests.
@@ -39,30 +37,29 @@ pub struct Marker {
 impl Marker {
     /// Its key.
     pub fn key(&self) -> String {
-        format!("{FOLDER}{}-{:016x}-{:016x}", self.cluster, self.number, self.token)
+        layout::marker(&self.cluster, self.number, self.token)
     }
 
     fn parse(key: &str) -> Option<Marker> {
-        let (rest, token) = key.strip_prefix(FOLDER)?.rsplit_once('-')?;
-        let (cluster, number) = rest.rsplit_once('-')?;
+        let (cluster, number, token) = layout::parse_marker(key)?;
         Some(Marker {
             cluster: cluster.to_owned(),
-            number: u64::from_str_radix(number, 16).ok()?,
-            token: u64::from_str_radix(token, 16).ok()?,
+            number,
+            token,
         })
     }
 }
 
 /// All markers, those of each cluster from the oldest to the newest.
 pub async fn list(objects: &dyn Objects) -> Result<Vec<Marker>, StoreError> {
-    let listed = objects.list(FOLDER).await?;
+    let listed = objects.list(MARKERS).await?;
     Ok(listed.iter().filter_map(|object| Marker::parse(&object.key)).collect())
 }
 
 /// Like [`list`]. It has all markers of `cluster` from `number` on, and may lack others while that cluster has as many as it keeps.
 pub async fn list_from(objects: &dyn Objects, cluster: &str, number: u64) -> Result<Vec<Marker>, StoreError> {
-    let key_of = |number| format!("{FOLDER}{cluster}-{number:016x}");
-    let listed = list_recent(objects, FOLDER, (number, key_of), KEPT).await?;
+    let key_of = |number| layout::markers_from(cluster, number);
+    let listed = list_recent(objects, MARKERS, (number, key_of), KEPT).await?;
     let found = Vec::from_iter(listed.iter().filter_map(|object| Marker::parse(&object.key)));
     if found.len() == KEPT && found.iter().any(|marker| marker.cluster != cluster) {
         list(objects).await

@@ -8,10 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 
+use crate::layout;
 use crate::objects::{ObjectMeta, Objects, StoreError, put_unless_same, unless_immutable};
-use crate::ownership;
-use crate::release;
-use crate::revisions;
 
 /// How many objects are copied at once: each may be a pack, and is in memory.
 const AT_ONCE: usize = 8;
@@ -25,20 +23,15 @@ pub struct CopyPlan {
     pub remove: Vec<String>,
 }
 
-/// Whether an object can change without changing its length. Almost all keys are written only once.
-fn may_change(key: &str) -> bool {
-    let is_replaced = key.contains("/restores/") || key.split('/').nth(3) == Some("listings");
-    revisions::is_of(release::KEY, key) || key.starts_with("keys/") || is_replaced
-}
-
 impl CopyPlan {
     /// Compares two listings. Objects that describe the place itself, such as its claim, are not copied.
     pub fn plan(from: &[ObjectMeta], to: &[ObjectMeta]) -> CopyPlan {
         let there: BTreeMap<&str, u64> = to.iter().map(|object| (object.key.as_str(), object.size)).collect();
         let wanted: BTreeSet<&str> = from.iter().map(|object| object.key.as_str()).collect();
-        let moves = |key: &str| !ownership::is_about_place(key);
+        let moves = |key: &str| !layout::describes_store(key);
         let lacks = |object: &&ObjectMeta| {
-            moves(&object.key) && (there.get(object.key.as_str()) != Some(&object.size) || may_change(&object.key))
+            moves(&object.key)
+                && (there.get(object.key.as_str()) != Some(&object.size) || layout::may_change(&object.key))
         };
         let gone = |object: &&ObjectMeta| moves(&object.key) && !wanted.contains(object.key.as_str());
         CopyPlan {
@@ -56,7 +49,7 @@ impl CopyPlan {
     pub fn first_change(&self) -> Option<&str> {
         let copied = self.copy.iter().map(|object| object.key.as_str());
         copied
-            .filter(|key| !may_change(key))
+            .filter(|key| !layout::may_change(key))
             .chain(self.remove.iter().map(String::as_str))
             .next()
     }
@@ -93,8 +86,9 @@ impl CopyPlan {
 mod tests {
     use super::*;
     use crate::backend::memory::MemoryObjects;
+    use crate::ownership;
 
-    async fn plan(from: &MemoryObjects, to: &MemoryObjects) -> CopyPlan {
+    async fn plan(from: &dyn Objects, to: &dyn Objects) -> CopyPlan {
         CopyPlan::plan(&from.list("").await.unwrap(), &to.list("").await.unwrap())
     }
 
@@ -124,7 +118,7 @@ mod tests {
         assert_eq!(third.first_change(), Some("rs/r"));
         third.carry_out(&from, &to, &AtomicU64::new(0)).await.unwrap();
         let mut expected = from.contents();
-        expected.remove(ownership::KEY);
+        expected.remove(layout::CLAIM);
         assert_eq!(to.contents(), expected, "the claim is not moved");
     }
 

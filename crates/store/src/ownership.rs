@@ -15,35 +15,32 @@ use serde::Deserialize;
 
 use crate::catalog;
 use crate::json_record;
+use crate::layout::{self, CLAIM, REPLICA_SETS};
 use crate::objects::{Objects, Part, StoreError, put_unless_same};
 use crate::revisions;
 
-/// The key of the record.
-pub const KEY: &str = "cluster";
 const KIND: &str = "cluster";
 const LEFT: &str = "left";
-/// The common prefix of all objects of replica sets.
-const REPLICA_SETS: &str = "rs/";
 
 const RULE: &str = "check whether a lifecycle rule deletes old objects there. Backups need every object, however old";
 
 /// The cluster that the store belongs to; `None` if it has no claim.
 pub async fn owner(objects: &dyn Objects) -> Result<Option<String>, StoreError> {
-    let bytes = revisions::read(objects, KEY).await?;
-    bytes.map(|bytes| json_record::open(KIND, KEY, &bytes)).transpose()
+    let bytes = revisions::read(objects, CLAIM).await?;
+    bytes.map(|bytes| json_record::open(KIND, CLAIM, &bytes)).transpose()
 }
 
 /// Claims the store for `cluster`; repeating it is harmless. [`StoreError::Refused`] if it belongs to another one.
 pub async fn write_owner(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
     let record = json_record::seal(KIND, &cluster)?;
-    objects.put_new(KEY, record).await?;
+    objects.put_new(CLAIM, record).await?;
     require_owner(objects, cluster).await
 }
 
 /// Claims the store for `cluster` although it belongs to another one: for a cluster that is recovered from it. Daemons
 /// of the former cluster find that the store is no longer theirs.
 pub async fn take_over(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
-    revisions::write(objects, KEY, json_record::seal(KIND, &cluster)?).await?;
+    revisions::write(objects, CLAIM, json_record::seal(KIND, &cluster)?).await?;
     require_owner(objects, cluster).await
 }
 
@@ -100,7 +97,7 @@ async fn restore_claim(objects: &dyn Objects, cluster: &str) -> Result<(), Store
     write_owner(objects, cluster).await?;
     tracing::warn!(
         cluster,
-        "the object `{KEY}`, which names the cluster that owns the store, was missing, and this daemon has written \
+        "the object `{CLAIM}`, which names the cluster that owns the store, was missing, and this daemon has written \
          it again: {RULE}"
     );
     Ok(())
@@ -109,7 +106,7 @@ async fn restore_claim(objects: &dyn Objects, cluster: &str) -> Result<(), Store
 /// The error for a store that holds backups but neither a claim nor a readable catalog.
 pub fn lost() -> StoreError {
     StoreError::refused(
-        KEY,
+        CLAIM,
         "the store has backups, but the object that names their cluster is gone, and there is no catalog either: a lifecycle \
          rule may have deleted old objects. If this is the right store, remove that rule, and start a new cluster from the \
          remaining backups: `headwater cluster recover` with an empty --dir. If not, give the daemon the store that it had",
@@ -119,7 +116,7 @@ pub fn lost() -> StoreError {
 /// The same error for a store of oplog or sync slices only, which never has a catalog.
 pub fn lost_separate_store() -> StoreError {
     StoreError::refused(
-        KEY,
+        CLAIM,
         "the store has backups, but the object that names their cluster is gone: a lifecycle rule may have deleted old \
          objects. If this is the right store, remove that rule, and copy the object `cluster` there from the store of the \
          snapshots. If not, give the daemon the store that it had",
@@ -138,7 +135,7 @@ pub async fn renew_separate_claim(objects: &dyn Objects, cluster: &str) -> Resul
 /// The error for a node that would start a new cluster in the store of a lost one.
 pub fn abandoned(cluster: &str) -> StoreError {
     StoreError::refused(
-        KEY,
+        CLAIM,
         format!(
             "the store has backups of cluster {cluster}, although the object that names their cluster is gone: \
              recover them with `headwater cluster recover`, or give this cluster a store of its own"
@@ -171,23 +168,14 @@ pub fn cluster_of(claim: &str) -> &str {
     claim.split_once(" (").map_or(claim, |(cluster, _)| cluster)
 }
 
-fn left_key(part: &str) -> String {
-    format!("left-{part}")
-}
-
-/// Whether an object describes the store itself and is no part of a backup.
-pub fn is_about_place(key: &str) -> bool {
-    revisions::is_of(KEY, key) || key.starts_with("left-")
-}
-
 /// Records that a part, `oplog` or `sync`, is stored at `to` from now on.
 pub async fn mark_moved(objects: &dyn Objects, part: &str, to: &str) -> Result<(), StoreError> {
-    put_unless_same(objects, &left_key(part), json_record::seal(LEFT, &to)?).await
+    put_unless_same(objects, &layout::left(part), json_record::seal(LEFT, &to)?).await
 }
 
 /// Where a part was moved, if it is no longer stored here.
 pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<String>, StoreError> {
-    let key = left_key(part);
+    let key = layout::left(part);
     match objects.get(&key).await {
         Err(StoreError::NotFound(_)) => Ok(None),
         read => json_record::open(LEFT, &key, &read?).map(Some),
@@ -196,7 +184,7 @@ pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<Stri
 
 /// Records that the part is stored here again.
 pub async fn reclaim_part(objects: &dyn Objects, part: &str) -> Result<(), StoreError> {
-    objects.delete(&left_key(part)).await
+    objects.delete(&layout::left(part)).await
 }
 
 /// The error for a store that belongs to another cluster, or that is not in use.
@@ -204,18 +192,18 @@ pub fn another(owner: &str) -> StoreError {
     if is_copy(owner) {
         let detail = "the store is a second copy: read it with --store, or make it a primary store with `headwater \
                       cluster recover`";
-        return StoreError::refused(KEY, detail);
+        return StoreError::refused(CLAIM, detail);
     }
     if cluster_of(owner) != owner {
         return StoreError::refused(
-            KEY,
+            CLAIM,
             format!(
                 "it is not in use: cluster {owner}. See `headwater store move`, and give the daemons the other store"
             ),
         );
     }
     StoreError::refused(
-        KEY,
+        CLAIM,
         format!(
             "the store belongs to another cluster, {owner}, not to this one: join that cluster, or give this one a \
              store of its own"
@@ -226,7 +214,7 @@ pub fn another(owner: &str) -> StoreError {
 /// The error for a node that was given an empty store although its cluster has one already.
 pub fn unclaimed(cluster: &str) -> StoreError {
     StoreError::refused(
-        KEY,
+        CLAIM,
         format!(
             "the store is empty, but cluster {cluster} already has another one: pass the same --store to all its nodes"
         ),

@@ -6,11 +6,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
+use crate::layout::RELEASE;
 use crate::objects::{Objects, StoreError};
 use crate::revisions;
 
-/// The key of the record.
-pub const KEY: &str = "release";
 const KIND: &str = "release";
 
 /// What a program must support to work with a store.
@@ -24,22 +23,22 @@ pub struct Needs {
 
 /// Records what the store requires from now on.
 pub async fn announce(objects: &dyn Objects, needs: &Needs) -> Result<(), StoreError> {
-    revisions::write(objects, KEY, json_record::seal(KIND, needs)?).await
+    revisions::write(objects, RELEASE, json_record::seal(KIND, needs)?).await
 }
 
 /// [`StoreError::Refused`] when the store needs a higher level than `level`, which version `own` has.
 pub async fn check(objects: &dyn Objects, level: u32, own: &str) -> Result<(), StoreError> {
-    let Some(bytes) = revisions::read(objects, KEY).await.transpose() else {
+    let Some(bytes) = revisions::read(objects, RELEASE).await.transpose() else {
         return Ok(());
     };
-    match bytes.and_then(|bytes| json_record::open::<Needs>(KIND, KEY, &bytes)) {
+    match bytes.and_then(|bytes| json_record::open::<Needs>(KIND, RELEASE, &bytes)) {
         Ok(needs) if needs.level > level => {
             let Needs { version, .. } = needs;
             let detail = format!(
                 "the store has backups that need Headwater {version}, and this is {own}: start Headwater {version} or \
                  newer"
             );
-            Err(StoreError::refused(KEY, detail))
+            Err(StoreError::refused(RELEASE, detail))
         }
         Ok(_) => Ok(()),
         // The requirement cannot be read, which is no reason to stop: every other object has its own format version.
@@ -65,7 +64,7 @@ mod tests {
         check(&objects, 3, "0.3.1").await.unwrap();
         let refused = check(&objects, 2, "0.2.0").await.unwrap_err().to_string();
         assert!(refused.contains("start Headwater 0.3.0 or newer"), "{refused}");
-        objects.put(KEY, "damaged".into()).await.unwrap();
+        objects.put(RELEASE, "damaged".into()).await.unwrap();
         check(&objects, 2, "0.2.0").await.unwrap();
     }
 }

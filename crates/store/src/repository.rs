@@ -11,6 +11,7 @@ use headwater_model::{Epoch, Incarnation, ReplicaSetId};
 
 use crate::fence::Fence;
 use crate::images::ImageStore;
+use crate::layout::prefix;
 use crate::objects::{Objects, StoreError};
 use crate::oplog_store::OplogStore;
 use crate::pack::{PackSettings, PackStore};
@@ -25,11 +26,6 @@ pub struct Repository {
     blocks: Arc<PackStore>,
     /// `None` if opened for reading.
     fence: Option<Arc<Fence>>,
-}
-
-/// The common prefix of a replica set's objects, with a `/` at its end.
-pub fn prefix(replica_set: &ReplicaSetId) -> String {
-    format!("rs/{}/{}/", replica_set.deployment(), replica_set.set())
 }
 
 impl Repository {

@@ -5,28 +5,16 @@
 
 use bytes::Bytes;
 
+use crate::layout;
 use crate::objects::{Objects, Put, StoreError};
 
 /// Each revision costs every reader a request. A record changes with a recovery, a move or an upgrade, so few exist.
 const REVISIONS_MAX: u32 = 100;
 
-fn name(key: &str, revision: u32) -> String {
-    match revision {
-        0 => key.to_owned(),
-        _ => format!("{key}.{revision}"),
-    }
-}
-
-/// Whether an object is the record `key`, in any revision.
-pub fn is_of(key: &str, object: &str) -> bool {
-    let revision = object.strip_prefix(key);
-    revision.is_some_and(|rest| rest.is_empty() || rest.strip_prefix('.').is_some_and(|n| n.parse::<u32>().is_ok()))
-}
-
 async fn last(objects: &dyn Objects, key: &str) -> Result<Option<(u32, Bytes)>, StoreError> {
     let mut found = None;
     for revision in 0..=REVISIONS_MAX {
-        match objects.get(&name(key, revision)).await {
+        match objects.get(&layout::revision(key, revision)).await {
             Err(StoreError::NotFound(_)) => break,
             read => found = Some((revision, read?)),
         }
@@ -44,7 +32,9 @@ pub async fn write(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<(),
     // Another round follows a writer that was quicker, or a deleted first revision behind which later ones are left.
     for _ in 0..REVISIONS_MAX {
         let revision = match last(objects, key).await {
-            Ok(Some((revision, known))) if known == bytes => return objects.make_durable(&name(key, revision)).await,
+            Ok(Some((revision, known))) if known == bytes => {
+                return objects.make_durable(&layout::revision(key, revision)).await;
+            }
             Ok(Some((revision, _))) => revision,
             Ok(None) | Err(StoreError::Damaged { .. }) => {
                 objects.put(key, bytes.clone()).await?;
@@ -52,11 +42,15 @@ pub async fn write(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<(),
             }
             Err(error) => return Err(error),
         };
-        match objects.put(&name(key, revision), bytes.clone()).await {
+        match objects.put(&layout::revision(key, revision), bytes.clone()).await {
             Err(StoreError::Immutable { .. }) if revision < REVISIONS_MAX => {}
             put => return put,
         }
-        if objects.put_new(&name(key, revision + 1), bytes.clone()).await? == Put::Created {
+        if objects
+            .put_new(&layout::revision(key, revision + 1), bytes.clone())
+            .await?
+            == Put::Created
+        {
             return Ok(());
         }
     }
@@ -92,6 +86,11 @@ mod tests {
         assert_eq!(written("d").await, ["k", "k.1"]);
         objects.delete("k").await.unwrap();
         written("e").await;
-        assert!(is_of("k", "k") && is_of("k", "k.12") && !is_of("k", "keys/a") && !is_of("k", "k.x"));
+        assert!(
+            layout::is_revision_of("k", "k")
+                && layout::is_revision_of("k", "k.12")
+                && !layout::is_revision_of("k", "keys/a")
+                && !layout::is_revision_of("k", "k.x")
+        );
     }
 }

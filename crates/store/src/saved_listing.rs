@@ -11,10 +11,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
+use crate::layout;
 use crate::objects::{ObjectMeta, Objects, Part, StoreError, unless_immutable};
 
-/// The directory of the records, below the prefix of a replica set.
-pub const DIRECTORY: &str = "listings/";
 const KIND: &str = "listing";
 
 /// Names are without their directory.
@@ -49,21 +48,12 @@ pub(crate) struct SavedListing {
     key: String,
 }
 
-/// The key of the record for a directory below `prefix`. Both end with `/`.
-pub(crate) fn key(prefix: &str, directory: &str) -> String {
-    let name = directory
-        .strip_prefix(prefix)
-        .unwrap_or(directory)
-        .trim_end_matches('/');
-    format!("{prefix}{DIRECTORY}{}", name.replace('/', "-"))
-}
-
 impl SavedListing {
     pub fn new(objects: &Arc<dyn Objects>, prefix: &str, directory: &str) -> SavedListing {
         SavedListing {
             objects: objects.clone(),
             directory: directory.to_owned(),
-            key: key(prefix, directory),
+            key: layout::saved_listing(prefix, directory),
         }
     }
 
@@ -140,7 +130,10 @@ mod tests {
 
     #[test]
     fn a_record_has_this_key_and_these_bytes() {
-        assert_eq!(key("rs/a/b/", "rs/a/b/images/01/"), "rs/a/b/listings/images-01");
+        assert_eq!(
+            layout::saved_listing("rs/a/b/", "rs/a/b/images/01/"),
+            "rs/a/b/listings/images-01"
+        );
         let record = Record {
             before: "b".to_owned(),
             objects: vec![("a".to_owned(), 7)],

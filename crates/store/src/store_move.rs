@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::backend::open;
 use crate::backend::open::{OpenedStores, StoreUris};
+use crate::layout;
 use crate::migration::CopyPlan;
 use crate::objects::{ObjectMeta, Objects, Part, StoreError};
 use crate::ownership;
@@ -233,8 +234,8 @@ impl Move {
     }
 
     async fn of_part(&self, objects: &Arc<dyn Objects>, part: &str) -> Outcome<Vec<ObjectMeta>> {
-        let mut all = objects.list_part("rs/", Part::Live).await?;
-        all.retain(|object| object.key.split('/').nth(3) == Some(part));
+        let mut all = objects.list_part(layout::REPLICA_SETS, Part::Live).await?;
+        all.retain(|object| layout::is_of_part(&object.key, part));
         Ok(all)
     }
 
@@ -243,7 +244,7 @@ impl Move {
         let moves = |object: &ObjectMeta| self.from.places.uri_of(&object.key) != self.to.places.uri_of(&object.key);
         let listed = |objects: Arc<dyn Objects>| async move {
             // A slice that only the source lists would be copied in every round.
-            let mut all = crate::oplog_store::without_merged_slices(objects.list_part("", Part::Live).await?);
+            let mut all = layout::oplog::without_merged_slices(objects.list_part("", Part::Live).await?);
             all.retain(moves);
             Ok::<_, MoveError>(all)
         };

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::FutureExt;
 use headwater_cluster::{ImageRef, Snapshot, State};
 use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId};
+use headwater_store::layout::prefix;
 use headwater_store::objects::Objects;
-use headwater_store::repository::prefix;
 
 use crate::mutants::{self, Mutant};
 use crate::store::Store;

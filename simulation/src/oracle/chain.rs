@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_protocol::slices::documents;
+use headwater_store::layout::prefix;
 use headwater_store::objects::Objects;
 use headwater_store::oplog_store::OplogStore;
-use headwater_store::repository::prefix;
 
 use crate::mongo::{Mongo, set};
 

@@ -9,7 +9,7 @@ use headwater_config::Settings;
 use headwater_host::real::read_pem;
 use headwater_model::StoreUri;
 use headwater_store::backend::open::Access;
-use headwater_store::ownership;
+use headwater_store::layout;
 use serde::Serialize;
 
 use crate::cli::{daemon, typed};
@@ -87,7 +87,7 @@ async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
     let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
     let empty = || CommandError::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
     // Opening a directory as a store would create folders in it, which the daemon's user may not be able to use.
-    if matches!(&settings.store, StoreUri::File(folder) if matches!(folder.join(ownership::KEY).try_exists(), Ok(false)))
+    if matches!(&settings.store, StoreUri::File(folder) if matches!(folder.join(layout::CLAIM).try_exists(), Ok(false)))
     {
         return Err(empty());
     }

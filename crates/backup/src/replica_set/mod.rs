@@ -35,10 +35,11 @@ use headwater_oplog::touched;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::fence::Fence;
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::OplogStore;
 use headwater_store::pack::PackSettings;
-use headwater_store::repository::{self, Repository};
+use headwater_store::repository::Repository;
 use headwater_store::sync_store::SyncStore;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -114,7 +115,7 @@ impl ReplicaSetContext {
                 cache_bytes: ctx.tuning.block_cache_bytes,
                 ..PackSettings::default()
             };
-            let prefix = repository::prefix(&location.id);
+            let prefix = layout::prefix(&location.id);
             let fence = match state.replica_sets.get(&id).map(|record| record.phase) {
                 Some(Phase::Complete) => Fence::claim_or_defer(objects.clone(), &prefix, epoch).await?,
                 _ => Fence::claim(objects.clone(), &prefix, epoch).await?,

@@ -7,6 +7,7 @@ use headwater_node::context::NodeContext;
 use headwater_node::encryption;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::pack::{PackSettings, PackStore};
 
@@ -32,8 +33,14 @@ pub async fn scratch_in_memory(set: &ReplicaSetContext) -> Result<Arc<dyn Blocks
 
 async fn scratch_over(set: &ReplicaSetContext, objects: Arc<dyn Objects>) -> Result<Arc<dyn Blocks>, StoreError> {
     let objects = encryption::ephemeral(&set.ctx, set.id.deployment(), objects);
-    let blocks: Arc<dyn Blocks> =
-        PackStore::open(objects, &set.ctx.host, "scratch/", Epoch(1), PackSettings::default()).await?;
+    let blocks: Arc<dyn Blocks> = PackStore::open(
+        objects,
+        &set.ctx.host,
+        layout::SCRATCH,
+        Epoch(1),
+        PackSettings::default(),
+    )
+    .await?;
     Ok(blocks)
 }
 

@@ -13,7 +13,7 @@ use headwater_model::{Feature, Incarnation, Optime, Phase, limits};
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
-use headwater_store::images;
+use headwater_store::layout::images;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::replica_set::ReplicaSetContext;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use headwater_cluster::history::{Disagreement, DisagreementKind, HistoryCommand, StoreName};
 use headwater_cluster::{Command, Response};
 use headwater_model::{Epoch, Feature, limits};
+use headwater_store::layout;
 use headwater_store::markers::{self, KNOCK_HEARD_WITHIN, Marker};
 use headwater_store::objects::{Objects, StoreError};
 use tokio::time::Instant;
@@ -102,7 +103,7 @@ impl Marking {
             self.submit(ctx, HistoryCommand::Issue { token }).await?;
         }
         let marker =
-            issued().ok_or_else(|| StoreError::unavailable(markers::FOLDER, "another leader has taken over"))?;
+            issued().ok_or_else(|| StoreError::unavailable(layout::MARKERS, "another leader has taken over"))?;
         markers::write(objects, &marker, &checked.markers).await?;
         self.submit(ctx, HistoryCommand::Written { number: marker.number })
             .await?;

@@ -13,6 +13,7 @@ use headwater_cluster::State;
 use headwater_cluster::history::{DisagreementKind, Listing, StoreName, describe, judge};
 use headwater_model::Feature;
 use headwater_store::catalog;
+use headwater_store::layout;
 use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, StoreError};
 use tokio::time::{Instant, sleep};
@@ -116,5 +117,5 @@ pub async fn require_writable(ctx: &NodeContext) -> Result<(), StoreError> {
         }
         _ => return Ok(()),
     };
-    Err(StoreError::unavailable(markers::FOLDER, why))
+    Err(StoreError::unavailable(layout::MARKERS, why))
 }

@@ -146,7 +146,7 @@ async fn a_store_without_its_claim_is_taken_if_its_catalogs_are_the_clusters() {
     let (disk, objects, oplog) = (MemoryDisk::new(), MemoryObjects::new(), MemoryObjects::new());
     let first = start(&disk, &objects, &oplog, true).await.unwrap();
     write_catalog(&objects, &first.cluster).await;
-    objects.delete(ownership::KEY).await.unwrap();
+    objects.delete(headwater_store::layout::CLAIM).await.unwrap();
     let other = start(&MemoryDisk::new(), &objects, &oplog, true).await.unwrap_err();
     assert!(other.to_string().contains("headwater cluster recover"), "{other}");
     assert_eq!(start(&disk, &objects, &oplog, true).await.unwrap(), first);
@@ -157,7 +157,7 @@ async fn a_store_without_its_claim_is_taken_if_its_catalogs_are_the_clusters() {
 async fn a_store_with_backups_of_an_unknown_cluster_is_refused_once_with_the_cure() {
     let (disk, objects, oplog) = (MemoryDisk::new(), MemoryObjects::new(), MemoryObjects::new());
     start(&disk, &objects, &oplog, true).await.unwrap();
-    objects.delete(ownership::KEY).await.unwrap();
+    objects.delete(headwater_store::layout::CLAIM).await.unwrap();
     objects.put_new("rs/shop/rs0/x", "x".into()).await.unwrap();
     let error = start(&disk, &objects, &oplog, true).await.unwrap_err();
     assert!(error.to_string().contains("headwater cluster recover"), "{error}");

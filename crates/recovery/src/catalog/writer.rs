@@ -169,7 +169,7 @@ mod tests {
         let (objects, own) = (MemoryObjects::default(), of_cluster("a"));
         ownership::write_owner(&objects, "a").await.unwrap();
         assert!(write(&objects, 1, &own).await.unwrap());
-        objects.delete(ownership::KEY).await.unwrap();
+        objects.delete(headwater_store::layout::CLAIM).await.unwrap();
         assert!(!write(&objects, 2, &own).await.unwrap());
         let owner = ownership::owner(&objects).await.unwrap();
         assert_eq!(

@@ -8,4 +8,3 @@ pub mod open;
 pub mod probe;
 mod read_only;
 mod secret_file;
-pub mod split;

@@ -10,9 +10,10 @@ use super::bucket;
 use super::directory::DirectoryObjects;
 use super::mongodb::{self, BackingSet};
 use super::read_only::ReadOnly;
-use super::split::{SplitObjects, StoreSelector, place};
+use crate::layout::{self, StoreSelector};
 use crate::objects::{Objects, StoreError};
 use crate::ownership;
+use crate::split::SplitObjects;
 
 /// The addresses of the stores. All nodes of a cluster must have the same ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,14 +39,14 @@ impl StoreUris {
     /// The parts that can have a store of their own, with their stores.
     pub fn parts(&self) -> [(&'static str, &StoreUri); 2] {
         [
-            ("oplog", self.oplog.as_ref().unwrap_or(&self.blocks)),
-            ("sync", self.sync.as_ref().unwrap_or(&self.blocks)),
+            (layout::oplog::NAME, self.oplog.as_ref().unwrap_or(&self.blocks)),
+            (layout::sync::NAME, self.sync.as_ref().unwrap_or(&self.blocks)),
         ]
     }
 
     /// The store of an object with this key.
     pub fn uri_of(&self, key: &str) -> &StoreUri {
-        let apart = match place(key) {
+        let apart = match StoreSelector::of(key) {
             StoreSelector::Blocks => &None,
             StoreSelector::Oplog => &self.oplog,
             StoreSelector::Sync => &self.sync,
@@ -94,7 +95,7 @@ impl OpenedStores {
             if let Some(to) = ownership::moved_away(self.at(place).as_ref(), part).await? {
                 let detail =
                     format!("the {part} slices are no longer stored in {place} but in {to}: change the settings");
-                return Err(StoreError::refused(ownership::KEY, detail));
+                return Err(StoreError::refused(layout::CLAIM, detail));
             }
         }
         Ok(())

@@ -6,6 +6,7 @@
 use futures::future::join_all;
 use headwater_host::Host;
 
+use crate::layout;
 use crate::objects::{Objects, Put, StoreError, unless_immutable};
 
 const ROUNDS: usize = 3;
@@ -17,12 +18,12 @@ const WRITERS: u8 = 3;
 pub async fn conditions(objects: &dyn Objects, host: &Host) -> Result<(), StoreError> {
     let run = host.entropy.number();
     for round in 0..ROUNDS {
-        let key = format!("probe/{run:016x}-{round}");
+        let key = layout::probe(run, round);
         let raced = race(objects, &key).await;
         clean(objects, &key).await;
         raced?;
     }
-    let key = format!("probe/{run:016x}-again");
+    let key = layout::probe(run, "again");
     let seen = overwrite(objects, &key).await;
     clean(objects, &key).await;
     seen

@@ -6,7 +6,7 @@ use std::time::Duration;
 use headwater_model::limits::{STORE_SILENT_S, STORE_SLOWEST_BYTES_PER_SECOND};
 use tokio::time::Instant;
 
-use crate::backend::split::{StoreSelector, place};
+use crate::layout::StoreSelector;
 
 /// Failures with a longer pause between them are separate. Agents and tasks retry after 15 s at the latest.
 const RETRIED_WITHIN: Duration = Duration::from_secs(20);
@@ -69,7 +69,7 @@ impl Answers {
     /// Records the begin of a request that moves so many bytes; returns its number.
     pub fn begin(&mut self, key: &str, kind: Kind, bytes: u64) -> u64 {
         let lane = Lane {
-            place: place(key),
+            place: StoreSelector::of(key),
             kind,
         };
         if self

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::backend::split::{StoreSelector, place};
+use crate::layout::StoreSelector;
 use crate::objects::StoreError;
 
 /// After this long without another refusal, the store counts as having space again. Refused slices are sent again
@@ -36,7 +36,7 @@ impl Space {
 
     /// Records the outcome of a write of so many bytes.
     pub fn record<T>(&self, key: &str, bytes: usize, outcome: &Result<T, StoreError>) {
-        let (now, place) = (Instant::now(), place(key));
+        let (now, place) = (Instant::now(), StoreSelector::of(key));
         let mut refused = self.0.lock();
         match (outcome, refused.get_mut(&place)) {
             (Err(StoreError::Full(_)), Some(known)) if now - known.last < OVER_AFTER => {

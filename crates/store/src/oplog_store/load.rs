@@ -169,7 +169,7 @@ impl OplogStore {
     }
 
     async fn manifests(&self) -> Result<Vec<u64>, StoreError> {
-        let manifests = self.objects.list(&format!("{}manifest/", self.folder)).await?;
+        let manifests = self.objects.list(&keys::manifests(&self.folder)).await?;
         Ok(Listing::new(&self.folder, manifests).manifests)
     }
 

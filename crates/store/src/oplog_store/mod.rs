@@ -16,7 +16,6 @@ mod freed;
 mod heal;
 pub mod index;
 mod key_index;
-mod keys;
 mod load;
 mod maintain;
 mod read;
@@ -33,14 +32,13 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::json_record;
+use crate::layout::oplog as keys;
 use crate::objects::{Objects, StoreError};
 pub use crate::slice_error::SliceError;
 pub use entries::{Entries, SliceEntries};
 pub use heal::OtherOplogs;
 use index::{ChainPosition, Index, Manifest};
 pub use key_index::KeysOf;
-pub use keys::slices_from;
-pub(crate) use keys::{after_all_slices, before_live_slices, second_of_slice, without_merged_slices};
 pub use maintain::{MergeSettings, Merged};
 pub use read::{OplogReader, OplogSlice, Verified};
 pub use select::Selection;
@@ -101,7 +99,7 @@ impl OplogStore {
             objects,
             replica_set: replica_set.clone(),
             incarnation,
-            folder: keys::folder(prefix, incarnation),
+            folder: keys::directory(prefix, incarnation),
             index: Mutex::default(),
             durable: Mutex::new(Optime::ZERO),
             appending: tokio::sync::Mutex::default(),

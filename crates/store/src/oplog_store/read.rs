@@ -178,7 +178,11 @@ impl OplogStore {
 
     pub(super) fn segment_key(&self, segment: &SegmentRef) -> String {
         let key = keys::segment(&self.folder, segment.number, segment.previous, segment.end.after);
-        if segment.keys.is_some() { key + ".2" } else { key }
+        if segment.keys.is_some() {
+            keys::with_key_index(&key)
+        } else {
+            key
+        }
     }
 
     /// The index of a segment; the last one that was read is cached.

@@ -41,6 +41,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::block_id::BlockNaming;
 use crate::blocks::{Blocks, Reading};
 use crate::fence::Fence;
+use crate::layout;
 use crate::objects::{Objects, StoreError};
 use crate::saved_listing::{Extent, SavedListing};
 use cache::BlockCache;
@@ -189,7 +190,7 @@ impl PackStore {
         condemned: &BTreeSet<String>,
         settings: PackSettings,
     ) -> Arc<PackStore> {
-        let folder = format!("{prefix}blocks/");
+        let folder = layout::packs::directory(prefix);
         let inner = Arc::new(Inner {
             naming: objects.naming(),
             listing: SavedListing::new(&objects, prefix, &folder),
@@ -240,7 +241,7 @@ impl PackStore {
         };
         let before = {
             let _none_is_written = self.writing_alone.write().await;
-            open::stem(epoch, self.inner.state().first_unwritten_sequence())
+            layout::packs::stem(epoch, self.inner.state().first_unwritten_sequence())
         };
         let (mut packs, condemned) = (self.packs().await?, BTreeSet::from_iter(condemned));
         packs.retain(|pack| !condemned.contains(&pack.key) && !self.inner.state().condemned.contains(&pack.key));

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use headwater_model::Epoch;
 
 use super::Inner;
 use super::format::{self, Entry, PackIndex};
+use crate::layout::packs;
 use crate::objects::{ObjectMeta, StoreError};
 use crate::saved_listing::Extent;
 
@@ -18,25 +18,6 @@ const READS_AT_ONCE: usize = 64;
 /// Each listing has fewer new packs than the one before, and so less time in which one can be deleted.
 const LISTINGS: usize = 4;
 
-/// The key of a pack.
-pub fn key(folder: &str, epoch: Epoch, sequence: u64) -> String {
-    format!("{folder}{}.pack", stem(epoch, sequence))
-}
-
-/// What the name of a pack begins with. It sorts before that pack, and after all earlier ones.
-pub fn stem(epoch: Epoch, sequence: u64) -> String {
-    format!("{:016x}-{sequence:08x}", epoch.0)
-}
-
-/// Epoch and sequence number from a [`stem`].
-fn parse(stem: &str) -> Option<(Epoch, u64)> {
-    let (epoch, sequence) = stem.split_once('-')?;
-    Some((
-        Epoch(u64::from_str_radix(epoch, 16).ok()?),
-        u64::from_str_radix(sequence, 16).ok()?,
-    ))
-}
-
 /// Lists the packs and adds those not known yet. If a groom deletes one meanwhile, its living blocks are in a pack that only
 /// the next listing has.
 pub async fn load(inner: &Arc<Inner>, extent: Extent) -> Result<(), StoreError> {
@@ -44,7 +25,7 @@ pub async fn load(inner: &Arc<Inner>, extent: Extent) -> Result<(), StoreError> 
     for _ in 0..LISTINGS {
         let (listed, gone_before) = (inner.listing.list(extent).await?, gone.len());
         is_whole = listed.saved_before.is_none();
-        if let Some((epoch, sequence)) = listed.saved_before.as_deref().and_then(parse)
+        if let Some((epoch, sequence)) = listed.saved_before.as_deref().and_then(packs::parse_stem)
             && Some(epoch) == inner.epoch
         {
             inner.state().sequence_taken(sequence);
@@ -66,11 +47,7 @@ async fn load_listed(
 ) -> Result<(), StoreError> {
     let mut fresh = Vec::new();
     for pack in listed {
-        let stem = pack
-            .key
-            .strip_prefix(&inner.folder)
-            .and_then(|name| name.strip_suffix(".pack"));
-        let Some((epoch, sequence)) = stem.and_then(parse) else {
+        let Some((epoch, sequence)) = packs::parse(&inner.folder, &pack.key) else {
             continue;
         };
         if let Some(ours) = inner.epoch {

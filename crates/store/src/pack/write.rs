@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use headwater_model::{BlockId, Epoch};
 
-use super::{Inner, format, open};
+use super::{Inner, format};
+use crate::layout::packs;
 use crate::objects::{Objects, Put, StoreError};
 
 /// When the blocks of a pack will be read.
@@ -53,7 +54,7 @@ async fn store(
     next: impl Fn() -> u64,
 ) -> Result<String, StoreError> {
     loop {
-        let key = open::key(&inner.folder, inner.epoch.unwrap_or(Epoch(0)), sequence);
+        let key = packs::key(&inner.folder, inner.epoch.unwrap_or(Epoch(0)), sequence);
         let put = match usage {
             Use::Soon => inner.objects.put_new(&key, pack.clone()).await?,
             Use::Later => inner.objects.put_new_uncached(&key, pack.clone()).await?,

@@ -11,6 +11,7 @@ use headwater_model::{DataKeyId, DeploymentName, WrappedKey};
 use serde::{Deserialize, Serialize};
 
 use crate::json_record;
+use crate::layout::data_keys;
 use crate::objects::{Objects, Put, StoreError, tidied};
 
 const KIND: &str = "data-key";
@@ -22,31 +23,19 @@ struct Record {
     wrapped: WrappedKey,
 }
 
-fn folder(deployment: &DeploymentName) -> String {
-    format!("keys/{deployment}/")
-}
-
-fn of_key(deployment: &DeploymentName, key: DataKeyId) -> String {
-    format!("{}{key}-", folder(deployment))
-}
-
-fn name(deployment: &DeploymentName, wrapped: &WrappedKey) -> String {
-    format!("{}{:016x}", of_key(deployment, wrapped.key), wrapped.revision)
-}
-
 /// Makes the wrapped key durable in the store. Repeating it is harmless.
 pub async fn store_wrapped(
     objects: &dyn Objects,
     deployment: &DeploymentName,
     wrapped: &WrappedKey,
 ) -> Result<(), StoreError> {
-    let own = name(deployment, wrapped);
+    let own = data_keys::key(deployment, wrapped);
     let record = Record {
         deployment: deployment.clone(),
         wrapped: wrapped.clone(),
     };
     let sealed = json_record::seal(KIND, &record)?;
-    let present = objects.list(&of_key(deployment, wrapped.key)).await?;
+    let present = objects.list(&data_keys::revisions(deployment, wrapped.key)).await?;
     if !present.iter().any(|object| object.key == own) && objects.put_new(&own, sealed.clone()).await? == Put::Created {
         tracing::debug!(%deployment, "wrote the wrapped data key to the store");
     } else if json_record::open::<Record>(KIND, &own, &objects.get(&own).await?).ok() != Some(record) {
@@ -76,8 +65,8 @@ pub async fn remove_earlier(
     deployment: &DeploymentName,
     wrapped: &WrappedKey,
 ) -> Result<(), StoreError> {
-    let own = name(deployment, wrapped);
-    let present = objects.list(&of_key(deployment, wrapped.key)).await?;
+    let own = data_keys::key(deployment, wrapped);
+    let present = objects.list(&data_keys::revisions(deployment, wrapped.key)).await?;
     for lower in present.iter().filter(|object| object.key < own) {
         objects.delete(&lower.key).await?;
     }
@@ -90,9 +79,11 @@ pub async fn remove_earlier(
 pub async fn read(objects: &dyn Objects, deployment: &DeploymentName) -> Result<Vec<WrappedKey>, StoreError> {
     let mut found: BTreeMap<DataKeyId, WrappedKey> = BTreeMap::new();
     let mut fault = None;
-    for object in objects.list(&folder(deployment)).await? {
+    for object in objects.list(&data_keys::directory(deployment)).await? {
         match json_record::open::<Record>(KIND, &object.key, &objects.get(&object.key).await?) {
-            Ok(record) if record.deployment == *deployment && name(deployment, &record.wrapped) == object.key => {
+            Ok(record)
+                if record.deployment == *deployment && data_keys::key(deployment, &record.wrapped) == object.key =>
+            {
                 found.insert(record.wrapped.key, record.wrapped);
             }
             Ok(_) => fault = Some(StoreError::damaged(&object.key, "it has another data key")),
@@ -107,7 +98,7 @@ pub async fn read(objects: &dyn Objects, deployment: &DeploymentName) -> Result<
 
 /// Removes a data key permanently: what is sealed with it can never be read again.
 pub async fn remove(objects: &dyn Objects, deployment: &DeploymentName, key: DataKeyId) -> Result<(), StoreError> {
-    for object in objects.list(&of_key(deployment, key)).await? {
+    for object in objects.list(&data_keys::revisions(deployment, key)).await? {
         objects.delete(&object.key).await?;
     }
     Ok(())
@@ -139,7 +130,7 @@ mod tests {
             assert_eq!(read(&objects, &shop).await.unwrap(), [wrapped(revision)]);
         }
         assert_eq!(objects.contents().len(), 1);
-        let name = name(&shop, &wrapped(2));
+        let name = data_keys::key(&shop, &wrapped(2));
         assert_eq!(name, "keys/shop/0707070707070707-0000000000000002");
         objects.put(&name, "damaged".into()).await.unwrap();
         assert!(read(&objects, &shop).await.is_err());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::backend::memory::{Fault, MemoryObjects};
-use crate::backend::split::SplitObjects;
+use crate::split::SplitObjects;
 
 const CLUSTER: &str = "a";
 const OBJECTS: [&str; 4] = ["keys/k", "rs/d/s/blocks/b", "rs/d/s/oplog/1/o", "rs/d/s/sync/1/s"];

@@ -11,18 +11,10 @@ use headwater_protocol::slices::{SyncSliceHeader, documents};
 
 use super::{Begun, END, Part, State, SyncStore};
 use crate::json_record;
+use crate::layout::sync as keys;
 use crate::objects::StoreError;
 
 const READS_AT_ONCE: usize = 16;
-
-/// Collection, part and number from the rest of a key after `slice/`.
-fn parse(name: &str) -> Option<(CollectionUuid, u32, u32)> {
-    let mut parts = name.split('/');
-    let collection = CollectionUuid::from_hex(parts.next()?)?;
-    let part = u32::from_str_radix(parts.next()?, 16).ok()?;
-    let number = u32::from_str_radix(parts.next()?, 16).ok()?;
-    parts.next().is_none().then_some((collection, part, number))
-}
 
 /// The error for a lost part of the initial sync, which makes all of it useless.
 fn lost(key: &str, detail: impl std::fmt::Display) -> StoreError {
@@ -47,7 +39,7 @@ impl SyncStore {
         let mut sizes: BTreeMap<(CollectionUuid, u32), Vec<u64>> = BTreeMap::new();
         let listed = self.objects.list(&self.folder).await?;
         // Check this before reading anything: the objects of a removed sync may disappear before they are read.
-        if listed.iter().any(|object| object.key == self.key("removed")) {
+        if listed.iter().any(|object| object.key == self.key(keys::REMOVED)) {
             tracing::trace!(target: "mark", "sync: opened while it was removed");
             return Ok(State {
                 removed: true,
@@ -56,8 +48,8 @@ impl SyncStore {
         }
         for object in listed {
             match object.key.strip_prefix(&self.folder).unwrap_or_default() {
-                "begin" => state.begun = Some(self.load_begin(&object.key).await?),
-                "end" => {
+                keys::BEGIN => state.begun = Some(self.load_begin(&object.key).await?),
+                keys::END => {
                     state.ended = Some(json_record::open(
                         END,
                         &object.key,
@@ -65,7 +57,7 @@ impl SyncStore {
                     )?)
                 }
                 name => {
-                    let Some(place) = name.strip_prefix("slice/").and_then(parse) else {
+                    let Some(place) = keys::parse_slice(name) else {
                         continue;
                     };
                     let part = sizes.entry((place.0, place.1)).or_default();

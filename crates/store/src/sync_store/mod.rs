@@ -33,6 +33,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::fence::Fence;
 use crate::json_record;
+use crate::layout::sync as keys;
 use crate::objects::{Objects, Put, StoreError};
 pub use crate::slice_error::SliceError;
 
@@ -151,7 +152,7 @@ impl SyncStore {
             objects,
             replica_set: replica_set.clone(),
             incarnation,
-            folder: format!("{prefix}sync/{:016x}/", incarnation.0),
+            folder: keys::directory(prefix, incarnation),
             state: Mutex::default(),
             fence: None,
         }
@@ -180,7 +181,7 @@ impl SyncStore {
     }
 
     fn slice_key(&self, collection: CollectionUuid, part: u32, number: u32) -> String {
-        format!("{}slice/{collection}/{part:08x}/{number:08x}", self.folder)
+        keys::slice(&self.folder, collection, part, number)
     }
 
     /// Begins the sync with a frame of kind `SyncBegin`. Calling it again with the same frame changes nothing.
@@ -189,7 +190,7 @@ impl SyncStore {
         let begun = self
             .read_begin(&frame)
             .map_err(|detail| SliceError::Invalid { detail })?;
-        let key = self.key("begin");
+        let key = self.key(keys::BEGIN);
         if self.objects.put_new(&key, frame.bytes().clone()).await? == Put::Exists {
             let found = self.load_begin(&key).await?;
             if found.checksum != begun.checksum {
@@ -265,7 +266,7 @@ impl SyncStore {
                 return Err(SliceError::Stale { detail });
             }
         }
-        let key = self.key("end");
+        let key = self.key(keys::END);
         let ended = match self.objects.put_new(&key, json_record::seal(END, &end)?).await? {
             Put::Created => end,
             Put::Exists => json_record::open(END, &key, &self.objects.get(&key).await?)?,
@@ -319,7 +320,7 @@ impl SyncStore {
         if let Some(fence) = &self.fence {
             fence.check().await?;
         }
-        let marker = self.key("removed");
+        let marker = self.key(keys::REMOVED);
         // Unlike a replacement, this needs neither free space nor the right to delete if the marker is there.
         let record = json_record::seal(REMOVED, &self.incarnation)?;
         self.objects.put_new(&marker, record).await?;

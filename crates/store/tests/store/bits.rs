@@ -10,11 +10,12 @@ use headwater_model::{BlockId, Epoch};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
 use headwater_store::fence::Fence;
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::{MergeSettings, OplogSlice, Walked};
 use headwater_store::pack::PackSettings;
 use headwater_store::pack::groom::{self, Thresholds};
-use headwater_store::repository::{self, Repository};
+use headwater_store::repository::Repository;
 
 /// What a repository returns to readers.
 #[derive(Debug, Default, PartialEq)]
@@ -392,7 +393,7 @@ async fn a_new_owner_does_not_trust_a_repaired_pack_that_a_former_one_may_still_
     assert!(former.blocks().repair(&plan).await.unwrap().is_empty());
     let (store, host) = (Arc::new(objects.clone()), Host::real().unwrap());
     let condemned = BTreeSet::from([pack.clone()]);
-    let fence = Fence::claim(store.clone(), &repository::prefix(&replica_set()), Epoch(3))
+    let fence = Fence::claim(store.clone(), &layout::prefix(&replica_set()), Epoch(3))
         .await
         .unwrap();
     let next = Repository::open_fenced(store, &host, &replica_set(), fence, &condemned, PackSettings::default())

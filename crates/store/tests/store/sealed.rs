@@ -14,9 +14,10 @@ use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
 use headwater_store::conformance;
+use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::pack::{PackSettings, PackStore};
-use headwater_store::repository::{self, Repository};
+use headwater_store::repository::Repository;
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
 use proptest::prelude::*;
 
@@ -279,5 +280,5 @@ proptest! {
 #[test]
 fn a_repository_has_its_deployment_and_set_in_the_names_of_its_objects() {
     // The seal binds an object to its name, which also contains its kind and incarnation.
-    assert_eq!(repository::prefix(&replica_set()), "rs/shop/rs0/");
+    assert_eq!(layout::prefix(&replica_set()), "rs/shop/rs0/");
 }

@@ -16,7 +16,8 @@ use headwater_cluster::{ReplicaSet, State, retention};
 use headwater_model::{Feature, Incarnation, Phase, ReplicaSetId, Ts};
 use headwater_node::history;
 use headwater_node::work::WorkError;
-use headwater_store::images::{ImageListing, epoch_of, position_of};
+use headwater_store::images::ImageListing;
+use headwater_store::layout::images::{epoch_of, position_of};
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::saved_listing::Extent;
 

@@ -18,8 +18,8 @@ use super::environment::{settings, variable};
 use super::{BucketObjects, S3Bucket, credentials};
 use crate::backend::open::Access;
 use crate::backend::probe;
+use crate::layout;
 use crate::objects::{Objects, StoreError};
-use crate::ownership;
 
 /// The environment variables that other programs take a proxy from.
 const PROXIES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
@@ -121,7 +121,7 @@ async fn opened<C: ObjectStore>(
     let probed = match access {
         Access::Write => probe::conditions(&objects, host).await,
         // One request shows whether the address and the key are right.
-        Access::Read => match objects.get(ownership::KEY).await {
+        Access::Read => match objects.get(layout::CLAIM).await {
             Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
             Err(error) => return Err(error),
         },

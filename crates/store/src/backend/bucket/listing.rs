@@ -1,114 +1,64 @@
-//! Listings of a bucket that avoid the delete markers of oplog slices, packs and images; see [`Part`].
+//! The listings of a bucket. The layout of the store chooses among them.
 
-use futures::{StreamExt, TryStreamExt, stream};
-use headwater_model::limits;
+use async_trait::async_trait;
+use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore};
 
 use super::BucketObjects;
 use super::failure::failure;
+use crate::layout::listing::{self, Level, Lister};
 use crate::objects::{ObjectMeta, Part, StoreError};
-use crate::oplog_store::{after_all_slices, before_live_slices};
-use crate::saved_listing;
 
-/// The objects that a listing has found, and the directories that are still to be listed.
-type Level = (Vec<ObjectMeta>, Vec<String>);
-
-impl BucketObjects {
-    pub(super) async fn list_prefix(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
-        if let Some(past) = &self.past {
-            let below = past
-                .range(prefix.to_owned()..)
-                .take_while(|(key, _)| key.starts_with(prefix));
-            return Ok(below
-                .filter(|(key, _)| part.admits(key))
-                .map(|(key, &(_, size))| ObjectMeta { key: key.clone(), size })
-                .collect());
-        }
-        // The crate lists whole directories; other objects in this one are ignored.
+#[async_trait]
+impl Lister for BucketObjects {
+    async fn all_levels(&self, prefix: &str, start: Option<&str>) -> Result<Vec<ObjectMeta>, StoreError> {
+        // The crate lists whole directories, so the answer may have further objects.
         let directory = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
-        let start = match part {
-            Part::After(start) => name_before(start).filter(|name| name.as_str() > directory),
-            Part::All | Part::Outline | Part::Live => None,
-        };
+        let offset = start.and_then(name_before).filter(|name| name.as_str() > directory);
         let directory = self.location(directory)?;
-        let found = match start {
-            Some(start) => self.store.list_with_offset(Some(&directory), &self.location(&start)?),
+        let found = match offset {
+            Some(offset) => self.store.list_with_offset(Some(&directory), &self.location(&offset)?),
             None => self.store.list(Some(&directory)),
         };
-        let listed = found.try_filter_map(|meta| {
-            let object = self.object(&meta);
-            std::future::ready(Ok(object.filter(|o| o.key.starts_with(prefix) && part.admits(&o.key))))
-        });
-        let mut listed: Vec<_> = listed.try_collect().await.map_err(|e| listing_failure(prefix, &e))?;
+
+        let part = start.map_or(Part::All, Part::After);
+        let is_wanted = |object: &ObjectMeta| object.key.starts_with(prefix) && part.admits(&object.key);
+        let wanted = found.try_filter_map(|meta| std::future::ready(Ok(self.object(&meta).filter(is_wanted))));
+        let mut listed: Vec<_> = wanted
+            .try_collect()
+            .await
+            .map_err(|error| listing_failure(prefix, &error))?;
         listed.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(listed)
     }
 
-    /// Descends level by level to the directories of the oplogs, and lists those from the end of their slices.
-    pub(super) async fn list_by_levels(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
-        let (mut all, mut directories) = (Vec::new(), vec![prefix.to_owned()]);
-        while !directories.is_empty() {
-            let levels = stream::iter(std::mem::take(&mut directories)).map(|directory| self.level(directory, part));
-            let mut levels = levels.buffered(limits::LISTINGS_AT_ONCE);
-            while let Some((objects, below)) = levels.try_next().await? {
-                all.extend(objects);
-                directories.extend(below);
-            }
-        }
-        all.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(all)
-    }
+    async fn one_level(&self, directory: &str) -> Result<Level, StoreError> {
+        let found = self.store.list_with_delimiter(Some(&self.location(directory)?)).await;
+        let found = found.map_err(|error| listing_failure(directory, &error))?;
 
-    async fn level(&self, prefix: String, part: Part<'_>) -> Result<Level, StoreError> {
-        let whole = async || Ok((self.list_prefix(&prefix, Part::All).await?, Vec::new()));
-        match prefix.split('/').collect::<Vec<_>>()[..] {
-            ["rs", _, _, ""] if part == Part::Outline => self.without_saved(&prefix).await,
-            [""] | ["rs", ""] | ["rs", _, ""] | ["rs", _, _, ""] | ["rs", _, _, "oplog", ""] => {
-                self.one_level(&prefix).await
-            }
-            ["rs", _, _, "oplog", _, ""] => {
-                let others = self
-                    .list_prefix(&prefix, Part::After(&after_all_slices(&prefix)))
-                    .await?;
-                if others.is_empty() {
-                    whole().await
-                } else if part == Part::Live {
-                    let start = before_live_slices(&prefix, others.iter().map(|object| object.key.as_str()));
-                    Ok((self.list_prefix(&prefix, Part::After(&start)).await?, Vec::new()))
-                } else {
-                    Ok((others, Vec::new()))
-                }
-            }
-            _ => whole().await,
-        }
-    }
-
-    /// The level of a replica set, with each saved listing in place of its directory.
-    async fn without_saved(&self, prefix: &str) -> Result<Level, StoreError> {
-        let (mut objects, mut below) = self.one_level(prefix).await?;
-        let [listings, images] = [saved_listing::DIRECTORY, "images/"].map(|name| format!("{prefix}{name}"));
-        if below.contains(&listings) {
-            let (strays, incarnations) = self.one_level(&images).await?;
-            objects.extend(strays);
-            objects.extend(self.list_prefix(&listings, Part::All).await?);
-            below.extend(incarnations);
-            below.retain(|directory| {
-                let saved = saved_listing::key(prefix, directory);
-                ![&listings, &images].contains(&directory) && objects.iter().all(|object| object.key != saved)
-            });
-        }
-        Ok((objects, below))
-    }
-
-    async fn one_level(&self, prefix: &str) -> Result<Level, StoreError> {
-        let found = self.store.list_with_delimiter(Some(&self.location(prefix)?)).await;
-        let found = found.map_err(|e| listing_failure(prefix, &e))?;
         let below = found.common_prefixes.iter().filter_map(|path| self.key_of(path));
-        Ok((
-            found.objects.iter().filter_map(|meta| self.object(meta)).collect(),
-            below.map(|key| format!("{key}/")).collect(),
-        ))
+        Ok(Level {
+            objects: found.objects.iter().filter_map(|meta| self.object(meta)).collect(),
+            below: below.map(|key| format!("{key}/")).collect(),
+        })
+    }
+}
+
+impl BucketObjects {
+    pub(super) async fn list_prefix(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        let Some(past) = &self.past else {
+            return listing::list(self, prefix, part).await;
+        };
+
+        // A bucket that is read as of an earlier time was listed when it was opened.
+        let below = past
+            .range(prefix.to_owned()..)
+            .take_while(|(key, _)| key.starts_with(prefix));
+        let wanted = below.filter(|(key, _)| part.admits(key));
+        Ok(wanted
+            .map(|(key, &(_, size))| ObjectMeta { key: key.clone(), size })
+            .collect())
     }
 
     fn location(&self, name: &str) -> Result<Path, StoreError> {

@@ -202,10 +202,7 @@ impl Objects for BucketObjects {
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
-        match part {
-            Part::Outline | Part::Live if self.past.is_none() => self.list_by_levels(prefix, part).await,
-            _ => self.list_prefix(prefix, part).await,
-        }
+        self.list_prefix(prefix, part).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {

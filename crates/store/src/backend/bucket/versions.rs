@@ -10,12 +10,12 @@ use object_store::signer::{Method, SignedUrlOptions, Url};
 use serde::Deserialize;
 
 use super::s3::{S3Bucket, needing};
+use crate::layout::listing::{queue_from, rank_in_queue};
 use crate::objects::{StoreError, check_key};
-use crate::oplog_store::{second_of_slice, slices_from};
 
 /// The most versions that S3 returns for one request.
 const PAGE: u32 = 1000;
-/// Enough for all versions of one slice: the slice, its delete marker, and some of an intruder.
+/// Enough for all versions of one object: the object, its delete marker, and some of an intruder.
 const PROBE: u32 = 16;
 
 /// One version of an object, or a delete marker.
@@ -104,14 +104,14 @@ fn current(history: &[Version], at: Timestamp) -> Option<&Version> {
     history.iter().find(|version| version.last_modified <= at)
 }
 
-/// The directory and the second of an oplog slice that had been deleted by `at`.
-fn deleted_slice(history: &[Version], at: Timestamp) -> Option<(&str, u32)> {
-    second_of_slice(&current(history, at).filter(|version| version.size.is_none())?.key)
+/// The directory and the rank of an object of a queue that had been deleted by `at`.
+fn deleted_from_queue(history: &[Version], at: Timestamp) -> Option<(&str, u32)> {
+    rank_in_queue(&current(history, at).filter(|version| version.size.is_none())?.key)
 }
 
 /// Lists versions page by page.
 ///
-/// Merged oplog slices leave millions of versions a month. Slices are deleted oldest first, so a binary search finds the
+/// A queue of the layout leaves millions of versions a month. Its objects are deleted oldest first, so a binary search finds the
 /// last one that had been deleted by `at`, and the listing continues there.
 pub struct VersionListing {
     pub(super) bucket: S3Bucket,
@@ -135,12 +135,12 @@ impl VersionListing {
             ));
         }
         let mut pending = next.as_ref().and_then(|_| histories.pop_last());
-        if let Some((directory, second)) = pending
+        if let Some((directory, rank)) = pending
             .as_ref()
-            .and_then(|(_, history)| deleted_slice(history, self.at))
+            .and_then(|(_, history)| deleted_from_queue(history, self.at))
         {
-            let last = self.last_deleted(directory, second).await?;
-            if last > second {
+            let last = self.last_deleted(directory, rank).await?;
+            if last > rank {
                 (next, pending) = (Some(self.marker(directory, last)), None);
             }
         }
@@ -156,18 +156,18 @@ impl VersionListing {
             match found
                 .values()
                 .next()
-                .and_then(|history| deleted_slice(history, self.at))
+                .and_then(|history| deleted_from_queue(history, self.at))
             {
-                Some((within, second)) if within == directory && second >= middle => deleted = middle,
+                Some((within, rank)) if within == directory && rank >= middle => deleted = middle,
                 _ => beyond = middle,
             }
         }
         Ok(deleted)
     }
 
-    fn marker(&self, directory: &str, second: u32) -> Marker {
+    fn marker(&self, directory: &str, rank: u32) -> Marker {
         Marker {
-            key: format!("{}{}", self.bucket.prefix, slices_from(directory, second)),
+            key: format!("{}{}", self.bucket.prefix, queue_from(directory, rank)),
             version: String::new(),
         }
     }
@@ -207,7 +207,7 @@ impl S3Bucket {
         status.map(drop).ok_or_else(|| StoreError::refused(&self.shown, detail))
     }
 
-    /// The versions of the keys that begin with `prefix`. Oplog slices that had been deleted by `at` may be left out.
+    /// The versions of the keys that begin with `prefix`. Objects of queues that had been deleted by `at` may be left out.
     pub fn versions(&self, prefix: &str, at: Timestamp) -> VersionListing {
         VersionListing {
             bucket: self.clone(),

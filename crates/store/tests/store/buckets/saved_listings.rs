@@ -6,9 +6,10 @@ use bytes::Bytes;
 use headwater_host::Host;
 use headwater_model::{BlockId, Epoch, Ts};
 use headwater_store::blocks::Blocks;
+use headwater_store::layout::prefix;
 use headwater_store::objects::{Objects, Part};
 use headwater_store::pack::groom::{self, Thresholds};
-use headwater_store::repository::{Repository, prefix};
+use headwater_store::repository::Repository;
 use headwater_store::saved_listing::Extent;
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
 

@@ -15,9 +15,11 @@ use headwater_model::{Incarnation, Optime, Ts};
 
 use crate::objects::ObjectMeta;
 
-/// The folder of an incarnation, with a `/` at its end.
-pub fn folder(prefix: &str, incarnation: Incarnation) -> String {
-    format!("{prefix}oplog/{:016x}/", incarnation.0)
+pub(crate) const NAME: &str = "oplog";
+
+/// The directory of an incarnation.
+pub fn directory(prefix: &str, incarnation: Incarnation) -> String {
+    format!("{prefix}{NAME}/{:016x}/", incarnation.0)
 }
 
 /// A position as part of a key.
@@ -35,15 +37,15 @@ fn parse_position(text: &str) -> Option<Optime> {
 }
 
 /// The slice after `previous`.
-pub fn slice(folder: &str, previous: Optime) -> String {
-    format!("{folder}{}", position(previous))
+pub fn slice(directory: &str, previous: Optime) -> String {
+    format!("{directory}{}", position(previous))
 }
 
 /// The directory of a slice, and the second of its predecessor. `None` for the key of any other object.
 pub fn second_of_slice(key: &str) -> Option<(&str, u32)> {
     let (directory, name) = key.split_at(key.rfind('/')? + 1);
     let second = (parse_position(name)?.ts.0 >> 32) as u32;
-    (directory.rsplit('/').nth(2) == Some("oplog")).then_some((directory, second))
+    (directory.rsplit('/').nth(2) == Some(NAME)).then_some((directory, second))
 }
 
 /// A name that sorts before the slices from this second on, and after all earlier ones.
@@ -92,18 +94,38 @@ pub fn without_merged_slices(listed: Vec<ObjectMeta>) -> Vec<ObjectMeta> {
     listed.iter().filter(is_live).cloned().collect()
 }
 
+/// Whether a key is that of a manifest.
+pub fn is_manifest(key: &str) -> bool {
+    key.rsplit('/').nth(1) == Some("manifest")
+}
+
+/// Whether a key is that of a segment.
+pub fn is_segment(key: &str) -> bool {
+    key.rsplit('/').nth(1) == Some("segment")
+}
+
+/// The directory of the manifests.
+pub fn manifests(directory: &str) -> String {
+    format!("{directory}manifest/")
+}
+
 /// The manifest of this number.
-pub fn manifest(folder: &str, number: u64) -> String {
-    format!("{folder}manifest/{number:016x}")
+pub fn manifest(directory: &str, number: u64) -> String {
+    format!("{}{number:016x}", manifests(directory))
 }
 
 /// The segment from `previous` to `last`, made for the manifest of this number.
-pub fn segment(folder: &str, number: u64, previous: Optime, last: Optime) -> String {
+pub fn segment(directory: &str, number: u64, previous: Optime, last: Optime) -> String {
     format!(
-        "{folder}segment/{number:016x}-{}-{}",
+        "{directory}segment/{number:016x}-{}-{}",
         position(previous),
         position(last)
     )
+}
+
+/// The key that a [`segment`] has if it ends with a key index.
+pub fn with_key_index(segment: &str) -> String {
+    format!("{segment}.2")
 }
 
 /// The kind of a listed key.
@@ -118,8 +140,8 @@ pub enum Kind {
 }
 
 /// Reads a key; `None` if it is not that of an oplog store.
-pub fn parse(folder: &str, key: &str) -> Option<Kind> {
-    let name = key.strip_prefix(folder)?;
+pub fn parse(directory: &str, key: &str) -> Option<Kind> {
+    let name = key.strip_prefix(directory)?;
     if let Some(number) = name.strip_prefix("manifest/") {
         return u64::from_str_radix(number, 16).ok().map(Kind::Manifest);
     }

@@ -1,5 +1,5 @@
 //! Several backing stores that appear as one: the oplog slices and sync slices of every replica set can have stores of
-//! their own. The key alone decides: `rs/<deployment>/<set>/oplog/…` and `…/sync/…`.
+//! their own. The key alone decides.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::layout::{StoreSelector, is_in_one_store};
 use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 
 /// A backing store that consists of up to three others.
@@ -19,34 +20,9 @@ pub struct SplitObjects {
     pub sync: Option<Arc<dyn Objects>>,
 }
 
-/// The store that a key belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum StoreSelector {
-    Blocks,
-    Oplog,
-    Sync,
-}
-
-pub(crate) fn place(key: &str) -> StoreSelector {
-    let mut parts = key.split('/');
-    if parts.next() != Some("rs") {
-        return StoreSelector::Blocks;
-    }
-    match parts.nth(2) {
-        Some("oplog") => StoreSelector::Oplog,
-        Some("sync") => StoreSelector::Sync,
-        _ => StoreSelector::Blocks,
-    }
-}
-
-/// Whether all keys with this prefix belong to one store: they do once the fourth part of the key is complete.
-fn is_decided(prefix: &str) -> bool {
-    !prefix.is_empty() && (!"rs/".starts_with(prefix) && !prefix.starts_with("rs/") || prefix.split('/').count() > 4)
-}
-
 impl SplitObjects {
     fn of(&self, key: &str) -> &dyn Objects {
-        let apart = match place(key) {
+        let apart = match StoreSelector::of(key) {
             StoreSelector::Blocks => None,
             StoreSelector::Oplog => self.oplog.as_deref(),
             StoreSelector::Sync => self.sync.as_deref(),
@@ -82,7 +58,7 @@ impl Objects for SplitObjects {
     }
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
-        if is_decided(prefix) {
+        if is_in_one_store(prefix) {
             return self.of(prefix).list_part(prefix, part).await;
         }
         let mut listed = Vec::new();
@@ -94,8 +70,8 @@ impl Objects for SplitObjects {
             let Some(store) = store else { continue };
             // A store may still have objects that belong to another one, from before the settings were changed.
             let belongs = |key: &str| match own {
-                Some(own) => place(key) == own,
-                None => match place(key) {
+                Some(own) => StoreSelector::of(key) == own,
+                None => match StoreSelector::of(key) {
                     StoreSelector::Blocks => true,
                     StoreSelector::Oplog => self.oplog.is_none(),
                     StoreSelector::Sync => self.sync.is_none(),
@@ -122,30 +98,5 @@ impl Objects for SplitObjects {
 
     fn bills_requests(&self, key: &str) -> bool {
         self.of(key).bills_requests(key)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_key_has_its_place_and_a_prefix_may_have_several() {
-        for (key, due) in [
-            ("rs/d/s/oplog/1/x", StoreSelector::Oplog),
-            ("rs/d/s/sync/1/x", StoreSelector::Sync),
-            ("rs/d/s/blocks/x", StoreSelector::Blocks),
-            ("rs/oplog/sync/blocks/x", StoreSelector::Blocks),
-            ("x/d/s/oplog/1", StoreSelector::Blocks),
-            ("oplog", StoreSelector::Blocks),
-        ] {
-            assert_eq!(place(key), due, "{key}");
-        }
-        for prefix in ["rs/d/s/oplog/", "rs/d/s/blocks/0", "probe/", "x"] {
-            assert!(is_decided(prefix), "{prefix}");
-        }
-        for prefix in ["", "r", "rs", "rs/", "rs/d/s/", "rs/d/s/op"] {
-            assert!(!is_decided(prefix), "{prefix}");
-        }
     }
 }
