@@ -12,7 +12,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use headwater_store::backend::memory::MemoryObjects;
-use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use headwater_store::block_id::BlockNaming;
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError, size_by_listing};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -501,10 +502,6 @@ impl Objects for FaultyStore {
             .await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         let effect = async {
             let mut listed = self.store.objects.list_part(prefix, part).await?;
@@ -532,6 +529,20 @@ impl Objects for FaultyStore {
         }
         troubles.not_durable.remove(key);
         Ok(())
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        size_by_listing(self, key).await
+    }
+
+    fn note_size(&self, _object: &ObjectMeta) {}
+
+    fn naming(&self) -> BlockNaming {
+        BlockNaming::default()
     }
 }
 

@@ -129,10 +129,6 @@ impl Objects for TimedObjects {
         self.timed("get", self.inner.get_range(key, range)).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         self.timed("list", self.inner.list_part(prefix, part)).await
     }
@@ -155,5 +151,9 @@ impl Objects for TimedObjects {
 
     fn naming(&self) -> BlockNaming {
         self.inner.naming()
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.inner.note_size(object);
     }
 }

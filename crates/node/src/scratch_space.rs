@@ -12,6 +12,7 @@ use headwater_host::Host;
 use headwater_host::real::disk_space;
 use headwater_model::{DeploymentName, limits, readable};
 use headwater_store::backend::directory::DirectoryObjects;
+use headwater_store::block_id::BlockNaming;
 use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use parking_lot::Mutex;
 
@@ -104,10 +105,6 @@ impl Objects for Counted {
         self.inner.get_range(key, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         self.inner.list_part(prefix, part).await
     }
@@ -118,6 +115,22 @@ impl Objects for Counted {
 
     async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
         self.inner.make_durable(key).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.inner.size(key).await
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.inner.note_size(object);
+    }
+
+    fn bills_requests(&self, key: &str) -> bool {
+        self.inner.bills_requests(key)
+    }
+
+    fn naming(&self) -> BlockNaming {
+        self.inner.naming()
     }
 }
 

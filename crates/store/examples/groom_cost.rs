@@ -13,8 +13,9 @@ use bytes::Bytes;
 use headwater_host::Host;
 use headwater_model::{BlockId, Epoch, limits};
 use headwater_store::backend::directory::DirectoryObjects;
+use headwater_store::block_id::BlockNaming;
 use headwater_store::blocks::Blocks;
-use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use headwater_store::pack::groom::{self, Thresholds};
 use headwater_store::pack::{PackSettings, PackStore};
 
@@ -48,12 +49,36 @@ impl Objects for Counted {
         self.inner.get_range(key, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.inner.list(prefix).await
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.inner.list_part(prefix, part).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.inner.delete(key).await
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.inner.size(key).await
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.inner.note_size(object);
+    }
+
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.inner.make_durable(key).await
+    }
+
+    fn bills_requests(&self, key: &str) -> bool {
+        self.inner.bills_requests(key)
+    }
+
+    fn naming(&self) -> BlockNaming {
+        self.inner.naming()
     }
 }
 

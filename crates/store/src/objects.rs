@@ -192,6 +192,12 @@ impl Part<'_> {
     pub fn admits(self, key: &str) -> bool {
         !matches!(self, Part::After(start) if key <= start)
     }
+
+    /// This part of a complete listing, for a store that gains nothing by skipping keys.
+    pub fn of(self, mut listed: Vec<ObjectMeta>) -> Vec<ObjectMeta> {
+        listed.retain(|object| self.admits(&object.key));
+        listed
+    }
 }
 
 /// A backing store. Keys are `/`-separated, each part of `[A-Za-z0-9._-]`, none beginning with a dot; no key is also a
@@ -201,15 +207,15 @@ impl Part<'_> {
 /// concurrent `put_new` of one key exactly one returns `Created`; `list` is complete and sorted by key. A method that
 /// returns an error may still have taken effect, but never partly; calling it again is always allowed. `conformance`
 /// tests every backend for this.
+///
+/// No method has a default, so that a wrapper which forgets to pass one on does not compile.
 #[async_trait]
 pub trait Objects: Send + Sync + 'static {
     /// Writes an object that must not exist yet.
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError>;
     /// Like [`Objects::put_new`] for a large object that is not about to be read. A directory writes it past the page cache, and
-    /// without a copy if it begins at a multiple of [`crate::aligned::ALIGNMENT`]. A wrapper passes the call on.
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.put_new(key, bytes).await
-    }
+    /// without a copy if it begins at a multiple of [`crate::aligned::ALIGNMENT`].
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError>;
     /// Writes an object, replacing an existing one: readers see either the old or the new bytes, whole.
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError>;
     /// Reads a whole object.
@@ -217,43 +223,40 @@ pub trait Objects: Send + Sync + 'static {
     /// Reads part of an object. A range that does not lie within it is [`StoreError::Damaged`]: callers know the length
     /// from a listing or an index, so a shorter object was truncated.
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError>;
-    /// All objects whose key begins with `prefix`, sorted by key.
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError>;
-    /// A part of that listing. A wrapper passes the call on.
-    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
-        let mut listed = self.list(prefix).await?;
-        listed.retain(|object| part.admits(&object.key));
-        Ok(listed)
-    }
+    /// A part of the objects whose key begins with `prefix`, sorted by key.
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError>;
     /// Removes an object; it is no error if there is none.
     async fn delete(&self, key: &str) -> Result<(), StoreError>;
     /// The length of one object in bytes.
-    async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        check_key(key)?;
-        let listed = self.list(key).await?;
-        let found = listed.into_iter().find(|object| object.key == key);
-        found
-            .map(|object| object.size)
-            .ok_or_else(|| StoreError::NotFound(key.to_owned()))
-    }
+    async fn size(&self, key: &str) -> Result<u64, StoreError>;
     /// Tells the store a length that was listed earlier, which may save it a request when a part of that object is read.
-    fn note_size(&self, _object: &ObjectMeta) {}
+    fn note_size(&self, object: &ObjectMeta);
     /// Makes an object durable that this process has only read. In a directory an object can be read before its writer's
     /// fsync has ended, and after it has failed; elsewhere what can be read is durable. An object that is deleted meanwhile
-    /// may come back. A wrapper passes the call on.
-    async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
-        Ok(())
-    }
+    /// may come back.
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError>;
     /// Whether the store bills every request for this key, a listing like a write, as buckets do. Callers then put more
-    /// into one object, and do not list where another request answers the question. A wrapper passes on the answer of
-    /// the store inside it.
-    fn bills_requests(&self, _key: &str) -> bool {
-        false
+    /// into one object, and do not list where another request answers the question.
+    fn bills_requests(&self, key: &str) -> bool;
+    /// How blocks in this store get their ids.
+    fn naming(&self) -> BlockNaming;
+}
+
+impl dyn Objects {
+    /// All objects whose key begins with `prefix`, sorted by key.
+    pub async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.list_part(prefix, Part::All).await
     }
-    /// How blocks in this store get their ids. A wrapper passes on the answer of the store inside it.
-    fn naming(&self) -> BlockNaming {
-        BlockNaming::default()
-    }
+}
+
+/// [`Objects::size`] for a store that has no cheaper request than a listing.
+pub async fn size_by_listing(objects: &dyn Objects, key: &str) -> Result<u64, StoreError> {
+    check_key(key)?;
+    let listed = objects.list(key).await?;
+    let found = listed.into_iter().find(|object| object.key == key);
+    found
+        .map(|object| object.size)
+        .ok_or_else(|| StoreError::NotFound(key.to_owned()))
 }
 
 /// Lists a directory of numbered objects whose oldest are deleted, without passing the markers of most of those.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::block_id::BlockNaming;
 use crate::layout::{StoreSelector, is_in_one_store};
 use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 
@@ -53,10 +54,6 @@ impl Objects for SplitObjects {
         self.of(key).get_range(key, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         if is_in_one_store(prefix) {
             return self.of(prefix).list_part(prefix, part).await;
@@ -98,5 +95,13 @@ impl Objects for SplitObjects {
 
     fn bills_requests(&self, key: &str) -> bool {
         self.of(key).bills_requests(key)
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.of(&object.key).note_size(object);
+    }
+
+    fn naming(&self) -> BlockNaming {
+        self.blocks.naming()
     }
 }

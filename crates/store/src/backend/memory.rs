@@ -8,7 +8,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix, check_range};
+use crate::block_id::BlockNaming;
+use crate::objects::{
+    ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, check_range, size_by_listing,
+};
 
 /// The methods of [`Objects`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,13 +160,14 @@ impl Objects for MemoryObjects {
         })
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
         self.call(Method::List, prefix, |objects| {
             let from = objects
                 .range(prefix.to_owned()..)
                 .take_while(|(key, _)| key.starts_with(prefix));
             Ok(from
+                .filter(|(key, _)| part.admits(key))
                 .map(|(key, bytes)| ObjectMeta {
                     key: key.clone(),
                     size: bytes.len() as u64,
@@ -178,5 +182,27 @@ impl Objects for MemoryObjects {
             objects.remove(key);
             Ok(())
         })
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        size_by_listing(self, key).await
+    }
+
+    fn note_size(&self, _object: &ObjectMeta) {}
+
+    async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn bills_requests(&self, _key: &str) -> bool {
+        false
+    }
+
+    fn naming(&self) -> BlockNaming {
+        BlockNaming::default()
     }
 }

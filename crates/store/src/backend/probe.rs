@@ -85,7 +85,8 @@ mod tests {
 
     use super::*;
     use crate::backend::memory::MemoryObjects;
-    use crate::objects::ObjectMeta;
+    use crate::block_id::BlockNaming;
+    use crate::objects::{ObjectMeta, Part};
 
     /// Ignores conditions.
     struct Careless(MemoryObjects);
@@ -104,11 +105,35 @@ mod tests {
         async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
             self.0.get_range(key, range).await
         }
-        async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-            self.0.list(prefix).await
+        async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+            self.0.list_part(prefix, part).await
         }
         async fn delete(&self, key: &str) -> Result<(), StoreError> {
             self.0.delete(key).await
+        }
+
+        async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+            self.put_new(key, bytes).await
+        }
+
+        async fn size(&self, key: &str) -> Result<u64, StoreError> {
+            self.0.size(key).await
+        }
+
+        fn note_size(&self, object: &ObjectMeta) {
+            self.0.note_size(object);
+        }
+
+        async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+            self.0.make_durable(key).await
+        }
+
+        fn bills_requests(&self, key: &str) -> bool {
+            self.0.bills_requests(key)
+        }
+
+        fn naming(&self) -> BlockNaming {
+            self.0.naming()
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::block_id::BlockNaming;
 use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 
 /// Passes reads on, and nothing else.
@@ -34,10 +35,6 @@ impl Objects for ReadOnly {
         self.0.get_range(key, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         self.0.list_part(prefix, part).await
     }
@@ -52,5 +49,22 @@ impl Objects for ReadOnly {
 
     fn bills_requests(&self, key: &str) -> bool {
         self.0.bills_requests(key)
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.0.note_size(object);
+    }
+
+    async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
+        // A directory would write the object again, and a reader acknowledges nothing that must last.
+        Ok(())
+    }
+
+    fn naming(&self) -> BlockNaming {
+        self.0.naming()
     }
 }

@@ -171,10 +171,6 @@ impl Objects for Monitored {
             .await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         self.health
             .watched((prefix, Kind::List, 0), self.objects.list_part(prefix, part))
@@ -204,5 +200,9 @@ impl Objects for Monitored {
 
     fn naming(&self) -> BlockNaming {
         self.objects.naming()
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.objects.note_size(object);
     }
 }

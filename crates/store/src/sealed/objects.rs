@@ -139,10 +139,6 @@ impl Objects for SealedObjects {
         self.part(key, range, sealed).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         let mut listed = self.objects.list_part(prefix, part).await?;
         for object in &mut listed {

@@ -10,7 +10,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_model::Optime;
 use headwater_store::backend::memory::{Fault, MemoryObjects, Method};
-use headwater_store::objects::{ObjectMeta, Objects, Put, StoreError};
+use headwater_store::block_id::BlockNaming;
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 use headwater_store::oplog_store::{KeysOf, MergeSettings, OplogStore, SliceError, Walked};
 
 async fn open(objects: &MemoryObjects) -> Result<Arc<OplogStore>, StoreError> {
@@ -391,11 +392,11 @@ impl Objects for Torn {
         self.objects.get_range(key, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         if self.leaves_out.load(Ordering::SeqCst) != NONE && !prefix.ends_with("manifest/") {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }
-        let mut listed = self.objects.list(prefix).await?;
+        let mut listed = self.objects.list_part(prefix, part).await?;
         let slices: Vec<_> = (0..listed.len()).filter(|n| is_slice(&listed[*n].key)).collect();
         if !slices.is_empty() {
             let from_end = self.leaves_out.swap(NONE, Ordering::SeqCst);
@@ -408,6 +409,30 @@ impl Objects for Torn {
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.objects.delete(key).await
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.objects.put_new_uncached(key, bytes).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.objects.size(key).await
+    }
+
+    fn note_size(&self, object: &ObjectMeta) {
+        self.objects.note_size(object);
+    }
+
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.objects.make_durable(key).await
+    }
+
+    fn bills_requests(&self, key: &str) -> bool {
+        self.objects.bills_requests(key)
+    }
+
+    fn naming(&self) -> BlockNaming {
+        self.objects.naming()
     }
 }
 

@@ -33,6 +33,7 @@ pub use locks::{Extension, LockRule};
 pub use s3::S3Bucket;
 pub use versions::{Histories, Version, VersionListing};
 
+use crate::block_id::BlockNaming;
 use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, check_range};
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
@@ -196,10 +197,6 @@ impl Objects for BucketObjects {
         self.read_range(key, &self.path(key)?, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.list_part(prefix, Part::All).await
-    }
-
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
         self.list_prefix(prefix, part).await
@@ -225,5 +222,19 @@ impl Objects for BucketObjects {
 
     fn bills_requests(&self, _key: &str) -> bool {
         true
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
+
+    fn note_size(&self, _object: &ObjectMeta) {}
+
+    async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn naming(&self) -> BlockNaming {
+        BlockNaming::default()
     }
 }

@@ -19,7 +19,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_host::{Blocking, blocking};
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
+use crate::block_id::BlockNaming;
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix};
 use disk::Disk;
 
 /// The pause before a read is repeated after an I/O error. It is short, because a network file system has already
@@ -117,10 +118,11 @@ impl Objects for DirectoryObjects {
         self.read(key, move |disk, key| disk.get_range(key, &range)).await?
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
         let (disk, prefix) = (self.disk.clone(), prefix.to_owned());
-        blocking::run(self.blocking.as_ref(), move || disk.list(&prefix)).await
+        let listed = blocking::run(self.blocking.as_ref(), move || disk.list(&prefix)).await?;
+        Ok(part.of(listed))
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
@@ -138,6 +140,16 @@ impl Objects for DirectoryObjects {
             Err(StoreError::NotFound(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    fn note_size(&self, _object: &ObjectMeta) {}
+
+    fn bills_requests(&self, _key: &str) -> bool {
+        false
+    }
+
+    fn naming(&self) -> BlockNaming {
+        BlockNaming::default()
     }
 }
 

@@ -40,7 +40,8 @@ use mongodb::{Client, Collection, Database};
 
 pub use connect::{BackingSet, connect};
 
-use crate::objects::{ObjectMeta, Objects, Put, StoreError, check_key, check_prefix};
+use crate::block_id::BlockNaming;
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, size_by_listing};
 
 /// The length of a chunk. A block is read with one or two of them; a pack is written with dozens.
 pub const CHUNK_BYTES: usize = 256 << 10;
@@ -142,14 +143,37 @@ impl Objects for MongodbObjects {
         self.within(key, self.read(key, Some(range))).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
-        self.within(prefix, self.list_prefix(prefix)).await
+        let listed = self.within(prefix, self.list_prefix(prefix)).await?;
+        Ok(part.of(listed))
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         check_key(key)?;
         self.within(key, self.remove(key)).await
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.put_new(key, bytes).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        size_by_listing(self, key).await
+    }
+
+    fn note_size(&self, _object: &ObjectMeta) {}
+
+    async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn bills_requests(&self, _key: &str) -> bool {
+        false
+    }
+
+    fn naming(&self) -> BlockNaming {
+        BlockNaming::default()
     }
 }
 

@@ -12,7 +12,8 @@ use headwater_model::store_uri::MongodbStore;
 use parking_lot::Mutex;
 
 use super::{MongodbObjects, connect};
-use crate::objects::{ObjectMeta, Objects, Put, StoreError};
+use crate::block_id::BlockNaming;
+use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
 
 /// A store that connects again when one of its files changes.
 pub struct RenewedObjects {
@@ -63,11 +64,33 @@ impl Objects for RenewedObjects {
         self.current().await.get_range(key, range).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.current().await.list(prefix).await
+    async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+        self.current().await.list_part(prefix, part).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         self.current().await.delete(key).await
+    }
+
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        self.current().await.put_new_uncached(key, bytes).await
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.current().await.size(key).await
+    }
+
+    fn note_size(&self, _object: &ObjectMeta) {}
+
+    async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
+        self.current().await.make_durable(key).await
+    }
+
+    fn bills_requests(&self, _key: &str) -> bool {
+        false
+    }
+
+    fn naming(&self) -> BlockNaming {
+        BlockNaming::default()
     }
 }
