@@ -105,7 +105,7 @@ const CRATES: [(&str, &[&str]); 33] = [
             "notify", "protocol", "recovery", "restore", "service", "store", "wire",
         ],
     ),
-    ("testkit", &["model", "xtask"]),
+    ("testkit", &["model", "store", "xtask"]),
     (
         "tests",
         &[

@@ -1,7 +1,6 @@
 //! What Headwater stores: the blockstore, oplog store, sync store and image manifests, and the backends that hold them.
 //!
-//! * [`objects`]: the interface of a backing store; [`backend`]: its implementations; [`conformance`]: the tests that
-//!   each must pass.
+//! * [`objects`]: the interface of a backing store; [`backend`]: its implementations.
 //! * [`layout`]: the keys of all objects; [`split`]: several backing stores that appear as one.
 //! * [`blocks`]: the interface of a blockstore that a head uses; [`pack`]: the blockstore on top of objects;
 //!   [`memory_blocks`]: blocks in memory.
@@ -20,7 +19,6 @@ pub mod backend;
 pub mod block_id;
 pub mod blocks;
 pub mod catalog;
-pub mod conformance;
 pub mod fence;
 pub mod health;
 pub mod images;

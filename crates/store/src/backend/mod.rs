@@ -1,4 +1,4 @@
-//! The implementations of a backing store. Each passes [`crate::conformance`].
+//! The implementations of a backing store. Each passes the suite `conformance` of the crate `testkit`.
 
 pub mod bucket;
 pub mod directory;

@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use headwater_host::Host;
 use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::backend::memory::MemoryObjects;
-use headwater_store::conformance;
 use headwater_store::objects::{Objects, Put, StoreError};
+use headwater_testkit::conformance;
 
 #[tokio::test]
 async fn memory_conforms() {

@@ -13,12 +13,12 @@ use headwater_model::Epoch;
 use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::blocks::Blocks;
-use headwater_store::conformance;
 use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
 use headwater_store::pack::{PackSettings, PackStore};
 use headwater_store::repository::Repository;
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
+use headwater_testkit::conformance;
 use proptest::prelude::*;
 
 fn key(n: u8) -> Arc<DataKey> {

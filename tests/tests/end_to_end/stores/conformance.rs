@@ -11,8 +11,8 @@ use futures::{FutureExt, TryStreamExt};
 use headwater_host::real::SystemClock;
 use headwater_host::{Host, WallClock};
 use headwater_store::backend::open::{Access, StoreUris, open};
-use headwater_store::conformance;
 use headwater_store::objects::{Objects, Put, StoreError};
+use headwater_testkit::conformance;
 use headwater_tests::http_front::{HttpFront, Mishap, Request};
 use headwater_tests::{Authority, Azure, Hook, ReplicaSetSpec, S3, TestEnvironment, azure, s3, until};
 

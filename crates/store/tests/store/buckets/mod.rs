@@ -13,12 +13,12 @@ use headwater_model::{Epoch, StoreUri};
 use headwater_store::backend::open::{Access, StoreUris, open};
 use headwater_store::blocks::Blocks;
 use headwater_store::catalog::{self, CatalogName};
-use headwater_store::conformance;
 use headwater_store::markers::{self, Marker};
 use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
 use headwater_store::pack::{PackSettings, PackStore};
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
+use headwater_testkit::conformance;
 use service::Service;
 
 async fn opened(uri: &str, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-
-use crate::objects::{Objects, Part, Put, StoreError};
+use headwater_store::objects::{Objects, Part, Put, StoreError};
 
 /// A broken promise of a store.
 #[derive(Clone, Debug, thiserror::Error)]
