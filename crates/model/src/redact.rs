@@ -1,17 +1,54 @@
 //! Connection strings without their secrets. In doubtful cases too much is hidden, never too little.
+//!
+//! `Parts::of` finds the secrets. The functions here differ only in how much of the rest their readers need.
+
+mod parts;
+mod redactor;
+
+use parts::{Parts, is_secret};
+pub use redactor::Redactor;
+
+const HIDDEN: &str = "***";
 
 /// `mongodb://user:password@host/db?options` as `mongodb://***@host/db`. Options are left out: some carry secrets.
 pub fn uri(text: &str) -> String {
-    let Some((scheme, rest)) = text.split_once("://") else {
-        return "***".to_owned();
+    let parts = Parts::of(text);
+    match parts.scheme {
+        Some(scheme) => format!("{scheme}://{}", without_login(&parts)),
+        None => HIDDEN.to_owned(),
+    }
+}
+
+fn without_login(parts: &Parts<'_>) -> String {
+    match (parts.login, parts.address) {
+        (_, None) => HIDDEN.to_owned(),
+        (Some(_), Some(address)) => format!("{HIDDEN}@{address}"),
+        (None, Some(address)) => address.to_owned(),
+    }
+}
+
+/// An argument of a command that is printed to be run again. A URI, which the program must have accepted, keeps all its options and
+/// has `***` for each login and secret.
+pub fn argument(text: &str) -> String {
+    let parts = Parts::of(text);
+    if parts.scheme.is_none_or(|scheme| scheme == "file") {
+        return text.to_owned();
+    }
+    let Some((before_options, _)) = text.split_once('?') else {
+        return uri(text);
     };
-    let shown = match (rest.rfind('@'), rest.find('?')) {
-        // The @ may belong to an option or the ? to a password, so neither part is shown.
-        (Some(at), Some(question)) if question < at => "***".to_owned(),
-        (Some(at), _) => format!("***@{}", without_options(&rest[at + 1..])),
-        (None, _) => without_options(rest).to_owned(),
-    };
-    format!("{scheme}://{shown}")
+
+    let options = parts.options().map(|(name, value)| {
+        // The address of a proxy has a login of its own.
+        let unescaped = value.replace("%40", "@");
+        let inner = Parts::of(&unescaped);
+        match inner.login {
+            _ if is_secret(name) => format!("{name}={HIDDEN}"),
+            Some(_) => format!("{name}={}", without_login(&inner)),
+            None => format!("{name}={value}"),
+        }
+    });
+    format!("{}?{}", uri(before_options), Vec::from_iter(options).join("&"))
 }
 
 /// Removes the secrets of all connection strings and API keys in a text. JSON stays valid.
@@ -36,8 +73,7 @@ pub fn may_have_secret(encoded: &str) -> bool {
 pub fn has_secret(text: &str) -> bool {
     let mut uris = std::iter::successors(split_at_uri(text), |(_, _, after)| split_at_uri(after));
     let has_password = |found: &str| {
-        let login = found.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
-        login.is_some_and(|(login, _)| login.contains(':')) || found.to_lowercase().contains("password=")
+        Parts::of(found).login.is_some_and(|login| login.contains(':')) || found.to_lowercase().contains("password=")
     };
     uris.any(|(_, found, _)| found.starts_with("mongodb") && has_password(found)) || without_keys(text) != text
 }
@@ -73,14 +109,11 @@ fn without_keys(text: &str) -> String {
 
 /// The hosts of a connection string, which a user types to confirm; empty if they cannot be determined.
 pub fn hosts(text: &str) -> String {
-    let shown = uri(text);
-    let after = shown.split_once("://").map_or("", |(_, rest)| rest);
-    let hosts = after.strip_prefix("***@").unwrap_or(after);
-    let hosts = hosts.split('/').next().unwrap_or_default();
-    if hosts == "***" {
-        String::new()
-    } else {
-        hosts.to_owned()
+    let parts = Parts::of(text);
+    let address = parts.scheme.and(parts.address).unwrap_or_default();
+    match address.split('/').next() {
+        Some(HIDDEN) | None => String::new(),
+        Some(hosts) => hosts.to_owned(),
     }
 }
 
@@ -114,12 +147,9 @@ const OPEN_OPTIONS: [&str; 22] = [
 /// the output of [`uri`], marked so that [`is_withheld`] recognises it.
 pub fn for_storage(text: &str) -> String {
     let shown = uri(text);
-    let (plain, options) = text.split_once('?').unwrap_or((text, ""));
-    let is_open = |option: &str| {
-        let name = option.split('=').next().unwrap_or_default().to_lowercase();
-        OPEN_OPTIONS.contains(&name.as_str())
-    };
-    let open = options.split('&').filter(|option| !option.is_empty()).all(is_open);
+    let plain = text.split('?').next().unwrap_or_default();
+    let is_open = |(name, _): (&str, &str)| OPEN_OPTIONS.contains(&name.to_lowercase().as_str());
+    let open = Parts::of(text).options().all(is_open);
     if open && !text.contains('@') && shown == plain {
         return text.to_owned();
     }
@@ -132,10 +162,6 @@ pub fn for_storage(text: &str) -> String {
 /// Whether [`for_storage`] removed secrets from this connection string, so that it cannot be used to connect.
 pub fn is_withheld(text: &str) -> bool {
     text.split_once("://").map_or(text, |(_, rest)| rest).starts_with("***")
-}
-
-fn without_options(text: &str) -> &str {
-    text.split_once('?').map_or(text, |(kept, _)| kept)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use clap::Args;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::{Settings, keys as settings_keys};
+use headwater_model::redact;
 use headwater_recovery::NOT_READ;
 use headwater_recovery::plan::{DeploymentReport, Report, SetReport};
 use headwater_store::backend::open::Access;
@@ -141,7 +142,7 @@ impl Recover {
             ("--config", text(&self.config)),
             ("--dir", text(&self.dir)),
             ("--listen", self.listen.clone()),
-            ("--store", self.store.as_deref().map(masked)),
+            ("--store", self.store.as_deref().map(redact::argument)),
             ("--master-key-file", text(&self.master_key_file)),
         ];
         let given = flags
@@ -149,35 +150,6 @@ impl Recover {
             .filter_map(|(flag, value)| Some(format!(" {flag} {}", quoted(value.as_ref()?))));
         format!("headwater daemon{}", given.collect::<String>())
     }
-}
-
-/// The URI of a store with all its options, and `***` for each login and secret.
-fn masked(uri: &str) -> String {
-    let Some((scheme, rest)) = uri.split_once("://").filter(|(scheme, _)| *scheme != "file") else {
-        return uri.to_owned();
-    };
-    let without_login = |text: &str| {
-        text.rsplit_once('@')
-            .map_or(text.to_owned(), |(_, host)| format!("***@{host}"))
-    };
-    let (address, options) = rest.split_once('?').unwrap_or((rest, ""));
-    let options = options
-        .split('&')
-        .filter_map(|option| option.split_once('='))
-        .map(|(name, value)| {
-            let lower = name.to_lowercase();
-            if lower.ends_with("password") || lower == "authmechanismproperties" {
-                format!("{name}=***")
-            } else {
-                format!("{name}={}", without_login(value))
-            }
-        });
-    let shown = format!(
-        "{scheme}://{}?{}",
-        without_login(address),
-        Vec::from_iter(options).join("&")
-    );
-    shown.trim_end_matches('?').to_owned()
 }
 
 fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>) -> Outcome {

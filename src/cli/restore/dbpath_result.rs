@@ -231,9 +231,12 @@ fn repeated(mut arguments: impl Iterator<Item = String>, at: &str) -> String {
         match (flag, value) {
             ("--at" | "--only-member" | "--to-dbpath", None) => _ = arguments.next(),
             ("--at" | "--only-member" | "--to-dbpath", Some(_)) => {}
-            _ if argument.contains('@') || argument.to_lowercase().contains("password=") => {
-                words.push(quoted(&redact::text(&argument)))
+            ("--store", None) => {
+                let store = arguments.next().unwrap_or_default();
+                words.extend([flag.to_owned(), quoted(&redact::argument(&store))]);
             }
+            ("--store", Some(store)) => words.push(quoted(&format!("{flag}={}", redact::argument(store)))),
+            _ if argument.contains('@') => words.push(quoted(&redact::text(&argument))),
             _ => words.push(quoted(&argument)),
         }
     }
@@ -254,5 +257,9 @@ mod tests {
             "headwater restore --ns-include 'my data.*' --store 's3://b/p?region=eu' --at 5,1"
         );
         assert!(!again("restore|--at=latest|--store=mongodb://ann:hush@db/backups").contains("hush"));
+        assert_eq!(
+            again("restore|--store|s3://id:hush@b/p?region=eu&proxy=http%3A%2F%2Fu%3Ahush%40p"),
+            "headwater restore --store 's3://***@b/p?region=eu&proxy=***@p' --at 5,1"
+        );
     }
 }

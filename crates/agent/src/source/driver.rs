@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bson::{Document, RawDocumentBuf};
 use futures::{FutureExt, StreamExt};
+use headwater_model::redact::Redactor;
 use headwater_mongo::route::{self, ConnectError, Connection};
 use headwater_mongo::{ConnectionString, Reading};
 use mongodb::Client;
@@ -15,7 +16,6 @@ use tokio::sync::OnceCell;
 
 use super::connect::{self, Connect, Replies, Servers, Target};
 use super::error::SourceError;
-use super::redact::Redactor;
 
 /// A reply of the driver.
 pub type Reply = mongodb::raw_batch_cursor::RawBatch;

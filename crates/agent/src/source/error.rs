@@ -1,11 +1,10 @@
 //! Errors of the source, in classes that decide what the rest of the agent does about them.
 
 use headwater_model::limits::OPEN_FILES_CURE;
+use headwater_model::redact::Redactor;
 use headwater_mongo::message;
 use headwater_protocol::agent::StreamProblem;
 use mongodb::error::{Error, ErrorKind};
-
-use super::redact::Redactor;
 
 /// A command or a cursor at the source failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -172,6 +171,40 @@ impl SourceError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn no_piece_of_a_password_survives_whatever_signs_it_holds() {
+        for password in [
+            "Hush?99secret",
+            "Hush/99secret",
+            "Hush@99secret",
+            "Hush:99secret",
+            "Hush%99secret",
+            "Hush%zzsecret",
+            "Hush,99secret",
+            "H%75sh?99secret",
+            "Hush@h/99?secret=1",
+            "Hush@o/s$99?secret",
+            "/Hush?99@secret",
+            "Hush&99=secret?@:,",
+        ] {
+            for uri in [
+                format!("mongodb://admin:{password}@h/"),
+                format!("mongodb://admin:{password}@h:x/db?unheardOf=1"),
+                format!("admin:{password}@h"),
+            ] {
+                let Err(error) = mongodb::options::ClientOptions::parse(&uri).await else {
+                    continue;
+                };
+                let redactor = Redactor::of_uri(&uri);
+                for message in [error.kind.to_string(), error.to_string()] {
+                    let clean = redactor.clean(&message).to_lowercase();
+                    let pieces = ["hush", "h%75sh", "99", "secret", "zz", "$"];
+                    assert!(!pieces.iter().any(|piece| clean.contains(piece)), "{uri}: {clean}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_lack_of_files_is_reported_with_its_cure() {

@@ -12,7 +12,6 @@ pub mod hello;
 pub mod member;
 pub mod oplog;
 pub mod privileges;
-pub mod redact;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Removes credentials from messages for people.
 
+use super::HIDDEN;
+use super::parts::Parts;
+
 /// Replaces the secrets of one connection string wherever they occur.
 #[derive(Clone)]
 pub struct Redactor {
@@ -9,7 +12,6 @@ pub struct Redactor {
     pieces: Vec<String>,
 }
 
-const HIDDEN: &str = "***";
 /// Characters at which the driver splits a connection string. If a password contains one, the driver takes pieces of it
 /// for other fields, and quotes them in its errors.
 const SEPARATORS: [char; 11] = [':', '/', '?', '#', '[', ']', '@', ',', '&', '=', '%'];
@@ -17,8 +19,10 @@ const SEPARATORS: [char; 11] = [':', '/', '?', '#', '[', ']', '@', ',', '&', '='
 impl Redactor {
     /// Collects the secrets of this connection string: what is between `://` and the last `@`, and secret options.
     pub fn of_uri(uri: &str) -> Self {
-        let (mut secrets, mut pieces) = (Vec::new(), Vec::new());
-        if let Some(login) = login(uri) {
+        let parts = Parts::of(uri);
+        let mut secrets = Vec::new();
+        let mut pieces = Vec::new();
+        if let Some(login) = parts.login {
             if let Some((_, password)) = login.split_once(':') {
                 secrets.push(password.to_owned());
                 secrets.push(percent_decoded(password));
@@ -30,7 +34,7 @@ impl Redactor {
             }
             secrets.push(login.to_owned());
         }
-        for value in secret_options(uri) {
+        for value in parts.secret_values() {
             secrets.push(value.to_owned());
             secrets.push(percent_decoded(value));
         }
@@ -86,22 +90,6 @@ fn without_piece(text: &str, piece: &str) -> String {
     out + &text[kept..]
 }
 
-fn login(uri: &str) -> Option<&str> {
-    let rest = uri.split_once("://").map_or(uri, |(_, rest)| rest);
-    // A password with an unescaped slash is invalid, but must not leak either.
-    Some(&rest[..rest.rfind('@')?])
-}
-
-/// Values of options that hold secrets: passwords of key files, properties of an authentication mechanism.
-fn secret_options(uri: &str) -> impl Iterator<Item = &str> {
-    let options = uri.split_once('?').map_or("", |(_, options)| options);
-    options.split('&').filter_map(|option| {
-        let (name, value) = option.split_once('=')?;
-        let name = name.to_lowercase();
-        (name.contains("password") || name.contains("properties")).then_some(value)
-    })
-}
-
 fn percent_decoded(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let bytes = text.as_bytes();
@@ -141,40 +129,6 @@ mod tests {
             "mongodb://h/?tlsCertificateKeyFilePassword=s3%21&authMechanismProperties=AWS_SESSION_TOKEN:tok&ssl=true";
         let clean = Redactor::of_uri(uri).clean("key file with s3! or s3%21 and AWS_SESSION_TOKEN:tok over ssl=true");
         assert_eq!(clean, "key file with *** or *** and *** over ssl=true");
-    }
-
-    #[tokio::test]
-    async fn no_piece_of_a_password_survives_whatever_signs_it_holds() {
-        for password in [
-            "Hush?99secret",
-            "Hush/99secret",
-            "Hush@99secret",
-            "Hush:99secret",
-            "Hush%99secret",
-            "Hush%zzsecret",
-            "Hush,99secret",
-            "H%75sh?99secret",
-            "Hush@h/99?secret=1",
-            "Hush@o/s$99?secret",
-            "/Hush?99@secret",
-            "Hush&99=secret?@:,",
-        ] {
-            for uri in [
-                format!("mongodb://admin:{password}@h/"),
-                format!("mongodb://admin:{password}@h:x/db?unheardOf=1"),
-                format!("admin:{password}@h"),
-            ] {
-                let Err(error) = mongodb::options::ClientOptions::parse(&uri).await else {
-                    continue;
-                };
-                let redactor = Redactor::of_uri(&uri);
-                for message in [error.kind.to_string(), error.to_string()] {
-                    let clean = redactor.clean(&message).to_lowercase();
-                    let pieces = ["hush", "h%75sh", "99", "secret", "zz", "$"];
-                    assert!(!pieces.iter().any(|piece| clean.contains(piece)), "{uri}: {clean}");
-                }
-            }
-        }
     }
 
     #[test]
