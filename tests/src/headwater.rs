@@ -8,8 +8,6 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use headwater_testkit::until_with_backoff;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::certificates::Certificate;
 use crate::ports::free_port;
@@ -353,26 +351,14 @@ impl Headwater {
 
     /// The same with a body of any type.
     pub async fn send(&self, route: &str, key: Option<&Path>, kind: &str, body: &[u8]) -> Result<(u16, Vec<u8>)> {
-        let service = self.service();
-        let address = service.strip_prefix("http://").context("no address")?;
-        let key = key.map(std::fs::read_to_string).transpose()?;
-        let key = key.map_or_else(String::new, |key| format!("authorization: Bearer {}\r\n", key.trim()));
-        // With HTTP 1.0, the answer is not divided into chunks.
-        let request = format!(
-            "{route} HTTP/1.0\r\nhost: {address}\r\n{key}content-type: {kind}\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(&[request.as_bytes(), body].concat()).await?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
-        let end = answer
-            .windows(4)
-            .position(|bytes| bytes == b"\r\n\r\n")
-            .context("no answer")?;
-        let head = String::from_utf8_lossy(&answer[..end]).into_owned();
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Ok((status.context("no status")?, answer.split_off(end + 4)))
+        let (method, path) = route.split_once(' ').context("a route has a method and a path")?;
+        let mut request = http_client()?.request(method.parse()?, self.service() + path);
+        if let Some(key) = key {
+            request = request.bearer_auth(std::fs::read_to_string(key)?.trim());
+        }
+
+        let answer = request.header("content-type", kind).body(body.to_vec()).send().await?;
+        Ok((answer.status().as_u16(), answer.bytes().await?.into()))
     }
 
     /// Repeats a command with JSON output until `wanted` finds a value in it.
@@ -412,16 +398,17 @@ impl Headwater {
         let process = self.daemon()?;
         process.until_it_listens(port, &log).await?;
         // A daemon that is stopped while connections wait for its workers logs an error, so this waits for any answer.
-        let answered = async {
-            let mut connection = TcpStream::connect(("127.0.0.1", port)).await?;
-            connection
-                .write_all(b"GET /livez HTTP/1.1\r\nhost: test\r\n\r\n")
-                .await?;
-            connection.read_u8().await
-        };
+        let answered = http_client()?.get(format!("http://127.0.0.1:{port}/livez")).send();
         let _ = tokio::time::timeout(std::time::Duration::from_secs(5), answered).await;
         Ok(())
     }
+}
+
+/// A client for plain HTTP. Each request gets its own, so that no connection outlives a daemon that a test kills.
+fn http_client() -> Result<reqwest::Client> {
+    headwater_host::real::use_ring();
+    let builder = reqwest::Client::builder().tls_certs_only([]).no_proxy();
+    Ok(builder.redirect(reqwest::redirect::Policy::none()).build()?)
 }
 
 /// Finds the program beside a test: tests are in `target/PROFILE/deps`, programs in `target/PROFILE`.

@@ -147,8 +147,9 @@ const FOLDERS: [(&str, Layers); 2] = [
         "crates/backup/src/",
         &[
             ("oplog_gaps", &[]),
+            ("restores", &[]),
             ("replica_set", &[]),
-            ("tasks", &["oplog_gaps", "replica_set"]),
+            ("tasks", &["oplog_gaps", "replica_set", "restores"]),
         ],
     ),
 ];

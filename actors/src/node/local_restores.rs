@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::restores;
 use headwater_cluster::{NodeId, RestoreState, State};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_node::context::NodeContext;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restorer::is_to_archive;
 use headwater_restorer::runner::RestoreActor;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -92,7 +92,7 @@ impl LocalRestores {
             .state()
             .restores
             .get(&id)
-            .is_some_and(|restore| is_to_archive(id, restore));
+            .is_some_and(restores::is_streamed);
         let (subject, link) = (
             Subject::Set(set.id.clone()),
             ActorRef::<RestoreActor>::new(&self.ctx.host),

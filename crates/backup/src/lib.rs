@@ -4,4 +4,5 @@
 
 pub mod oplog_gaps;
 pub mod replica_set;
+pub mod restores;
 pub mod tasks;

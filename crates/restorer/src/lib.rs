@@ -65,7 +65,7 @@ pub use members::{Members, Names};
 pub use open::{old_cluster, source_of};
 pub use planner::{FixedPlan, PlanProgress, Planned, plan};
 pub use request::load_settings;
-pub use stored::{StoredRequest, is_to_archive, stored_lists, stored_request};
+pub use stored::{StoredRequest, stored_lists, stored_request};
 pub use subject::Subject;
 pub use target::RestoreTarget;
 

@@ -100,11 +100,6 @@ pub fn stored_request(id: u64, restore: &Restore) -> Result<StoredRequest, Reque
         .map_err(|e| RequestError::new(RequestErrorKind::Internal, format!("restore {id} cannot be read: {e}")))
 }
 
-/// Whether a restore is streamed, as an archive is. One whose request cannot be read does not: the Restore task ends it with an error.
-pub fn is_to_archive(id: u64, restore: &Restore) -> bool {
-    stored_request(id, restore).is_ok_and(|kept| kept.request.to.is_streamed())
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -172,7 +167,7 @@ mod tests {
                 cursor_json: String::new(),
                 uses: BTreeMap::new(),
             };
-            is_to_archive(1, &restore)
+            headwater_backup::restores::is_streamed(&restore)
         };
         assert!(is_archive(Destination::Archive, "archive"));
         assert!(!is_archive(Destination::Uri("mongodb://h:1".to_owned()), "archive"));

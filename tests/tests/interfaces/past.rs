@@ -285,7 +285,6 @@ pub async fn answer(live: &Live, route: &str, body: &Value) -> Result<Answer> {
         "{route} {body}: {status} {}",
         String::from_utf8_lossy(&bytes)
     );
-    let bytes = without_chunks(&bytes)?;
     let (mut lines, mut documents, mut rest) = (Vec::new(), Vec::new(), &bytes[..]);
     while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
         let line: Value = serde_json::from_slice(&rest[..end])?;
@@ -303,20 +302,6 @@ pub async fn answer(live: &Live, route: &str, body: &Value) -> Result<Answer> {
         "{route} {body}: {lines:?}"
     );
     Ok(Answer { lines, documents })
-}
-
-/// Joins the chunks in which the service sends an answer of unknown length.
-fn without_chunks(mut chunks: &[u8]) -> Result<Vec<u8>> {
-    let mut joined = Vec::new();
-    while let Some(end) = chunks.windows(2).position(|bytes| bytes == b"\r\n") {
-        let length = usize::from_str_radix(std::str::from_utf8(&chunks[..end])?, 16)?;
-        let (chunk, rest) = chunks[end + 2..]
-            .split_at_checked(length + 2)
-            .context("a short chunk")?;
-        joined.extend(&chunk[..length]);
-        chunks = rest;
-    }
-    Ok(joined)
 }
 
 /// A position such as `1797607503,11` as requests have it.

@@ -16,15 +16,14 @@ use headwater_node::history;
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_oplog::touched;
-use headwater_protocol::admin::RestoreRequest;
 use headwater_protocol::error::RequestErrorKind;
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore};
-use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::oplog_gaps::{Gap, gaps};
 use crate::replica_set::ReplicaSetContext;
+use crate::restores::is_streamed;
 
 /// If nothing of an archive was read for this long, its reader is gone.
 const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
@@ -37,15 +36,6 @@ pub struct RetentionActor {
     archives: BTreeMap<u64, (u64, Instant)>,
     /// The incarnations whose oplog is gone for good. Asking again would cost a request for each resync there ever was.
     removed: BTreeSet<Incarnation>,
-}
-
-/// Whether a client fetches a restore. One whose request cannot be read is ended by the actor for restores.
-fn is_streamed(restore: &Restore) -> bool {
-    #[derive(Deserialize)]
-    struct Stored {
-        request: RestoreRequest,
-    }
-    serde_json::from_str(&restore.request_json).is_ok_and(|Stored { request }| request.to.is_streamed())
 }
 
 impl RetentionActor {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::restores::is_streamed;
 use headwater_cluster::{Command, Restore, RestoreState, State};
 use headwater_host::Backoff;
 use headwater_node::submit::submit;
@@ -27,7 +28,7 @@ use headwater_store::objects::tidied;
 use tokio::time::Instant;
 
 use crate::cursors;
-use crate::{is_to_archive, load_settings, old_cluster, source_of, stored_request};
+use crate::{load_settings, old_cluster, source_of, stored_request};
 use reporter::ProgressReporter;
 
 /// The most connections to the target.
@@ -64,15 +65,15 @@ impl RestoreActor {
         }
     }
 
-    fn is_ours(&self, id: u64, restore: &Restore) -> bool {
-        restore.replica_set == self.set.id && restore.state == RestoreState::Running && !is_to_archive(id, restore)
+    fn is_ours(&self, restore: &Restore) -> bool {
+        restore.replica_set == self.set.id && restore.state == RestoreState::Running && !is_streamed(restore)
     }
 
     /// Removes temporary data of restores that ended on another node or between two attempts.
     async fn tidy(&mut self, state: &State) {
         if !self.tidied {
             let removed = cursors::remove_all_but(&self.set, |id| {
-                let goes_on = |restore: &Restore| self.is_ours(id, restore) || can_resume(restore);
+                let goes_on = |restore: &Restore| self.is_ours(restore) || can_resume(restore);
                 state.restores.get(&id).is_some_and(goes_on)
             });
             tidied("the cursors of ended restores", removed.await);
@@ -112,10 +113,7 @@ impl RestoreActor {
     /// The next restore to carry out.
     fn next<'a>(&self, state: &'a State) -> Option<(u64, &'a Restore)> {
         let now = Instant::now();
-        let ours = state
-            .restores
-            .iter()
-            .filter(|(id, restore)| self.is_ours(**id, restore));
+        let ours = state.restores.iter().filter(|(_, restore)| self.is_ours(restore));
         let rested = |id: &u64| self.resting.get(id).is_none_or(|rest| rest.until <= now);
         ours.map(|(id, restore)| (*id, restore)).find(|(id, _)| rested(id))
     }
@@ -129,7 +127,7 @@ impl RestoreActor {
             };
             let state = self.set.ctx.control.state();
             let mut others = state.restores.iter().filter(|(other, _)| **other != id);
-            if others.any(|(other, restore)| self.is_ours(*other, restore) && !self.resting.contains_key(other)) {
+            if others.any(|(other, restore)| self.is_ours(restore) && !self.resting.contains_key(other)) {
                 return why;
             }
         }
