@@ -1,8 +1,8 @@
 //! Where the tables of a directory lie. Pure.
 
 /// What a server itself keeps at the top of its directory, under a name that a database could have too. It empties `_tmp` at
-/// each start.
-const RESERVED: [&str; 2] = ["WiredTiger", "_tmp"];
+/// each start, and takes the last two for marks of its own unfinished work.
+const RESERVED: [&str; 4] = ["WiredTiger", "_tmp", "_repair_incomplete", "_wt_table_checks"];
 
 /// The settings of a server that decide it. The server starts only on a directory that was written with the same ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -255,6 +255,7 @@ pub fn choose(
     let accounts = accounts.into_iter().filter(|_| selection.accounts != Accounts::None);
     let mut items: Vec<Item> = items.into_values().chain(accounts).collect();
     check_clashes(&items)?;
+    view::check_cycles(&items)?;
     items.sort_by(|a, b| a.from.cmp(&b.from));
     Ok(Chosen {
         items,
@@ -387,6 +388,16 @@ fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingError> {
     }
     if to.coll.starts_with("system.") && from.coll != to.coll {
         return refuse("names that begin with system. are reserved by the server");
+    }
+    if to.coll.contains(".system.") && from.coll != to.coll {
+        return refuse("a collection name must not contain .system.");
+    }
+    // A data directory has these databases without any item, so no clash between items shows this.
+    let differs_by_case = |own: &str| to.db != own && to.db.eq_ignore_ascii_case(own);
+    if ["admin", "config", "local"].into_iter().any(differs_by_case) {
+        return refuse(
+            "every server has the databases admin, config and local, and allows none that differs from them by case only",
+        );
     }
     if matches!(to.db.as_str(), "local" | "config") && from.db != to.db {
         return refuse("databases local and config are reserved by the server");

@@ -1,9 +1,11 @@
 //! The collections that the definition of a view names: the one that it reads, and those that its pipeline joins.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bson::{Bson, Document};
 use headwater_model::Namespace;
 
-use super::{BUCKETS, NamingError, Selection};
+use super::{BUCKETS, Item, Kind, NamingError, Selection};
 use crate::source::PointInTimeView;
 
 /// The definition of the view under its new name `to`.
@@ -34,6 +36,34 @@ pub(super) fn renamed(
 /// The names of the collections and views that a view reads, in the order of its definition.
 pub(super) fn reads(view: &PointInTimeView) -> Vec<String> {
     names(&mut view.clone()).into_iter().map(take_seen).collect()
+}
+
+/// Rejects a view that is renamed to something which it reads, also through other views. A server would not create it, but no
+/// server checks the views of a data directory.
+pub(super) fn check_cycles(items: &[Item]) -> Result<(), NamingError> {
+    let mut read_by = BTreeMap::new();
+    for item in items {
+        if let Kind::View(view) = &item.kind {
+            let names = reads(view).into_iter().map(|coll| Namespace::new(&item.to.db, coll));
+            read_by.insert(&item.to, Vec::from_iter(names));
+        }
+    }
+
+    for item in items.iter().filter(|item| item.from != item.to) {
+        let mut reached = BTreeSet::new();
+        let mut waiting = vec![&item.to];
+        while let Some(name) = waiting.pop() {
+            let next = read_by.get(name).into_iter().flatten();
+            waiting.extend(next.filter(|name| reached.insert(*name)));
+        }
+        if reached.contains(&item.to) {
+            return Err(NamingError::Target {
+                to: item.to.to_string(),
+                why: "the view would read itself; choose another name",
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Takes the part of a name by which users select and rename it. Of the buckets of a time series, the prefix stays behind.

@@ -12,8 +12,34 @@ use rand::rngs::StdRng;
 use super::shop::{ORDERS, after_a_crash, commands, pasted, protected, require_same, validate, written};
 use crate::setup::case::{Case, count, json, login, mode, names, run, says, server};
 
+/// No server checks the names in a directory before it fails on them.
+async fn unusable_names_are_rejected(case: &Case) -> Result<()> {
+    let at = case.stored().await?;
+    let mut accepted = Vec::new();
+    for (from, to, code, reason) in [
+        ("capped", "Local.a", 2, "by case only"),
+        ("capped", "ADMIN.a", 2, "by case only"),
+        ("capped", "Config.a", 2, "by case only"),
+        ("capped", "shop.a.system.b", 2, "must not contain"),
+        ("few", "shop.orders", 2, "would read itself"),
+        ("capped", "_repair_incomplete.a", 5, "uses that name itself"),
+        ("capped", "_wt_table_checks.a", 5, "uses that name itself"),
+    ] {
+        let path = case.path("data")?;
+        let options =
+            format!("--to-dbpath {path} --directory-per-db --ns-include shop.{from} --ns-rename shop.{from}={to}");
+        let ended = case.restore_at(&at, &Vec::from_iter(options.split(' '))).await?;
+        if says(&ended, code, &[reason]).is_err() {
+            accepted.push((to, ended.code));
+        }
+    }
+    ensure!(accepted.is_empty(), "not rejected: {accepted:?}");
+    Ok(())
+}
+
 async fn every_kind_of_collection_survives_crashes_and_writes(release: &str) -> Result<()> {
     let case = protected(release).await?;
+    unusable_names_are_rejected(&case).await?;
     let largest = doc! { "_id": 1, "text": "x".repeat((16 << 20) - 25) };
     case.source
         .client()
