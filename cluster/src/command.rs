@@ -29,7 +29,7 @@ use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::replica_sets::ImageRef;
 pub use crate::records::response::{RejectionKind, Response};
-pub use crate::records::restores::{PinnedImage, RestoreProgress};
+pub use crate::records::restores::{PinnedImage, RestoreProgress, VerifiedRestore};
 use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
@@ -662,6 +662,15 @@ pub enum Command {
     },
     /// Drops all window images.
     DropWindowImages { set: ReplicaSetId, epoch: Epoch },
+    /// Records what a restore found when it read its target back.
+    RecordReadBack {
+        /// `None` for data directories, which a user's command reads after the daemon has finished.
+        epoch: Option<Epoch>,
+        /// The replica sets whose backups were restored.
+        sets: Vec<ReplicaSetId>,
+        summary: VerifiedRestore,
+        report_json: String,
+    },
 }
 
 impl Stored for Command {

@@ -133,6 +133,10 @@ impl Wanted {
         let tuning = Tuning {
             scratch: Some(scratch.to_owned()),
             keyring,
+            store_uris: (
+                settings.store.to_string(),
+                settings.oplog_store.as_ref().map(ToString::to_string),
+            ),
             ..Tuning::default()
         };
         Ok(NodeContext::new(host, control, objects, tuning))

@@ -19,6 +19,13 @@ use tokio::process::{Child, Command};
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The id of the line "Waiting for connections" in the log of a mongod.
 const READY: &str = r#""id":23016,"#;
+/// What WiredTiger logs about a damaged page.
+const DAMAGE: [&str; 4] = [
+    "checksum error",
+    "fatal read error",
+    "illegal file format",
+    "WT_TRY_SALVAGE",
+];
 /// Its input ends with the command, even after `kill -9`. The lock file has the id of a running server. A restored directory
 /// is only linked, so it stays, and its owner gets the files that the server has created.
 const CLEANER: &str = r#"read -r _ || { kill -9 $(cat "$0/data/mongod.lock") && sleep 1; }
@@ -163,6 +170,12 @@ impl Mongod {
 
     fn logged(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
+    }
+
+    /// Whether the server has met a page of its files that fails its checksum or is malformed. It stops then.
+    pub fn has_met_damage(&self) -> bool {
+        let log = self.logged();
+        DAMAGE.iter().any(|words| log.contains(words))
     }
 
     /// Waits until the server ends, and tells why it did.

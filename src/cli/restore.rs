@@ -7,9 +7,11 @@ mod follow;
 mod if_empty;
 mod mongod_conf;
 mod private_build;
+mod private_read;
 pub mod receive;
 mod rules;
 mod text;
+pub mod verdict;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -18,6 +20,7 @@ use clap::{ArgGroup, Args};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_dbpath::Written;
 use headwater_model::limits;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreRules, RestoreView};
@@ -35,6 +38,7 @@ use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
 pub use follow::{ended, follow};
 use if_empty::{NothingToDo, TypedAt};
+use receive::Directories;
 use rules::RuleOptions;
 use text::few;
 
@@ -43,6 +47,7 @@ use text::few;
 #[command(before_help = "Examples:
   headwater restore shop --at latest --to-uri mongodb://spare:27017
   headwater restore shop --at latest --to-uri-file spare.uri
+  headwater restore shop --at latest --to-dbpath ./drill --mongod --verify --output json
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
   headwater restore shop --at latest --to-dbpath /var/lib/mongodb
   headwater restore shop --at latest --to-dbpath ./data --replica-set rs0 --member db1:27017,db2:27017,db3:27017
@@ -119,6 +124,9 @@ pub struct Restore {
     /// Skip and list the document ranges that a damaged backup has lost, and exit with code 12
     #[arg(long)]
     skip_damaged: bool,
+    /// Read every document back from the target, and exit with code 9 if one differs; a data directory needs --mongod
+    #[arg(long, conflicts_with = "if_empty")]
+    verify: bool,
     /// Show what would be done, without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -229,6 +237,7 @@ impl Restore {
     /// Runs the command.
     pub async fn run(mut self, client: &Client, format: Format) -> Outcome {
         let began = Instant::now();
+        self.require_verifiable()?;
         let sink = self.sink();
         if let (Some(sink), false) = (&sink, self.dry_run) {
             sink.check()?;
@@ -273,9 +282,9 @@ impl Restore {
         }
         self.confirm(&source, &plan)?;
         let started = start(client, &source, request, &plan).await?;
-        let (mut done, mut written) = match (&sink, directories) {
+        let (mut done, written) = match (&sink, directories) {
             (Some(sink), _) => (sink.receive(client, &started).await?, Vec::new()),
-            (_, Some(directories)) => directories.receive(client, &started).await?,
+            (_, Some(directories)) => self.write_directories(client, directories, &started).await?,
             _ => (follow(client, started.id).await?, Vec::new()),
         };
         done.remarks.extend(misleading_name);
@@ -284,9 +293,6 @@ impl Restore {
         done.plan.server = plan.server;
         done.plan.search_indexes = plan.search_indexes;
         done.plan.rules = plan.rules;
-        if let Some(program) = &self.dbpath.mongod {
-            private_build::complete(program, subdirectories, &mut done, &mut written).await;
-        }
         if self.to_dbpath.is_some() {
             let servers = dbpath_result::Servers {
                 topology: &self.dbpath.topology(),
@@ -305,6 +311,48 @@ impl Restore {
             _ => format.print(&done, |done| self.done_text(done, began.elapsed()))?,
         }
         complete(&done)
+    }
+
+    /// Rejects `--verify` where no server could read the target back.
+    fn require_verifiable(&self) -> Outcome {
+        if self.verify && self.sink().is_some() {
+            let error = CommandError::new(
+                Exit::Usage,
+                "--verify needs a server that reads the data back, and a dump has none",
+            );
+            return Err(error.help("restore with --to-uri, or with --to-dbpath and --mongod; or omit --verify"));
+        }
+        if self.verify && self.to_dbpath.is_some() && self.dbpath.mongod.is_none() {
+            let error = CommandError::new(
+                Exit::Usage,
+                "--verify needs a server that reads the data directory back",
+            );
+            return Err(error.help("add --mongod, or --mongod=PATH if that program is not in PATH"));
+        }
+        Ok(())
+    }
+
+    /// Writes data directories. With `--mongod`, a private server then verifies them on request, and completes them.
+    async fn write_directories(
+        &self,
+        client: &Client,
+        directories: Directories,
+        started: &RestoreView,
+    ) -> Outcome<(RestoreView, Vec<Written>)> {
+        let subdirectories = directories.options.subdirectories;
+        let (mut done, mut written, sent) = directories.receive(client, started).await?;
+        let Some(program) = &self.dbpath.mongod else {
+            return Ok((done, written));
+        };
+
+        if self.verify {
+            let report = private_read::read_back(program, subdirectories, &written, &sent).await?;
+            verdict::record(client, &mut done, report).await;
+        }
+        if !verdict::differs(&done) {
+            private_build::complete(program, subdirectories, &mut done, &mut written).await;
+        }
+        Ok((done, written))
     }
 
     /// Reads connection strings from flags, files or standard input, and asks for missing passwords.
@@ -354,6 +402,7 @@ impl Restore {
             skip_damaged: self.skip_damaged,
             rules,
             replace_in_source: self.rules.replace_in_source,
+            verify: self.verify,
         }
     }
 
@@ -443,8 +492,9 @@ pub fn search_commands(done: &RestoreView) -> impl Iterator<Item = &str> {
     missing.map(|index| index.command.as_str())
 }
 
-/// Fails with an exit code of its own if a part is left out.
+/// Fails with an exit code of its own if the target differs, or a part is left out.
 pub fn complete(done: &RestoreView) -> Outcome {
+    verdict::require_equal(done)?;
     match done.left_out.len() {
         0 => Ok(()),
         parts => {

@@ -152,6 +152,7 @@ pub fn text(view: &RestoreView) -> String {
             .map(|rules| ("documents", rules.kind().to_owned())),
     );
     facts.extend(view.error.clone().map(|why| (error, why)));
+    facts.extend(restore::verdict::facts(view));
     facts.extend(view.plan.behind.iter().map(|behind| ("warning", behind.to_string())));
     facts.extend(view.remarks.iter().map(|remark| ("note", remark.clone())));
     facts.extend(view.left_out.iter().map(|left_out| ("left out", left_out.clone())));

@@ -85,8 +85,10 @@ pub(crate) fn end(
 
 /// When a restore ends, this becomes the outcome of the action that began it.
 pub(crate) fn follow(state: &mut State, command: &Command) {
-    let (Command::UpdateRestore { id, .. } | Command::CancelRestore { id, .. }) = command else {
-        return;
+    let id = match command {
+        Command::UpdateRestore { id, .. } | Command::CancelRestore { id, .. } => id,
+        Command::RecordReadBack { summary, .. } => &summary.id,
+        _ => return,
     };
     let Some(restore) = state.restores.get(id) else {
         return;

@@ -275,6 +275,12 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::ReportBalancer { name, step, outcome } => balancer::record_outcome(state, name, *step, outcome),
         Command::CancelRestore { id, ended_ms } => restores::cancel(state, *id, *ended_ms),
         Command::ResumeRestore { id, uses } => restores::resume(state, *id, uses),
+        Command::RecordReadBack {
+            epoch,
+            sets,
+            summary,
+            report_json,
+        } => restores::record_read_back(state, *epoch, sets, summary, report_json),
         Command::SetSource {
             name,
             uri,

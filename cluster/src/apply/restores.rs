@@ -7,7 +7,7 @@ use headwater_model::{DeploymentName, Epoch, Feature, ReplicaSetId, eviction, li
 use super::replica_sets::{self, check_epoch, check_image};
 use crate::plan::retention;
 use crate::records::response::{Answer, RejectionKind, Response};
-use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreState, shorten_all};
+use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreState, VerifiedRestore, shorten_all};
 use crate::state::State;
 use crate::text::shorten;
 
@@ -60,6 +60,7 @@ pub(crate) fn create(
         ended_ms: None,
         created_ms,
         cursor_json: String::new(),
+        read_back_json: None,
         uses: uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect(),
     };
     state.restores.insert(state.last_restore, restore);
@@ -108,6 +109,7 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
     restore.state = RestoreState::Running;
     restore.error = None;
     restore.ended_ms = None;
+    restore.read_back_json = None;
     restore.uses = uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect();
     Ok(Response::Done)
 }
@@ -154,6 +156,56 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     cursor.clone_into(&mut restore.cursor_json);
     if can_resume {
         forget_old_cursors(state);
+    }
+    Ok(Response::Done)
+}
+
+/// Records the verdict of a restore. An owner reports it before the end of the restore, and a user's command after it.
+pub(crate) fn record_read_back(
+    state: &mut State,
+    epoch: Option<Epoch>,
+    sets: &[ReplicaSetId],
+    summary: &VerifiedRestore,
+    report_json: &str,
+) -> Answer {
+    if report_json.len() > limits::READ_BACK_REPORT_MAX_BYTES {
+        let message = format!(
+            "a restore's report has at most {} bytes",
+            limits::READ_BACK_REPORT_MAX_BYTES
+        );
+        return Err(Response::refused(RejectionKind::Limit, message));
+    }
+
+    let id = summary.id;
+    let restore = find(state, id)?;
+    if restore.read_back_json.as_deref() == Some(report_json) {
+        return Ok(Response::Done);
+    }
+    match (epoch, restore.state) {
+        (Some(epoch), RestoreState::Running) => {
+            let set = restore.replica_set.clone();
+            check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
+        }
+        (Some(_), _) => return Err(already_ended(id)),
+        (None, RestoreState::Finished) if restore.read_back_json.is_none() => {}
+        (None, _) => {
+            let message = format!("restore {id} has not finished, or has its verdict already");
+            return Err(Response::refused(RejectionKind::OutOfOrder, message));
+        }
+    }
+
+    let restore = find(state, id)?;
+    restore.read_back_json = Some(report_json.to_owned());
+    if restore.state == RestoreState::Finished && !summary.is_equal {
+        restore.state = RestoreState::Failed;
+        restore.step = "verifying".to_owned();
+        restore.error = Some("the data directory differs from what was sent".to_owned());
+    }
+
+    for set in sets {
+        if state.replica_sets.get(set).is_some() {
+            state.integrity.get_or_default(set).verified_restore = Some(summary.clone());
+        }
     }
     Ok(Response::Done)
 }

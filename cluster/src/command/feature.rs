@@ -30,6 +30,7 @@ impl Command {
             Command::RecordSourceId { .. } => Feature::SourceIdentity,
             Command::History(..) => Feature::HistoryMarkers,
             Command::KeepWindowImage { .. } | Command::DropWindowImages { .. } => Feature::WindowImages,
+            Command::RecordReadBack { .. } => Feature::ReadBack,
             _ => Feature::Format2,
         }
     }

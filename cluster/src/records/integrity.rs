@@ -6,6 +6,7 @@ use headwater_model::{CollectionUuid, Incarnation, Optime, SnapshotId, Ts};
 use serde::{Deserialize, Serialize};
 
 use super::replica_sets::ImageRef;
+use super::restores::VerifiedRestore;
 
 /// The integrity of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +23,9 @@ pub struct Integrity {
     /// Repairs, oldest first. From level 2 on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub repairs: Vec<Repair>,
+    /// The newest restore that has read its target back. From level 5 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_restore: Option<VerifiedRestore>,
 }
 
 /// A position at which the head was changed to what the source has. No oplog entry has that change, so an earlier image

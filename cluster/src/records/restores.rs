@@ -94,6 +94,26 @@ pub struct Restore {
     pub cursor_json: String,
     /// The images with which it begins. They and the oplog after them are kept while the restore runs.
     pub uses: BTreeMap<ReplicaSetId, ImageRef>,
+    /// What it found when it read its target back, for users. From level 5 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_back_json: Option<String>,
+}
+
+/// A restore that has read its target back. This record outlasts that of the restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedRestore {
+    /// The number of the restore.
+    pub id: u64,
+    /// The position that it restored.
+    pub at: Ts,
+    /// When it got its verdict, milliseconds since 1970.
+    pub ended_ms: i64,
+    /// Documents compared.
+    pub documents: u64,
+    /// Whether the target had what was sent.
+    pub is_equal: bool,
+    /// Whether it restored less than the whole backup.
+    pub is_partial: bool,
 }
 
 impl Restore {

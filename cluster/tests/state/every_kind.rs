@@ -240,6 +240,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             set: set(),
             epoch: Epoch(1),
         },
+        read_back(1, Some(Epoch(1)), true),
         Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
         Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
@@ -331,10 +332,11 @@ fn name(command: &Command) -> &'static str {
         Command::History(..) => NAMES[73],
         Command::KeepWindowImage { .. } => NAMES[74],
         Command::DropWindowImages { .. } => NAMES[75],
+        Command::RecordReadBack { .. } => NAMES[76],
     }
 }
 
-pub const NAMES: [&str; 76] = [
+pub const NAMES: [&str; 77] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -411,4 +413,5 @@ pub const NAMES: [&str; 76] = [
     "History",
     "KeepWindowImage",
     "DropWindowImages",
+    "RecordReadBack",
 ];

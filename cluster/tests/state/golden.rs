@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 20] = [
+const SINCE_0_2_0: [&str; 21] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -24,6 +24,7 @@ const SINCE_0_2_0: [&str; 20] = [
     "PlaceHold",
     "RaiseLevel",
     "RecordMembers",
+    "RecordReadBack",
     "RecordSourceId",
     "ReleaseHold",
     "ResumeRestore",

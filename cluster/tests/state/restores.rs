@@ -211,3 +211,26 @@ fn running_restores_are_limited_and_old_ended_ones_are_forgotten() {
         "a running one is never forgotten"
     );
 }
+
+#[test]
+fn a_verdict_comes_from_the_owner_or_once_after_the_end_and_outlasts_its_restore() {
+    let mut state = routine();
+    state.level = Level::FIFTH;
+    done(&mut state, &restore(1));
+    assert!(apply(&mut state, &read_back(1, Some(Epoch(0)), true)).is_refused());
+    assert!(apply(&mut state, &read_back(1, None, true)).is_refused());
+
+    done(&mut state, &progress(1, RestoreState::Finished));
+    done(&mut state, &read_back(1, None, false));
+    done(&mut state, &read_back(1, None, false));
+    assert_eq!(state.restores[&1].state, RestoreState::Failed);
+    assert!(apply(&mut state, &read_back(1, None, true)).is_refused());
+
+    for id in 2..=limits::RESTORES_KEPT as u64 + 1 {
+        done(&mut state, &restore(id));
+        done(&mut state, &progress(id, RestoreState::Finished));
+    }
+    assert!(!state.restores.contains_key(&1));
+    let last = state.integrity_of(&set()).unwrap().verified_restore.as_ref().unwrap();
+    assert_eq!((last.id, last.is_equal), (1, false));
+}

@@ -237,6 +237,23 @@ pub fn progress(id: u64, state: RestoreState) -> Command {
     }
 }
 
+pub fn read_back(id: u64, epoch: Option<Epoch>, is_equal: bool) -> Command {
+    let summary = headwater_cluster::restores::VerifiedRestore {
+        id,
+        at: at(100).ts,
+        ended_ms: LATER_MS,
+        documents: 10,
+        is_equal,
+        is_partial: false,
+    };
+    Command::RecordReadBack {
+        epoch,
+        sets: vec![set()],
+        summary,
+        report_json: is_equal.to_string(),
+    }
+}
+
 pub fn begin() -> Command {
     Command::BeginCluster {
         cluster: "c0ffee".to_owned(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_cluster::integrity::{self as state, Damage, DamageKind};
+use headwater_cluster::restores::VerifiedRestore;
 use headwater_cluster::scrub::{self, ScrubStep};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Response, State};
@@ -18,6 +19,7 @@ use headwater_protocol::integrity::{
     CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView, IntegrityStatus, ScrubView,
     VerificationBase, VerificationRequest, VerificationView,
 };
+use headwater_protocol::read_back::{ReadBackVerdict, VerifiedRestoreView};
 use headwater_restorer as restores;
 
 /// Starts and shows checks of the stored data.
@@ -125,6 +127,7 @@ impl Verification {
             },
             next_verification_due: verification_due,
             last_verification: last_verification.cloned(),
+            last_verified_restore: known.verified_restore.as_ref().map(verified_restore_view),
             damage: known
                 .damage
                 .iter()
@@ -320,6 +323,21 @@ pub(crate) fn last_sound_ms(known: &state::Integrity) -> Option<i64> {
             && check.snapshot.is_none()
             && !is_verification
     })
+}
+
+fn verified_restore_view(restore: &VerifiedRestore) -> VerifiedRestoreView {
+    VerifiedRestoreView {
+        restore: restore.id,
+        at: restore.at.into(),
+        ended: rfc3339(restore.ended_ms),
+        verdict: if restore.is_equal {
+            ReadBackVerdict::Equal
+        } else {
+            ReadBackVerdict::Differs
+        },
+        documents: restore.documents,
+        is_partial: restore.is_partial,
+    }
 }
 
 /// When the last successful restore verification ended.

@@ -15,6 +15,7 @@ use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_protocol::admin::{Behind, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_protocol::read_back::ReadBackReport;
 use headwater_restore::rules;
 use headwater_restorer as restores;
 use headwater_restorer::pipe::ArchiveStream;
@@ -222,6 +223,13 @@ impl Restores {
             restores::resume(&keeper.ctx, id, planned.fixed.clone()).await
         };
         restores::retry_if_expired(attempt).await?;
+        self.restore(id).await
+    }
+
+    /// Records what the caller has read back from the data directories of a restore.
+    pub async fn record_read_back(&self, id: u64, report: ReadBackReport) -> Result<RestoreView, RequestError> {
+        let keeper = self.keeper_of(id)?;
+        restores::read_back::record_of_directories(&keeper.ctx, id, &keeper.record(id)?, report).await?;
         self.restore(id).await
     }
 

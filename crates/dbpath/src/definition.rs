@@ -55,6 +55,11 @@ impl Definition {
         })
     }
 
+    /// Whether the order of its documents is part of the data.
+    pub fn is_capped(&self) -> bool {
+        field(&self.options, "capped").is_some_and(|capped| capped.is_true())
+    }
+
     pub(crate) fn has_option(&self, name: &str) -> bool {
         field(&self.options, name).is_some()
     }
@@ -64,7 +69,7 @@ impl Definition {
     }
 
     /// Whether users do not count its documents as theirs.
-    pub(crate) fn is_internal(&self) -> bool {
+    pub fn is_internal(&self) -> bool {
         let Namespace { db, coll } = &self.namespace;
         matches!(db.as_str(), "local" | "config") || matches!(coll.as_str(), "system.version" | "system.views")
     }

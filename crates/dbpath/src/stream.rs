@@ -138,11 +138,18 @@ impl Batcher {
     }
 }
 
+/// Sees each frame of a stream before the writer does.
+pub trait Witness {
+    /// An error ends the stream.
+    fn see(&mut self, frame: &Frame) -> Result<()>;
+}
+
 /// Reads frames from pieces of any size.
 pub struct Reader<'a> {
     pieces: &'a mut dyn Iterator<Item = Bytes>,
     piece: Bytes,
     headers: blake3::Hasher,
+    witness: Option<&'a mut dyn Witness>,
 }
 
 impl<'a> Reader<'a> {
@@ -152,11 +159,25 @@ impl<'a> Reader<'a> {
             pieces,
             piece: Bytes::new(),
             headers: blake3::Hasher::new(),
+            witness: None,
         }
+    }
+
+    /// Shows every frame to a witness from now on.
+    pub fn show_to(&mut self, witness: &'a mut dyn Witness) {
+        self.witness = Some(witness);
     }
 
     /// The next frame.
     pub fn frame(&mut self) -> Result<Frame> {
+        let frame = self.decode_next()?;
+        if let Some(witness) = &mut self.witness {
+            witness.see(&frame)?;
+        }
+        Ok(frame)
+    }
+
+    fn decode_next(&mut self) -> Result<Frame> {
         const DAMAGED: Error = Error::Stream("was damaged in transit");
         loop {
             let header = self.bytes(HEADER_BYTES)?;

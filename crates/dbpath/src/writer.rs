@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::RawDocumentBuf;
-use bytes::Bytes;
 
 use crate::catalog::Catalog;
 use crate::claim::Claim;
@@ -50,14 +49,14 @@ impl Site<'_> {
 
 /// Writes each directory of a stream into the claim with its [name](Directory::name), on all cores. The caller commits the claims.
 pub fn write(
-    pieces: &mut dyn Iterator<Item = Bytes>,
+    mut reader: Reader<'_>,
     claims: &BTreeMap<String, Claim>,
     options: Options,
     watch: &Watch,
 ) -> Result<Vec<Written>> {
     const UNEXPECTED: Error = Error::Stream("has other directories than were requested");
     let mut unused: BTreeMap<&str, &Claim> = claims.iter().map(|(name, claim)| (name.as_str(), claim)).collect();
-    let (mut reader, mut written) = (Reader::new(pieces), Vec::new());
+    let mut written = Vec::new();
     let mut frame = reader.frame()?;
     while let Frame::Directory(directory) = frame {
         let site = Site {
@@ -156,7 +155,13 @@ mod tests {
             oplog_bytes: 1 << 30,
             ..Options::default()
         };
-        Ok(write(&mut frames.into_iter(), &claims, options, &Watch::default())?.remove(0))
+        Ok(write(
+            Reader::new(&mut frames.into_iter()),
+            &claims,
+            options,
+            &Watch::default(),
+        )?
+        .remove(0))
     }
 
     fn builders(copies: usize, index: RawDocumentBuf, rows: &[RawDocumentBuf]) -> Vec<Builder> {

@@ -135,6 +135,7 @@ features! {
         AgentKeysForAll: "The key of an agent can cover all deployments.",
     }
     FIFTH {
+        ReadBack: "A restore reads its target back, and the control state keeps its verdict.",
     }
 }
 

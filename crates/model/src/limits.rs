@@ -486,6 +486,8 @@ pub const RESTORE_REMARKS_KEPT: usize = 16;
 pub const RESTORE_REMARKS_AT_LEAST: usize = 4;
 /// …and the longest of them.
 pub const RESTORE_REMARK_MAX_BYTES: usize = 256;
+/// The report of a verified restore in the control state, as JSON. It lists about 300 collections, and counts the others.
+pub const READ_BACK_REPORT_MAX_BYTES: usize = 16 << 10;
 /// Checks of one replica set that wait or run.
 pub const CHECKS_WAITING_PER_SET: usize = 8;
 /// Ended checks of one kind that are kept for each replica set.

@@ -6,7 +6,8 @@ use bson::RawDocument;
 use headwater_model::{CollectionUuid, Ts, limits};
 use serde::{Deserialize, Serialize};
 
-/// A digest of documents. It does not depend on their order, which differs between the members of a replica set.
+/// A digest of documents. With [`ContentDigest::add`] it does not depend on their order, which
+/// differs between the members of a replica set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContentDigest {
     /// The number of documents.
@@ -20,6 +21,12 @@ impl ContentDigest {
     pub fn add(&mut self, fingerprint: u64) {
         self.documents += 1;
         self.sum = self.sum.wrapping_add(fingerprint);
+    }
+
+    /// Adds a document so that the digest depends on its place too.
+    pub fn append(&mut self, fingerprint: u64) {
+        self.sum = twox_hash::XxHash3_64::oneshot(&self.sum.to_le_bytes());
+        self.add(fingerprint);
     }
 }
 

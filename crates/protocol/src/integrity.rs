@@ -4,6 +4,7 @@ use headwater_model::{AlertKind, BackupState, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{At, Position};
+use crate::read_back::VerifiedRestoreView;
 
 /// A check to start.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -255,6 +256,9 @@ pub struct CheckStatus {
     /// The newest successful restore verification.
     #[serde(rename = "last_proof")]
     pub last_verification: Option<CheckView>,
+    /// The newest restore that has read its target back, whatever it found.
+    #[serde(default)]
+    pub last_verified_restore: Option<VerifiedRestoreView>,
     /// Known damage.
     pub damage: Vec<DamageView>,
 }

@@ -3,7 +3,7 @@
 //! * [`frame`]: the checksummed container of every slice, image and fetched document, stored or sent.
 //! * [`slices`]: headers of sync slices, oplog slices and fetched documents.
 //! * [`agent`]: the messages between an agent and the service; [`comparison`]: those that compare a backup with its source.
-//! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`], [`lists`], [`diagnosis`]: the messages of the user's API.
+//! * [`admin`], [`retention`], [`integrity`], [`access`], [`past`], [`lists`], [`read_back`], [`diagnosis`]: the messages of the user's API.
 //! * [`needs`]: the features that a daemon must have for each of these requests.
 //! * [`internal`]: the envelope of calls between daemons.
 //! * [`zstandard`]: compression of frames and blocks.
@@ -28,6 +28,7 @@ pub mod locks;
 pub mod needs;
 pub mod past;
 mod position;
+pub mod read_back;
 mod restores;
 pub mod retention;
 mod rules;

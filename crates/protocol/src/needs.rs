@@ -12,6 +12,7 @@ use crate::admin::{AddDeployment, ChangeSource, ClusterView, Destination, Restor
 use crate::copies::ReclaimRequest;
 use crate::integrity::{Acknowledge, CheckRequest, VerificationRequest};
 use crate::past::{ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, VersionsRequest};
+use crate::read_back::ReadBackReport;
 use crate::retention::{ExpectedPurges, GroomRequest, HoldRequest, ScheduleChange, SnapshotChange};
 use crate::trash::{TrashPurge, TrashRestore};
 use crate::undo::{Selection, UndoRequest};
@@ -94,6 +95,7 @@ unchanged! {
     GroomRequest { dry_run }
     HoldRequest { at, reason }
     QueryRequest { namespace, at, filter, projection, sort, collation, limit, count, canonical, options }
+    ReadBackReport { verdict, target_version, read_ms, documents, collections_read, collections_differing, collections, unchecked }
     ReclaimRequest { copy, force }
     SnapshotChange { keep, expires_ms }
     TrashPurge { seal }
@@ -199,6 +201,7 @@ impl Request for RestoreRequest {
             skip_damaged,
             rules,
             replace_in_source: _,
+            verify,
         } = self;
 
         let renames_sets = matches!(to, Destination::Dbpath(Topology::Cluster(hosts)) if !hosts.sets.is_empty());
@@ -218,6 +221,7 @@ impl Request for RestoreRequest {
             .when(*with_settings, "--with-settings", Feature::ServerSettings)
             .when(adds_settings, "--with-settings", Feature::SettingsOnRequest)
             .when(rules.is_some(), "--filter or --rules", Feature::RestoreRules)
+            .when(*verify, "--verify", Feature::ReadBack)
             .when(
                 renames_sets,
                 "a new name for a replica set",
@@ -360,6 +364,7 @@ mod tests {
                 ("to", json!({ "dbpath": "standalone" }), 3),
                 ("to", renamed, 4),
                 ("rules", json!({ "rules": [] }), 4),
+                ("verify", json!(true), 5),
             ],
         );
         assert_levels::<AddDeployment>(

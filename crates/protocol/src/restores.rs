@@ -6,6 +6,7 @@ use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Behind, Position, RestoreRules, RulesView};
+use crate::read_back::{Provenance, ReadBackReport};
 
 /// The point in time to restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,6 +168,10 @@ pub struct RestoreRequest {
     /// Whether a restore with `rules` and `drop` may replace collections in the source of a protected deployment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replace_in_source: bool,
+    /// Whether every document is read back from the target, which must not be an archive. A daemon before 0.5.0 ignores this: ask
+    /// for the plan first, and check that it has `verify`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub verify: bool,
 }
 
 impl RestoreRequest {
@@ -188,6 +193,7 @@ impl RestoreRequest {
             skip_damaged: false,
             rules: None,
             replace_in_source: false,
+            verify: false,
         }
     }
 }
@@ -305,6 +311,9 @@ pub struct RestorePlanView {
     /// The filters and masks that apply. The counts in `namespaces` are those before them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<RulesView>,
+    /// Present if the target is read back: where the data come from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<Provenance>,
 }
 
 /// A collection that is restored.
@@ -390,4 +399,7 @@ pub struct RestoreView {
     /// Seconds from its request to its end; `null` if `ended` is.
     #[serde(default)]
     pub seconds: Option<u64>,
+    /// With `verify`: what was read back. Missing until the restore has a verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<ReadBackReport>,
 }

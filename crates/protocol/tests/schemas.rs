@@ -24,6 +24,7 @@ use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, PastLine, QueryRequest, RewindRequest, ScanRequest,
     VersionsRequest,
 };
+use headwater_protocol::read_back::ReadBackReport;
 use headwater_protocol::retention::{
     ExpectedPurges, GroomRequest, GroomView, HoldRequest, HoldsView, ScheduleChange, ScheduleQuery, ScheduleView,
     SnapshotChange,
@@ -73,6 +74,7 @@ fn schemas() -> Map<String, Value> {
             PlanRequest,
             RestoreRequest,
             RestoreOrder,
+            ReadBackReport,
             QueryRequest,
             DefinitionsRequest,
             ScanRequest,

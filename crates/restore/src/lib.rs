@@ -8,6 +8,7 @@
 //! * [`rules`]: filters and masks, as a source around a source.
 //! * [`search`]: search and vector indexes.
 //! * [`reconcile`]: compares what a target got with the plan (pure).
+//! * [`read_back`]: compares the documents at a target with those that were sent.
 //! * [`dump`]: mongodump's directory and archive formats.
 //! * [`dbpath`]: what a data directory gets.
 //! * [`timeseries`]: time-series collections as their users see them (pure).
@@ -24,6 +25,7 @@ pub mod load;
 pub mod materialize;
 pub mod naming;
 pub mod plan;
+pub mod read_back;
 pub mod rebuild;
 pub mod reconcile;
 pub mod routing;

@@ -75,7 +75,10 @@ async fn loaded(
 }
 
 fn settings() -> Settings {
-    Settings::new("6.0.5")
+    Settings {
+        reads_back: true,
+        ..Settings::new("6.0.5")
+    }
 }
 
 async fn fill_with_every_kind(mongod: &Mongod) {

@@ -16,6 +16,7 @@
 //! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
 //! - [`mod@not_restorable`]: explains to users why an instant cannot be restored.
 //! - [`mod@runner`]: carries out restores to servers; [`mod@cursors`] lets them resume.
+//! - [`mod@read_back`]: keeps the report of a verified restore.
 
 mod archive;
 pub mod catalog;
@@ -35,6 +36,7 @@ mod open;
 pub mod pipe;
 pub mod plan;
 mod planner;
+pub mod read_back;
 mod request;
 pub mod runner;
 mod shared;
@@ -215,5 +217,6 @@ pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, RequestError> 
         created: rfc3339(restore.created_ms),
         ended: restore.ended_ms.map(rfc3339),
         seconds: seconds(restore),
+        verification: read_back::stored_report(restore)?,
     })
 }

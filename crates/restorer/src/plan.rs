@@ -162,6 +162,7 @@ pub(super) async fn view(
         feature_compatibility: None,
         members: Vec::new(),
         rules: None,
+        verify: None,
     })
 }
 

@@ -33,6 +33,7 @@ use super::inventory::image_ref;
 use super::materialize::{head_error, materialize};
 use super::open::Opening;
 use super::plan::{oplog_until, plan_at, view};
+use super::read_back::provenance;
 use super::request::{chosen, selection};
 use super::subject::Subject;
 use super::target::{RestoreTarget, refuse_stray_database};
@@ -270,6 +271,9 @@ async fn plan_once(
         ..request.clone()
     };
     try_rules(subject, &request, (&*outline.source, &version), &chosen, &mut view).await?;
+    if request.verify {
+        view.verify = Some(provenance(&subject.anchor().ctx, view.at, &version));
+    }
     let mut uses = BTreeMap::new();
     for (set, plan) in &outline.plans {
         let image = image_ref(set, &plan.base)?;

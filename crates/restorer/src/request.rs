@@ -16,6 +16,10 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {
     if let Destination::Dbpath(topology) = &request.to {
         headwater_restore::dbpath::check(topology).map_err(RequestError::invalid)?;
     }
+    if request.verify && request.to == Destination::Archive {
+        let message = "`verify` needs a server that reads the data back, and an archive has none: restore to a server or a data directory";
+        return Err(RequestError::invalid(message));
+    }
     rules::check(request).map_err(RequestError::invalid)?;
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
@@ -77,6 +81,7 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
 pub fn load_settings(request: &RestoreRequest, source_version: &str, level: Level) -> Settings {
     Settings {
         drop: request.drop,
+        reads_back: request.verify,
         sets_aside: level.has(Feature::ReplaceByRename),
         allow_older_target: request.allow_older_target,
         // A node of the first release has no field for what was left out.

@@ -139,6 +139,7 @@ mod tests {
             feature_compatibility: None,
             members: Vec::new(),
             rules: None,
+            verify: None,
         }
     }
 
@@ -166,6 +167,7 @@ mod tests {
                 ended_ms: None,
                 cursor_json: String::new(),
                 uses: BTreeMap::new(),
+                read_back_json: None,
             };
             headwater_backup::restores::is_streamed(&restore)
         };

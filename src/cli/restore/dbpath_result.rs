@@ -115,6 +115,10 @@ impl Done {
 
     /// The lines after those of every restore.
     pub fn text(&self) -> String {
+        if super::verdict::differs(&self.restore) {
+            return String::new();
+        }
+
         let servers = self
             .directories
             .first()

@@ -8,6 +8,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_protocol::admin::{RestoreState, RestoreView};
 
 use crate::cli::progress::Progress;
+use crate::cli::restore::verdict;
 use crate::cli::restores;
 use crate::signals;
 
@@ -84,7 +85,7 @@ fn is_transient(failure: &CommandError) -> bool {
     matches!(failure.exit, Exit::Unreachable | Exit::Retry)
 }
 
-/// The result of a restore; `None` while it runs.
+/// The result of a restore; `None` while it runs. One whose target differs is a result too, since its report is printed.
 pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
     match view.state {
         RestoreState::Running => None,
@@ -93,6 +94,7 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
             Exit::Failed,
             format!("restore {} was cancelled; what it wrote stays at the target", view.id),
         ))),
+        RestoreState::Failed if verdict::differs(&view) => Some(Ok(view)),
         RestoreState::Failed => {
             let exit = if view.step == "verifying" {
                 Exit::Verification

@@ -10,9 +10,11 @@ use bytes::Bytes;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_dbpath::stream::Reader;
 use headwater_dbpath::{Claim, Error, Options, Unfinished, Watch, Written, servers_for};
 use headwater_host::real::{TokioTasks, disk_space};
 use headwater_protocol::admin::{RestorePlanView, RestoreView};
+use headwater_restore::dbpath::Sent;
 use tokio::sync::mpsc;
 
 use crate::cli::progress::Progress;
@@ -120,7 +122,8 @@ impl Directories {
     }
 
     /// Writes the directories. Servers start on them only if the service reports the restore as finished.
-    pub async fn receive(self, client: &Client, started: &RestoreView) -> Outcome<(RestoreView, Vec<Written>)> {
+    /// The digests of what was sent are taken only if the restore is verified.
+    pub async fn receive(self, client: &Client, started: &RestoreView) -> Outcome<(RestoreView, Vec<Written>, Sent)> {
         let Directories {
             root,
             paths,
@@ -128,6 +131,7 @@ impl Directories {
             stamp,
             ..
         } = self;
+        let is_verified = started.plan.verify.is_some();
         let write = move |pieces: &mut dyn Iterator<Item = Bytes>, watch: &Watch| {
             let claims = paths.into_iter().map(|(name, path)| {
                 let claim = Claim::take(&path, unfinished(stamp.is_some()))?;
@@ -135,9 +139,16 @@ impl Directories {
                 Ok((name, claim))
             });
             let claims = claims.collect::<Result<BTreeMap<_, _>, Error>>()?;
-            Ok((headwater_dbpath::write(pieces, &claims, options, watch)?, claims))
+
+            let mut sent = Sent::default();
+            let mut reader = Reader::new(pieces);
+            if is_verified {
+                reader.show_to(&mut sent);
+            }
+            let written = headwater_dbpath::write(reader, &claims, options, watch)?;
+            Ok((written, sent, claims))
         };
-        let (done, (written, claims)) = consume(client, started, &root, write).await?;
+        let (done, (written, sent, claims)) = consume(client, started, &root, write).await?;
         let committed = blocking(move || {
             claims
                 .into_values()
@@ -145,7 +156,7 @@ impl Directories {
         })
         .await;
         committed.map_err(|e| failure(&root, e))?;
-        Ok((done, written))
+        Ok((done, written, sent))
     }
 }
 

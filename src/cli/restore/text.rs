@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView};
 
-use super::{Restore, of, rules, search_commands};
+use super::{Restore, of, rules, search_commands, verdict};
 use crate::cli::past::printable;
 use crate::output::{bytes, pairs, seconds, table, warning};
 use crate::restore_point;
@@ -55,6 +55,9 @@ impl Restore {
             .iter()
             .map(|index| printable(&format!("{} of {}", index.name, index.namespace)));
         facts.extend(plan.rules.iter().map(|rules| ("documents", rules.kind().to_owned())));
+        if plan.verify.is_some() {
+            facts.push(("verify", "every document is read back from the target".to_owned()));
+        }
         let lists = [
             ("accounts", &plan.accounts),
             ("search index", &search_indexes.collect()),
@@ -98,6 +101,10 @@ impl Restore {
     }
 
     pub(super) fn done_text(&self, done: &RestoreView, took: Duration) -> String {
+        if verdict::differs(done) {
+            return crate::cli::restores::text(done);
+        }
+
         let mut text = warning(done.plan.behind.as_ref());
         for remark in &done.remarks {
             text.push_str(&format!("note: {remark}\n"));
@@ -138,6 +145,7 @@ impl Restore {
         let instant = restore_point::position_here(done.plan.at);
         let to = self.to(&done.plan.to);
         text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
+            + &verdict::closing_lines(done)
     }
 }
 

@@ -6,6 +6,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::integrity::{CheckKind, CheckRequest, CheckState, CheckStatus, CheckView, DamageView};
+use headwater_protocol::read_back::{ReadBackVerdict, VerifiedRestoreView};
 use serde::Serialize;
 
 use crate::cli::deployment_name::Named;
@@ -175,7 +176,7 @@ fn kind(view: &CheckView) -> &'static str {
         CheckKind::Structure => "structure",
         CheckKind::Data => "data",
         CheckKind::Scrub => "daily",
-        CheckKind::RestoreVerification => "restore",
+        CheckKind::RestoreVerification => "replay",
         CheckKind::Source => "source",
     }
 }
@@ -348,11 +349,37 @@ fn status_text(status: &CheckStatus) -> String {
     if !status.next_verification.is_empty() {
         out.push_str(&format!("\nautomatic restore tests: {}", status.next_verification));
     }
+    out.push_str(&format!(
+        "\nlast verified restore: {}",
+        verified_restore_text(status.last_verified_restore.as_ref())
+    ));
     if !status.damage.is_empty() {
         out.push_str("\n\n");
         out.push_str(&damage_text(&status.damage));
     }
     out
+}
+
+fn verified_restore_text(last: Option<&VerifiedRestoreView>) -> String {
+    let Some(last) = last else {
+        return "none; a restore with --verify reads its target back".to_owned();
+    };
+    let verdict = match last.verdict {
+        ReadBackVerdict::Equal => "was equal",
+        ReadBackVerdict::Differs => "DIFFERED",
+    };
+    let extent = if last.is_partial {
+        "a part of the backup"
+    } else {
+        "the backup"
+    };
+    format!(
+        "restore {} {verdict} at {}, with {} of {extent} as of {}",
+        last.restore,
+        last.ended,
+        counted(last.documents as usize, "document"),
+        restore_point::position(last.at)
+    )
 }
 
 fn damage_text(damage: &[DamageView]) -> String {

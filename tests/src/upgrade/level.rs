@@ -13,6 +13,27 @@ pub async fn level(trio: &ThreeDaemons, binaries: &Builds, daemon: usize) -> Res
     view["level"].as_u64().context("a cluster without a level")
 }
 
+/// Requires that a daemon, old or new, does not plan a verified restore while the cluster has a level that lacks them.
+pub async fn rejects_verified_restores(trio: &ThreeDaemons, binaries: &Builds, asked: usize) -> Result<()> {
+    let commands = trio.commands_to(asked, &binaries.new)?;
+    let directory = commands.folder().join("unverified");
+    let restore = [
+        "restore",
+        "default",
+        "--at=latest",
+        "--verify",
+        "--mongod",
+        "--to-dbpath",
+        &directory.to_string_lossy(),
+    ];
+    let ended = commands.run(restore).await?;
+    ensure!(
+        ended.code == 5 && ended.stderr.contains("--verify") && !directory.exists(),
+        "{ended:?}"
+    );
+    Ok(())
+}
+
 /// Repeats the request to a daemon until `wanted` finds a value in its view of the cluster. A daemon that has just started
 /// refuses at first.
 async fn until_seen<T>(

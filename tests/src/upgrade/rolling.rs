@@ -246,7 +246,13 @@ impl Rolling<'_> {
     async fn waits_for_the_others(&mut self, asked: usize) -> Result<()> {
         let old: Vec<usize> = (0..DAEMONS).filter(|n| self.builds[*n] == Build::Old).collect();
         if !old.is_empty() {
-            return level::until_waiting_for(&self.trio, self.binaries, (asked, self.level), &old).await;
+            level::until_waiting_for(&self.trio, self.binaries, (asked, self.level), &old).await?;
+            if self.level < 5 {
+                for daemon in [asked, old[0]] {
+                    level::rejects_verified_restores(&self.trio, self.binaries, daemon).await?;
+                }
+            }
+            return Ok(());
         }
         let risen = level::until_complete(&self.trio, self.binaries, asked).await?;
         ensure!(

@@ -8,10 +8,12 @@ mod cluster;
 mod contents;
 mod plan;
 mod send;
+mod sent;
 mod server;
 mod spool;
 
 pub use plan::{check, foresee, renamed_sets};
 pub use send::{Frames, Sender, with_pauses};
+pub use sent::{Sent, SentCollection};
 pub use server::{create_reader, pending_indexes, queries};
 pub use spool::Spool;

@@ -7,6 +7,7 @@ use headwater_oplog::raw::{self, kind};
 
 use super::data_collection::DataCollection;
 use super::target::MAJORITY_WITHIN;
+use crate::read_back::Digest;
 use crate::source::Row;
 
 /// A batch is sent once it has this many bytes: a server works on it for much longer than a round trip takes. Each writer
@@ -24,6 +25,8 @@ pub(super) struct Batch {
     pub last_key: Bytes,
     pub bytes: u64,
     pub documents: Vec<Bytes>,
+    /// The sum of the collection's digest up to the end of this batch, if it is read back.
+    pub sum: Option<u64>,
 }
 
 /// Groups rows into batches.
@@ -33,15 +36,27 @@ pub(super) struct Batcher {
     documents: Vec<Bytes>,
     bytes: usize,
     last_key: Bytes,
+    digest: Option<Digest>,
 }
 
 impl Batcher {
+    /// Adds every document to this digest, if there is one.
+    pub fn new(digest: Option<Digest>) -> Batcher {
+        Batcher {
+            digest,
+            ..Batcher::default()
+        }
+    }
+
     /// Whether a document of `next` bytes must wait until [`Batcher::take`] was called.
     pub fn is_full(&self, next: usize) -> bool {
         !self.documents.is_empty() && (self.bytes + next > TARGET_BYTES || self.documents.len() >= MAX_DOCUMENTS)
     }
 
     pub fn add(&mut self, row: Row) {
+        if let Some(digest) = &mut self.digest {
+            digest.add(&row.doc);
+        }
         self.bytes += row.doc.len();
         self.last_key = row.key;
         self.documents.push(row.doc);
@@ -57,6 +72,7 @@ impl Batcher {
             last_key: self.last_key.clone(),
             bytes: std::mem::take(&mut self.bytes) as u64,
             documents: std::mem::take(&mut self.documents),
+            sum: self.digest.map(|digest| digest.content.sum),
         };
         self.number += 1;
         Some(batch)

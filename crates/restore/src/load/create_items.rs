@@ -54,6 +54,7 @@ impl Load<'_> {
             after: None,
             documents: 0,
             bytes: 0,
+            sum: None,
             uuid,
         };
         self.ledger.advance(&item.to, stage).await

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_protocol::read_back::CollectionReadBack;
 use serde::{Deserialize, Serialize};
 
+use crate::read_back::Findings;
 use crate::search::SearchIndex;
 
 /// How far one collection is.
@@ -22,12 +24,15 @@ pub enum Stage {
         documents: u64,
         /// Bytes of BSON up to there.
         bytes: u64,
+        /// The sum of their digest, if they are read back. Batches after `after` are sent again, and so count once.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sum: Option<u64>,
         /// The UUID that the target gave the collection, in hexadecimal. Saved before the first document is written, so that a
         /// resumed load recognizes its own collection.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         uuid: Option<String>,
     },
-    /// All documents were written and counted.
+    /// All documents were written, and counted or read back.
     Counted {
         /// Number of documents.
         documents: u64,
@@ -58,6 +63,15 @@ impl Stage {
     }
 }
 
+/// What a load found when it read one collection back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ReadBack {
+    pub documents: u64,
+    pub ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub difference: Option<String>,
+}
+
 /// Progress of all collections, by their names at the target. It is valid only for the plan of the load that saved it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
@@ -71,6 +85,12 @@ pub struct Cursor {
     /// The search indexes that the target had on the collections that are replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) search_indexes: Vec<SearchIndex>,
+    /// The collections that were read back. Since feature level 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    read_back: BTreeMap<String, ReadBack>,
+    /// The version of the server from which they were read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    target_version: Option<String>,
     /// The cursors of the shards, if a new sharded cluster is created.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     shards: BTreeMap<String, Cursor>,
@@ -113,6 +133,35 @@ impl Cursor {
         &self.left_out
     }
 
+    pub(super) fn record_read_back(&mut self, to: &Namespace, found: ReadBack, target_version: &str) {
+        self.read_back.insert(to.to_string(), found);
+        self.target_version = Some(target_version.to_owned());
+    }
+
+    /// What all attempts have read back, from all members.
+    pub fn findings(&self) -> Findings {
+        let mut findings = Findings::default();
+        self.add_findings(None, &mut findings);
+        for (shard, cursor) in &self.shards {
+            // The slash only keeps the cursor of the config servers apart from that of a shard.
+            cursor.add_findings(Some(shard.trim_start_matches('/')), &mut findings);
+        }
+        findings
+    }
+
+    fn add_findings(&self, member: Option<&str>, findings: &mut Findings) {
+        findings.versions.extend(self.target_version.clone());
+        for (namespace, found) in &self.read_back {
+            findings.read_ms += found.ms;
+            findings.collections.push(CollectionReadBack {
+                namespace: namespace.clone(),
+                member: member.map(str::to_owned),
+                documents: found.documents,
+                difference: found.difference.clone(),
+            });
+        }
+    }
+
     /// The cursor of a shard; empty if it was not started.
     pub(crate) fn of_shard(&self, shard: &str) -> Cursor {
         self.shards.get(shard).cloned().unwrap_or_default()
@@ -139,6 +188,7 @@ pub(super) struct Arrived {
     pub last_key: Bytes,
     pub documents: u64,
     pub bytes: u64,
+    pub sum: Option<u64>,
 }
 
 /// The position up to which all batches arrived. They arrive in any order, so it stops before the first one that is still
@@ -150,17 +200,19 @@ pub(super) struct Watermark {
     after: Option<Bytes>,
     documents: u64,
     bytes: u64,
+    sum: Option<u64>,
     uuid: Option<String>,
 }
 
 impl Watermark {
-    pub fn new(after: Option<Bytes>, documents: u64, bytes: u64, uuid: Option<String>) -> Self {
+    pub fn new(after: Option<Bytes>, documents: u64, bytes: u64, sum: Option<u64>, uuid: Option<String>) -> Self {
         Watermark {
             next: 0,
             ahead: BTreeMap::new(),
             after,
             documents,
             bytes,
+            sum,
             uuid,
         }
     }
@@ -171,6 +223,7 @@ impl Watermark {
             self.next += 1;
             self.documents += batch.documents;
             self.bytes += batch.bytes;
+            self.sum = batch.sum;
             self.after = Some(batch.last_key);
         }
     }
@@ -180,12 +233,9 @@ impl Watermark {
             after: self.after.as_ref().map(hex::encode),
             documents: self.documents,
             bytes: self.bytes,
+            sum: self.sum,
             uuid: self.uuid.clone(),
         }
-    }
-
-    pub fn amount(&self) -> (u64, u64) {
-        (self.documents, self.bytes)
     }
 }
 
@@ -200,27 +250,29 @@ mod tests {
             last_key: Bytes::from(vec![number as u8]),
             documents: 10,
             bytes: 100,
+            sum: Some(number),
         };
-        let mut watermark = Watermark::new(Some(Bytes::from_static(b"\xee")), 5, 50, Some("1f".into()));
+        let mut watermark = Watermark::new(Some(Bytes::from_static(b"\xee")), 5, 50, Some(9), Some("1f".into()));
         let at = |w: &Watermark| match w.stage() {
             Stage::Documents {
                 after,
                 documents,
                 bytes,
+                sum,
                 uuid,
             } => {
                 assert_eq!(uuid.as_deref(), Some("1f"));
-                (after.unwrap(), documents, bytes)
+                (after.unwrap(), documents, bytes, sum.unwrap())
             }
             other => panic!("{other:?}"),
         };
         watermark.arrive(batch(1));
         watermark.arrive(batch(3));
-        assert_eq!(at(&watermark), ("ee".into(), 5, 50));
+        assert_eq!(at(&watermark), ("ee".into(), 5, 50, 9));
         watermark.arrive(batch(0));
-        assert_eq!(at(&watermark), ("01".into(), 25, 250));
+        assert_eq!(at(&watermark), ("01".into(), 25, 250, 1));
         watermark.arrive(batch(2));
-        assert_eq!(at(&watermark), ("03".into(), 45, 450));
+        assert_eq!(at(&watermark), ("03".into(), 45, 450, 3));
     }
 
     #[test]
@@ -230,6 +282,7 @@ mod tests {
             after: Some("0a".into()),
             documents: 3,
             bytes: 4,
+            sum: None,
             uuid: None,
         };
         cursor.set(&Namespace::new("a", "b"), stage);

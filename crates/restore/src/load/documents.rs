@@ -1,4 +1,4 @@
-//! Writes the documents of a collection that exists, and counts them.
+//! Writes the documents of a collection that exists, and counts them or reads them back.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,47 +6,93 @@ use bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::{StreamExt, future, stream};
 use headwater_model::Namespace;
+use headwater_protocol::comparison::ContentDigest;
+use tokio::time::Instant;
 
 use super::batch::{self, Batch, Batcher};
 use super::create::CreatePlan;
-use super::cursor::{Arrived, Watermark};
+use super::cursor::{Arrived, ReadBack, Watermark};
 use super::data_collection::DataCollection;
 use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
 use super::{Load, LoadError, Stage, advice};
 use crate::naming::{Item, Kind};
+use crate::read_back::{self, Digest};
 use crate::source::{PointInTimeCollection, Row, Rows, SourceError};
 
 impl Load<'_> {
     pub(super) async fn documents(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+        let Some(data) = &item.data else { return Ok(()) };
+        self.copy(item, data, making).await?;
+
         // All collections were created before, so one in any other stage is already counted.
-        let (Some(data), Some(Stage::Documents { uuid, .. })) = (&item.data, self.ledger.stage(&item.to)) else {
+        let Some(Stage::Documents {
+            documents,
+            bytes,
+            sum,
+            uuid,
+            ..
+        }) = self.ledger.stage(&item.to)
+        else {
             return Ok(());
         };
-        let (documents, bytes) = self.copy(item, data, making).await?;
-        self.count(&making.data, documents).await?;
+        match self.digest(data, documents, sum) {
+            Some(sent) => self.read_back(item, making, sent).await?,
+            None => self.count(&making.data, documents).await?,
+        }
+
         let counted = Stage::Counted { documents, bytes, uuid };
         self.ledger.advance(&item.to, counted).await
     }
 
-    async fn copy(
-        &self,
-        item: &Item,
-        data: &PointInTimeCollection,
-        making: &CreatePlan,
-    ) -> Result<(u64, u64), LoadError> {
+    /// The digest of the documents that a stage covers; `None` if this load does not read them back.
+    fn digest(&self, data: &PointInTimeCollection, documents: u64, sum: Option<u64>) -> Option<Digest> {
+        self.settings.reads_back.then(|| Digest {
+            is_ordered: data.is_capped(),
+            content: ContentDigest {
+                documents,
+                sum: sum.unwrap_or_default(),
+            },
+        })
+    }
+
+    /// Compares a collection with what was sent. Other collections are written meanwhile.
+    async fn read_back(&self, item: &Item, making: &CreatePlan, sent: Digest) -> Result<(), LoadError> {
+        let began = Instant::now();
+        let difference = read_back::compare(self.target, &making.data, sent).await?;
+
+        let found = ReadBack {
+            documents: sent.content.documents,
+            ms: began.elapsed().as_millis() as u64,
+            difference: difference.clone(),
+        };
+        self.ledger
+            .record_read_back(&item.to, found, &self.survey.about.version);
+
+        match difference {
+            Some(difference) => Err(LoadError::Differs {
+                to: item.to.clone(),
+                difference,
+            }),
+            None => Ok(()),
+        }
+    }
+
+    async fn copy(&self, item: &Item, data: &PointInTimeCollection, making: &CreatePlan) -> Result<(), LoadError> {
         let Some(Stage::Documents {
             after,
             documents,
             bytes,
+            sum,
             uuid,
         }) = self.ledger.stage(&item.to)
         else {
-            return Ok((0, 0));
+            return Ok(());
         };
         let after = after.map(hex::decode).transpose();
         let after = after.map_err(|e| LoadError::Keep(format!("the cursor is damaged: {e}")))?;
         let after = after.map(Bytes::from);
-        let mut watermark = Watermark::new(after.clone(), documents, bytes, uuid);
+        let mut watermark = Watermark::new(after.clone(), documents, bytes, sum, uuid);
+        let batcher = Batcher::new(self.digest(data, documents, sum));
         let rows = self.source.rows(data.uuid, after).await?;
         let lanes = if data.is_capped() {
             1
@@ -56,7 +102,7 @@ impl Load<'_> {
         // After a failure no new batch is sent, but those in progress are awaited: an abandoned write could arrive in the middle
         // of the next attempt.
         let failed = AtomicBool::new(false);
-        let mut sent = batches(rows)
+        let mut sent = batches(rows, batcher)
             // Collections share the writers, so only one batch of each waits in memory. The semaphore is never closed.
             .then(|batch| async { (batch, self.writers.acquire().await) })
             .take_while(|_| future::ready(!failed.load(Ordering::Relaxed)))
@@ -81,8 +127,7 @@ impl Load<'_> {
             }
             outcome = outcome.and(recorded);
         }
-        outcome?;
-        Ok(watermark.amount())
+        outcome
     }
 
     async fn send(
@@ -121,7 +166,8 @@ impl Load<'_> {
             }
         })?;
         let inserted = reply.get("n").and_then(number).unwrap_or_default();
-        if inserted + duplicates != batch.documents.len() as u64 {
+        // A load that reads back leaves the verdict to that, so that its report has the collection.
+        if !self.settings.reads_back && inserted + duplicates != batch.documents.len() as u64 {
             return Err(LoadError::Count {
                 to: name.clone(),
                 expected: batch.documents.len() as u64,
@@ -147,6 +193,7 @@ impl Load<'_> {
             last_key: batch.last_key,
             documents,
             bytes: batch.bytes,
+            sum: batch.sum,
         })
     }
 
@@ -215,8 +262,11 @@ impl Load<'_> {
 }
 
 /// Groups rows into batches.
-fn batches<'a>(rows: Box<dyn Rows + 'a>) -> impl stream::Stream<Item = Result<Batch, SourceError>> + 'a {
-    let start = (rows, Vec::<Row>::new().into_iter().peekable(), Batcher::default());
+fn batches<'a>(
+    rows: Box<dyn Rows + 'a>,
+    batcher: Batcher,
+) -> impl stream::Stream<Item = Result<Batch, SourceError>> + 'a {
+    let start = (rows, Vec::<Row>::new().into_iter().peekable(), batcher);
     stream::try_unfold(start, |(mut rows, mut waiting, mut batcher)| async move {
         loop {
             if waiting.peek().is_none() {

@@ -83,6 +83,14 @@ pub enum LoadError {
         /// Documents counted.
         found: u64,
     },
+    /// A collection that was read back does not have the documents that were sent.
+    #[error("{to} differs at the target: {difference}")]
+    Differs {
+        /// The collection.
+        to: Namespace,
+        /// How it differs, for people.
+        difference: String,
+    },
     /// An index is missing after it was built.
     #[error(
         "{to} lacks the indexes {missing}: another client changes the target; create them or restore again with --drop"

@@ -6,8 +6,8 @@
 //!    load knows which collections are its own, and refuses those that another client created meanwhile instead of dropping them.
 //! 3. Documents are written into collections without secondary indexes, several collections and batches at once. Capped
 //!    collections take one batch after the other, because their order is part of the data.
-//! 4. Each collection is counted before its indexes are built and its expiry is switched on: a TTL index or `expireAfterSeconds`
-//!    makes the server delete old documents within a minute, as it would have at the source.
+//! 4. Each collection is counted, or read back, before its indexes are built and its expiry is switched on: a TTL index or
+//!    `expireAfterSeconds` makes the server delete old documents within a minute, as it would have at the source.
 //! 5. Its definitions are verified, and only then it replaces the collection that the target has.
 //!    Its search indexes follow at once.
 //! 6. Views follow; settings, users and roles come last, so that no application works on half a database.
@@ -103,6 +103,8 @@ pub struct Settings {
     pub keep_uuids: bool,
     /// Whether definitions that the target refuses are left out and reported. Otherwise a refusal ends the load.
     pub leaves_out: bool,
+    /// Whether every document is read back. Otherwise they are counted. The cursor gets the findings.
+    pub reads_back: bool,
     /// `host:port` of the source's members. A target among them is refused; empty to allow it.
     pub source_hosts: Vec<String>,
 }
@@ -119,6 +121,7 @@ impl Settings {
             allow_older_target: false,
             keep_uuids: false,
             leaves_out: true,
+            reads_back: false,
             source_version,
             source_hosts: Vec::new(),
         }
@@ -401,6 +404,10 @@ impl Load<'_> {
     /// Records the fault of one part, so that the load goes on without it. Returns only a general one.
     fn isolate(&self, name: Option<&Namespace>, step: Step, result: Result<(), LoadError>) -> Result<(), LoadError> {
         match result {
+            Err(error @ LoadError::Differs { .. }) => {
+                self.outcomes.record_error(name, Step::Verifying, error);
+                Ok(())
+            }
             Err(fault) if !fault.is_general() => {
                 self.outcomes.record_error(name, step, fault);
                 Ok(())

@@ -6,6 +6,7 @@ use headwater_model::Namespace;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::cursor::ReadBack;
 use super::{Cursor, LoadError, Observer, Stage, Step};
 
 /// The least time between two saves of the cursor within a step.
@@ -57,6 +58,10 @@ impl<'a> ProgressStore<'a> {
     pub fn leave_out(&self, what: String, why: String) {
         tracing::warn!(what, why, "left out of a restore");
         self.state.lock().cursor.leave_out(what, why);
+    }
+
+    pub fn record_read_back(&self, to: &Namespace, found: ReadBack, target_version: &str) {
+        self.state.lock().cursor.record_read_back(to, found, target_version);
     }
 
     pub fn is_left_out(&self, what: &str) -> bool {

@@ -279,10 +279,18 @@ impl Target {
     /// The documents that a command lists. The driver would refuse definitions with text that is not UTF-8, so they are decoded
     /// here.
     pub async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
+        self.retrying(|| self.listed_once(db, command)).await
+    }
+
+    /// Repeats a read from its beginning after temporary errors.
+    pub(crate) async fn retrying<T, F>(&self, read: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
         let mut patience = self.patience();
         loop {
-            match self.listed_once(db, command).await {
-                Ok(listed) => return Ok(patience.rewarded(listed).0),
+            match read().await {
+                Ok(found) => return Ok(patience.rewarded(found).0),
                 Err(failure) => patience.pause(failure).await?,
             }
         }

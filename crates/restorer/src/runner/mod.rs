@@ -201,6 +201,8 @@ impl Work for RestoreActor {
         }
         let seconds = (self.set.ctx.host.clock.now_ms() - restore.created_ms) / 1000;
         let progress = reporter.ended(ended, error, &loaded);
+        // The verdict comes first, so that whoever sees the end also sees the report.
+        reporter.record_verdict(restore, record.epoch, &progress).await?;
         tracing::info!(
             restore = id,
             documents = progress.done_documents,

@@ -8,14 +8,16 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::{end_time, stored_warnings};
 use headwater_cluster::{Command, Restore, RestoreState};
+use headwater_model::Epoch;
 use headwater_node::submit::submit;
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::{Cursor, Loaded, Observer, Step};
+use headwater_restore::read_back::Findings;
 use headwater_restore::skipping::Skipped;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::{cursors, stored_lists};
+use crate::{cursors, read_back, stored_lists, stored_request};
 
 /// How often progress is reported between changes of stage.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,6 +40,8 @@ struct ReportedProgress {
     progress: RestoreProgress,
     last: Option<Instant>,
     held_up_since: Option<Instant>,
+    /// What was read back, as of the last cursor.
+    findings: Findings,
 }
 
 impl ProgressReporter {
@@ -51,6 +55,7 @@ impl ProgressReporter {
                 progress: restore.progress(),
                 last: None,
                 held_up_since: None,
+                findings: Findings::default(),
             })),
             in_order: Arc::default(),
         }
@@ -89,6 +94,33 @@ impl ProgressReporter {
             progress.cursor_json.clear();
         }
         progress
+    }
+
+    /// Records the verdict of a restore that reads its target back. One that ends for another cause than a difference has none.
+    pub(super) async fn record_verdict(
+        &self,
+        restore: &Restore,
+        epoch: Epoch,
+        end: &RestoreProgress,
+    ) -> Result<(), RequestError> {
+        let findings = self.lock().findings.clone();
+        if end.state != RestoreState::Finished && findings.differing() == 0 {
+            return Ok(());
+        }
+
+        let stored = stored_request(self.id, restore)?;
+        if !stored.request.verify {
+            return Ok(());
+        }
+        read_back::record(
+            &self.set.ctx,
+            self.id,
+            Some(epoch),
+            stored,
+            &end.left_out,
+            findings.report(),
+        )
+        .await
     }
 
     /// Reports why the restore is suspended.
@@ -160,6 +192,7 @@ impl Observer for ProgressReporter {
         }
         let cursor_json = cursors::keep(&self.set, self.id, cursor).await?;
         self.lock().progress.cursor_json = cursor_json;
+        self.lock().findings = cursor.findings();
         self.submit().await.map_err(|r| r.message)
     }
 

@@ -2,6 +2,7 @@
 
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreView};
 use headwater_protocol::lists::{Namespaces, NamespacesRequest, PlanRequest};
+use headwater_protocol::read_back::ReadBackReport;
 
 use crate::access::Authorized;
 use crate::archive::Archive;
@@ -20,6 +21,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/restores/{id}", View, "restores show", "Shows a restore.", restore),
         post("/api/v1/restores/{id}/cancel", Restore, "restore cancel", "Cancels a restore. What it has written stays at the target.", cancel_restore),
         post("/api/v1/restores/{id}/resume", Restore, "restore resume", "Continues a failed restore where it stopped.", resume_restore),
+        post("/api/v1/restores/{id}/verification", Restore, "restore verdict", "Records what the caller has read back from the data directories of a restore with `verify`.", record_read_back),
         get("/api/v1/restores/{id}/archive", Restore, "restore archive", "Sends the archive of a restore to `archive`. An archive that fails on the way ends without its last chunk.", restore_archive),
     ]
 }
@@ -30,7 +32,22 @@ async fn find_restore(request: &Authorized) -> Result<RestoreView, ApiError> {
     if !request.caller.covers(view.plan.replica_set.deployment()) {
         return Err(ApiError::other_scope("that"));
     }
-    Ok(view)
+    Ok(shown(request, view))
+}
+
+/// A restore as the caller may see it.
+fn shown(request: &Authorized, mut view: RestoreView) -> RestoreView {
+    hide_store(request, &mut view.plan);
+    view
+}
+
+/// All deployments share the store, so a key for only some of them does not learn its address.
+fn hide_store(request: &Authorized, plan: &mut RestorePlanView) {
+    if let Some(provenance) = &mut plan.verify
+        && !request.caller.scope.is_empty()
+    {
+        provenance.store = None;
+    }
 }
 
 /// A restore for the audit log. That gets the digest of its rules, since their filters may quote personal data.
@@ -64,6 +81,7 @@ async fn plan_restore(request: Authorized, body: PlanRequest) -> Answer<RestoreP
         plan.namespaces_left_out += 1;
         plan.bytes_left_out += namespace.bytes;
     }
+    hide_store(&request, &mut plan);
     Ok(plan)
 }
 
@@ -78,13 +96,13 @@ async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<Resto
         about: view.plan.rules.is_some().then(|| format!("{} begun", named(&view))),
         ..Details::default()
     });
-    Ok(view)
+    Ok(shown(&request, view))
 }
 
 async fn restores(request: Authorized) -> Answer<Vec<RestoreView>> {
     let mut views = request.api.restores.restores().await?;
     views.retain(|view| request.caller.covers(view.plan.replica_set.deployment()));
-    Ok(views)
+    Ok(views.into_iter().map(|view| shown(&request, view)).collect())
 }
 
 async fn restore(request: Authorized) -> Answer<RestoreView> {
@@ -94,13 +112,22 @@ async fn restore(request: Authorized) -> Answer<RestoreView> {
 async fn cancel_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
     add_restore_to_audit(&request, &view, named(&view));
-    Ok(request.api.restores.cancel_restore(view.id).await?)
+    Ok(shown(&request, request.api.restores.cancel_restore(view.id).await?))
 }
 
 async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
     add_restore_to_audit(&request, &view, named(&view));
-    Ok(request.api.restores.resume_restore(view.id).await?)
+    Ok(shown(&request, request.api.restores.resume_restore(view.id).await?))
+}
+
+async fn record_read_back(request: Authorized, report: ReadBackReport) -> Answer<RestoreView> {
+    let view = find_restore(&request).await?;
+    add_restore_to_audit(&request, &view, named(&view));
+    Ok(shown(
+        &request,
+        request.api.restores.record_read_back(view.id, report).await?,
+    ))
 }
 
 async fn restore_archive(request: Authorized) -> Answer<Archive> {

@@ -135,7 +135,7 @@ async fn written(
         checks_space: false,
         stamp: None,
     };
-    let (done, written) = match directories.receive(client, &start().await?).await {
+    let (done, written, _) = match directories.receive(client, &start().await?).await {
         Err(failure) if failure.exit == Exit::Conflict => return instead(&failure.message),
         received => received?,
     };

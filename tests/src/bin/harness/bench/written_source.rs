@@ -73,10 +73,12 @@ fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
     let claims = [(String::new(), Claim::take(data, headwater_dbpath::Unfinished::Reject)?)].into();
     let options = Options::default();
     headwater_dbpath::write(
-        &mut std::iter::once(begin)
-            .chain(own)
-            .chain(generated)
-            .chain([stream::end()]),
+        stream::Reader::new(
+            &mut std::iter::once(begin)
+                .chain(own)
+                .chain(generated)
+                .chain([stream::end()]),
+        ),
         &claims,
         options,
         &Watch::default(),

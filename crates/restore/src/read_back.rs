@@ -1,0 +1,201 @@
+//! Compares the documents at a target with those that were sent to it, by a digest of each collection.
+//!
+//! The sender's digest is taken after rules, renames and the merging of shards, so the comparison knows none of them.
+
+use std::collections::BTreeSet;
+
+use bson::doc;
+use futures::TryStreamExt;
+use headwater_model::limits;
+use headwater_oplog::raw;
+use headwater_protocol::comparison::{ContentDigest, Layout};
+use headwater_protocol::read_back::{CollectionReadBack, ReadBackReport, ReadBackVerdict};
+use mongodb::error::Error;
+use mongodb::options::{ReadPreference, SelectionCriteria};
+
+use crate::load::data_collection::DataCollection;
+use crate::load::{LoadError, Target};
+
+/// The digest of the documents of one collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Digest {
+    /// Whether the order counts. Only a capped collection promises one.
+    pub is_ordered: bool,
+    pub content: ContentDigest,
+}
+
+impl Digest {
+    pub fn new(is_ordered: bool) -> Digest {
+        Digest {
+            is_ordered,
+            content: ContentDigest::default(),
+        }
+    }
+
+    pub fn add(&mut self, document: &[u8]) {
+        let fingerprint = Layout::Indexed.fingerprint(document);
+        if self.is_ordered {
+            self.content.append(fingerprint);
+        } else {
+            self.content.add(fingerprint);
+        }
+    }
+
+    /// How the documents that were found differ from these, for people.
+    fn difference(&self, found: &Digest) -> Option<String> {
+        if found == self {
+            return None;
+        }
+
+        let sent = self.content.documents;
+        let held = found.content.documents;
+        Some(if held != sent {
+            format!("it holds {held} documents, but {sent} were sent")
+        } else if self.is_ordered {
+            "its documents have other contents or another order than those that were sent".to_owned()
+        } else {
+            "its documents have other contents than those that were sent".to_owned()
+        })
+    }
+}
+
+/// Reads every document of a collection, and returns how they differ from those that were sent.
+pub(crate) async fn compare(target: &Target, data: &DataCollection, sent: Digest) -> Result<Option<String>, LoadError> {
+    let found = target.retrying(|| read(target, data, sent.is_ordered)).await;
+    let found = found.map_err(|error| target.error(&format!("find in {}", data.name), &error))?;
+    Ok(sent.difference(&found))
+}
+
+/// Hashes the documents within the server's replies, without copying or decoding them.
+async fn read(target: &Target, data: &DataCollection, is_ordered: bool) -> Result<Digest, Error> {
+    // The defaults of the server or the connection string must neither limit the scan nor show it an older state.
+    let find = doc! {
+        "find": &data.name.coll, "hint": { "$natural": 1 }, "readConcern": { "level": "local" }, "maxTimeMS": 0,
+    };
+    let primary = SelectionCriteria::ReadPreference(ReadPreference::Primary);
+    let database = target.client().await?.database(&data.name.db);
+    let mut replies = database
+        .run_cursor_command(data.reading(find))
+        .selection_criteria(primary)
+        .batch()
+        .await?;
+
+    let mut digest = Digest::new(is_ordered);
+    while let Some(reply) = replies.try_next().await? {
+        for document in raw::elements(reply.doc_slices()?.as_bytes()) {
+            let document = document.map_err(|error| Error::custom(error.to_string()))?;
+            digest.add(document.value);
+        }
+    }
+    Ok(digest)
+}
+
+/// What was read back so far, from one server or several.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// The versions of those servers.
+    pub versions: BTreeSet<String>,
+    /// The time spent reading, in milliseconds.
+    pub read_ms: u64,
+    /// The collections that were read.
+    pub collections: Vec<CollectionReadBack>,
+    /// What could not be checked, for people.
+    pub unchecked: Vec<String>,
+}
+
+impl Findings {
+    /// How many collections differ.
+    pub fn differing(&self) -> usize {
+        self.collections.iter().filter(|one| one.difference.is_some()).count()
+    }
+
+    /// The report for users. Its verdict is true only if something differs, or everything was read.
+    pub fn report(mut self) -> ReadBackReport {
+        let differing = self.differing();
+        // A long list is cut at its end.
+        self.collections.sort_by_key(|one| one.difference.is_none());
+
+        ReadBackReport {
+            verdict: if differing == 0 {
+                ReadBackVerdict::Equal
+            } else {
+                ReadBackVerdict::Differs
+            },
+            target_version: Vec::from_iter(self.versions).join(", "),
+            read_ms: self.read_ms,
+            documents: self.collections.iter().map(|one| one.documents).sum(),
+            collections_read: self.collections.len() as u64,
+            collections_differing: differing as u64,
+            collections: self.collections,
+            unchecked: self.unchecked,
+        }
+    }
+}
+
+/// The report with as many collections as the control state takes. Its counts stay those of all.
+pub fn shortened(mut report: ReadBackReport) -> ReadBackReport {
+    let shorten = |text: &mut String| text.truncate(text.floor_char_boundary(limits::RESTORE_REMARK_MAX_BYTES));
+    if report.unchecked.len() > limits::RESTORE_REMARKS_KEPT {
+        let more = report.unchecked.split_off(limits::RESTORE_REMARKS_KEPT - 1);
+        report.unchecked.push(format!("and {} more", more.len()));
+    }
+    report.unchecked.iter_mut().for_each(shorten);
+
+    let all = std::mem::take(&mut report.collections);
+    let mut bytes = json_bytes(&report);
+    for mut collection in all {
+        collection.difference.iter_mut().for_each(shorten);
+        bytes += json_bytes(&collection) + ",".len();
+        if bytes > limits::READ_BACK_REPORT_MAX_BYTES {
+            break;
+        }
+        report.collections.push(collection);
+    }
+    report
+}
+
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_of_thousands_of_collections_keeps_its_counts_and_its_difference() {
+        let collection = |number| CollectionReadBack {
+            namespace: format!("shop.c{number}"),
+            member: None,
+            documents: 2,
+            difference: (number == 9000).then(|| "€".repeat(20_000)),
+        };
+        let findings = Findings {
+            collections: (0..10_000).map(collection).collect(),
+            ..Findings::default()
+        };
+
+        let json = serde_json::to_string(&shortened(findings.report())).unwrap();
+        assert!(json.len() <= limits::READ_BACK_REPORT_MAX_BYTES);
+
+        let kept: ReadBackReport = serde_json::from_str(&json).unwrap();
+        assert_eq!((kept.collections_read, kept.documents), (10_000, 20_000));
+        assert!(kept.collections.len() > 300 && kept.differences()[0].starts_with("shop.c9000: €"));
+    }
+
+    #[test]
+    fn every_change_shows_but_the_order_of_a_collection_that_is_not_capped() {
+        for is_ordered in [false, true] {
+            let digest = |documents: &str| {
+                let mut digest = Digest::new(is_ordered);
+                documents.bytes().for_each(|document| digest.add(&[document]));
+                digest
+            };
+            let differs = |found| digest("aabc").difference(&digest(found)).is_some();
+
+            assert!(!differs("aabc"));
+            assert!(["", "abc", "aabcc", "aabd", "ddbc"].into_iter().all(differs));
+            assert_eq!(differs("aacb"), is_ordered);
+        }
+    }
+}

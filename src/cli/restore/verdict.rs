@@ -1,0 +1,102 @@
+//! The verdict of `restore --verify`: its text, its exit code, and its way to the daemons.
+
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{CommandError, Outcome};
+use headwater_protocol::admin::{RestoreState, RestoreView};
+use headwater_protocol::read_back::{ReadBackReport, ReadBackVerdict};
+use headwater_restore::read_back::shortened;
+
+use super::text::few;
+use crate::cli::past::printable;
+use crate::output::counted;
+
+/// Whether a restore has read its target back, and found a difference.
+pub fn differs(restore: &RestoreView) -> bool {
+    restore
+        .verification
+        .as_ref()
+        .is_some_and(|report| report.verdict == ReadBackVerdict::Differs)
+}
+
+/// Gives a restore the report on its data directories, and tells the daemons. The verdict holds even if they cannot be told.
+pub(super) async fn record(client: &Client, restore: &mut RestoreView, report: ReadBackReport) {
+    let path = format!("/api/v1/restores/{}/verification", restore.id);
+    let recorded: Outcome<RestoreView> = client.post_idempotent(&path, &shortened(report.clone())).await;
+    match recorded {
+        Ok(recorded) => *restore = recorded,
+        Err(error) => restore.remarks.push(format!(
+            "`headwater verify status` will not show this restore: {}",
+            error.message
+        )),
+    }
+
+    if report.verdict == ReadBackVerdict::Differs {
+        restore.state = RestoreState::Failed;
+    }
+    restore.verification = Some(report);
+}
+
+/// Fails unless a restore that was to be verified has found its target equal.
+pub(super) fn require_equal(restore: &RestoreView) -> Outcome {
+    let id = restore.id;
+    let report = match &restore.verification {
+        Some(report) if report.verdict == ReadBackVerdict::Differs => report,
+        None if restore.plan.verify.is_some() => {
+            let error = CommandError::new(
+                Exit::Failed,
+                format!("restore {id} has sent its data, but has no verdict"),
+            );
+            return Err(error.help("the command that writes the data directory verifies it; see its result"));
+        }
+        _ => return Ok(()),
+    };
+
+    let differing = report.collections.iter().filter(|one| one.difference.is_some());
+    let names: Vec<String> = differing.map(|one| printable(&one.name())).collect();
+    let help = if restore.plan.to == "dbpath" {
+        "start no server on this directory; check the disk, and restore into a new directory or with --to-uri"
+    } else {
+        "make sure that nothing else writes to the target, and restore again with --drop"
+    };
+    let message = format!(
+        "the target of restore {id} differs from what was sent, in {}",
+        few(&names)
+    );
+    Err(CommandError::new(Exit::Verification, message).help(help))
+}
+
+fn summary(report: &ReadBackReport) -> String {
+    let collections = counted(report.collections_read as usize, "collection");
+    let documents = counted(report.documents as usize, "document");
+    match report.verdict {
+        ReadBackVerdict::Equal => format!("{documents} in {collections} read back, with no difference"),
+        ReadBackVerdict::Differs => format!("a difference in {} of {collections}", report.collections_differing),
+    }
+}
+
+/// The lines that follow the result of a restore whose target is equal.
+pub(super) fn closing_lines(restore: &RestoreView) -> String {
+    let Some(report) = &restore.verification else {
+        return String::new();
+    };
+    let mut lines = format!("\nVerified: {}.", summary(report));
+    lines.extend(
+        report
+            .unchecked
+            .iter()
+            .map(|what| format!("\nunchecked: {}", printable(what))),
+    );
+    lines
+}
+
+/// The verdict among the facts about a restore.
+pub fn facts(restore: &RestoreView) -> Vec<(&'static str, String)> {
+    let Some(report) = &restore.verification else {
+        return Vec::from_iter(restore.plan.verify.as_ref().map(|_| ("verdict", "none yet".to_owned())));
+    };
+    let mut facts = vec![("verdict", summary(report))];
+    facts.extend(report.differences().iter().map(|line| ("differs", printable(line))));
+    facts.extend(report.unchecked.iter().map(|what| ("unchecked", printable(what))));
+    facts
+}
