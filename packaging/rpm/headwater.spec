@@ -32,6 +32,8 @@ done
 
 %preun
 if [ $1 = 0 ] && [ -d /run/systemd/system ]; then
+    systemctl stop 'headwater-drill@*' || :
+    systemctl disable headwater-drill@.timer || :
     systemctl disable --now headwater-agent.service headwater.service || :
 fi
 
@@ -54,5 +56,6 @@ fi
 %dir /etc/headwater
 %config(noreplace) %attr(640, root, headwater) /etc/headwater/daemon.yaml
 %config(noreplace) /etc/headwater/agent.env
+%config(noreplace) /etc/headwater/drill.env
 %dir %attr(700, headwater, headwater) /var/lib/headwater
 %dir %attr(700, headwater-agent, headwater-agent) /var/lib/headwater-agent

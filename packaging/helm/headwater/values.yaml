@@ -138,6 +138,28 @@ restore:
   tolerations: []
   affinity: {}
 
+# A CronJob for each deployment restores its latest point in time into a private volume, and reads every document back.
+drill:
+  deployments: []           # such as [shop]
+  schedule: "0 3 * * 0"
+  image: ""                 # has headwater, a shell, and the mongod of your sources
+  existingSecret: ""        # holds restorer.key; default: NAME-drill
+  args: []                  # such as [--with-users]
+  env: []
+  storage:
+    size: ""                # a claim of this size for each run; default: an emptyDir on the node's disk
+    className: ""           # default: that of the cluster
+  resources:
+    requests: {cpu: "1", memory: 2Gi}
+    limits: {memory: 4Gi}
+  serviceAccountName: ""
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
 # Objects of the Prometheus Operator, which must be installed.
 prometheus:
   podMonitor: false

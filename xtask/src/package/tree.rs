@@ -11,13 +11,22 @@ use super::{Build, VERSION, components, source};
 use crate::chores::workspace;
 
 /// Files of `packaging/`, and where they are installed.
-const FILES: [(&str, &str); 9] = [
+const FILES: [(&str, &str); 12] = [
     ("daemon.yaml", "etc/headwater/daemon.yaml"),
     ("agent.env", "etc/headwater/agent.env"),
+    ("drill.env", "etc/headwater/drill.env"),
     ("systemd/headwater.service", "usr/lib/systemd/system/headwater.service"),
     (
         "systemd/headwater-agent.service",
         "usr/lib/systemd/system/headwater-agent.service",
+    ),
+    (
+        "systemd/headwater-drill@.service",
+        "usr/lib/systemd/system/headwater-drill@.service",
+    ),
+    (
+        "systemd/headwater-drill@.timer",
+        "usr/lib/systemd/system/headwater-drill@.timer",
     ),
     ("systemd/sysusers.conf", "usr/lib/sysusers.d/headwater.conf"),
     ("helm/headwater", "usr/share/headwater/helm/headwater"),

@@ -31,7 +31,7 @@ spec:
     rules:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
       # Another attempt would not help. After code 12 it would find a directory, and hide what that lacks.
-      - {action: FailJob, onExitCodes: {operator: In, values: [2, 4, 5, 8, 12]}}
+      - {action: FailJob, onExitCodes: {operator: In, values: [2, 4, 5, 8, 9, 12]}}
   template:
     metadata:
       {{- include "headwater.podMetadata" (list $ "restore" $values (dict "headwater/claim" $claim)) | nindent 6 }}

@@ -30,7 +30,7 @@ use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, fi
 /// Part of every password in these tests.
 const SECRET: &str = "s3cr3t";
 
-fn workspace() -> PathBuf {
+pub fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 

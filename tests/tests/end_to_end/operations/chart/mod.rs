@@ -89,10 +89,15 @@ async fn the_chart_is_valid_and_renders_the_plain_manifests() -> Result<()> {
     plane.write("guide.yaml", example.context("the guide has no values")?)?;
     let example = guide.split("```").filter_map(|block| block.strip_prefix("yaml")).nth(1);
     plane.write("restore.yaml", example.context("the guide has no restore")?)?;
+    let example = guide.split("```yaml").find(|block| block.starts_with("\ndrill:"));
+    let example = example.and_then(|block| block.split("```").next());
+    plane.write("drill.yaml", example.context("the guide has no drill")?)?;
     plane.helm("lint", "--strict -f values.yaml").await?;
     for values in [
         "guide.yaml",
         "guide.yaml -f restore.yaml -s templates/settings.yaml -s templates/restore.yaml",
+        "guide.yaml -f drill.yaml",
+        "values.yaml -f drill.yaml --set drill.storage.size=,drill.deployments={Shop_EU,shop-eu}",
         "values.yaml --set recovery.mode=drill",
         "values.yaml --set recovery.mode=run",
     ] {
@@ -155,6 +160,7 @@ async fn the_chart_is_valid_and_renders_the_plain_manifests() -> Result<()> {
         ("deployments.shop.retention.dayly=3", "dayly"),
         ("daemons.replicas=2", "replicas"),
         ("settingsFromSecret=true", "would ignore"),
+        ("drill.image= -f drill.yaml", "drill.image is missing"),
         ("restore.at=latest -f restore.yaml", "fixed point in time"),
         ("restore.sharded=false -f restore.yaml", "restore.sharded=true"),
         ("restore.members.sh1.claims[0]=data-cfg-0 -f restore.yaml", "twice"),
@@ -366,5 +372,47 @@ async fn rendered_manifests_back_up_after_one_kubectl_apply() -> Result<()> {
     plane.kubectl("apply -f all.yaml").await?;
     let (user, _running) = bring_up(&env, &node).await?;
     ensure!(user.json(&["schedule", "show"]).await?["yearly_snapshot_retention_years"] == 7);
-    plane.kubectl("apply -f all.yaml").await.map(drop)
+    plane.kubectl("apply -f all.yaml").await?;
+    a_drill_is_verified(&node, &user).await
+}
+
+/// Runs the CronJob once, with a key that may only restore.
+async fn a_drill_is_verified(node: &Node<'_>, user: &Headwater) -> Result<()> {
+    let plane = node.plane;
+    let key = plane.directory.join("restorer.key").display().to_string();
+    user.json(&["access", "create", "drill", "--role", "restorer", "--to", &key])
+        .await?;
+    plane
+        .kubectl("create secret generic prod-headwater-drill --from-file=restorer.key")
+        .await?;
+
+    // The pod runs as a local process, so this variable stands for the programs of its image.
+    let programs = xtask::mongod::install(&xtask::mongod::default_release())?;
+    let path = json!({ "name": "PATH", "value": format!("{}:/usr/bin:/bin", programs.display()) });
+    // The path of the pod's local directory is too long for a socket.
+    let temporary = json!({ "name": "TMPDIR", "value": std::env::temp_dir() });
+    let drill = json!({ "deployments": ["default"], "image": "drill", "env": [path, temporary] });
+    plane.write("drill.yaml", json!({ "drill": drill }))?;
+    let rendered = plane
+        .helm("template prod", "-f values.yaml -f drill.yaml -s templates/drill.yaml")
+        .await?;
+    plane.write("all.yaml", rendered)?;
+    plane.kubectl("create -f all.yaml").await?;
+    plane
+        .kubectl("create job now --from=cronjob/prod-headwater-drill-default")
+        .await?;
+
+    let report: Value = serde_json::from_str(&node.job("drill").await?)?;
+    let last = &user.json(&["verify", "status"]).await?["last_verified_restore"];
+    ensure!(last["restore"] == report["id"] && last["verdict"] == "equal", "{last}");
+
+    plane.kubectl("delete job now --cascade=foreground").await?;
+    plane
+        .kubectl("create job differing --from=cronjob/prod-headwater-drill-default")
+        .await?;
+    node.report_exit(&node.pods("drill", 1).await?[0], "drill", 9).await?;
+    plane
+        .kubectl("wait --for=condition=failed --timeout=-1s job/differing")
+        .await
+        .map(drop)
 }

@@ -75,6 +75,13 @@ impl Node<'_> {
         self.report(pod, json!({ "phase": "Failed" })).await
     }
 
+    /// Reports that the container of a pod has failed with an exit code.
+    pub async fn report_exit(&self, pod: &Pod, container: &str, code: i32) -> Result<()> {
+        let status = json!({ "name": container, "state": { "terminated": { "exitCode": code } } });
+        self.report(pod, json!({ "phase": "Failed", "containerStatuses": [status] }))
+            .await
+    }
+
     /// Reports that a pod is ready, as a kubelet does.
     pub async fn report_ready(&self, pod: &Pod) -> Result<()> {
         let since = jiff::Timestamp::now().strftime("%FT%TZ").to_string();
