@@ -5,6 +5,7 @@
 mod access;
 mod backup;
 mod copies;
+#[macro_use]
 mod dbpath;
 mod encryption;
 mod failover;

@@ -172,6 +172,7 @@ impl<'a> Stage<'a> {
             "--to-uri",
             &uri,
             "--with-users",
+            "--verify",
             "--yes",
         ];
         let follower = tokio::process::Command::from(self.headwater.command(what))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bson::doc;
-use headwater_tests::verification::{compare, instants_come_back, restored_on, until_complete, until_stored};
+use headwater_tests::verification::{compare, instants_come_back, until_complete, until_stored};
 use headwater_tests::{Headwater, LogWatch, MongodSpec, ReplicaSetSpec, TestEnvironment, Workload, WorkloadSpec};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -44,7 +44,14 @@ async fn a_busy_set_comes_back(release: &str, seed: u64, mishaps: bool) -> Resul
     workload.stop().await?;
     let end = source.mark("end").await?;
     until_stored(&headwater, end).await?;
-    let target = restored_on(&env, &headwater, release, &end.to_string()).await?;
+    let target = env
+        .replica_set(ReplicaSetSpec::single().release(release).not_replayable())
+        .await?;
+    let restore = format!(
+        "restore default --at {end} --to-uri {} --with-users --verify --yes",
+        target.uri()
+    );
+    headwater.json(&Vec::from_iter(restore.split(' '))).await?;
     compare(source.client(), target.client(), "the end").await?;
     instants_come_back(&env, &headwater, &source, &mut random, if mishaps { 4 } else { 10 }).await
 }

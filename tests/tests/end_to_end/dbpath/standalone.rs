@@ -209,5 +209,9 @@ async fn generated_definitions_come_back_in_a_directory() -> Result<()> {
             &mongod.uri(),
         ])
         .await?;
-    compare(case.source.client(), mongod.client(), "the directory").await
+    compare(case.source.client(), mongod.client(), "the directory").await?;
+
+    let programs = xtask::mongod::install(case.source.release())?;
+    let (_, ended) = written(&case, &["--verify", "--mongod", &programs.to_string_lossy()]).await?;
+    says(&ended, 0, &["Verified: "])
 }

@@ -218,7 +218,7 @@ async fn round_trip(release: &str) -> Result<()> {
     .await?;
 
     let target = case.target().await?;
-    let ended = case.restore(&["--to-uri", &target.uri()]).await?;
+    let ended = case.restore(&["--to-uri", &target.uri(), "--verify"]).await?;
     ensure!(ended.code == 0 && !ended.stdout.contains("note:"), "{ended:?}");
     compare(case.source.client(), target.client(), "--to-uri").await?;
     let archive = case.path("archive")?;

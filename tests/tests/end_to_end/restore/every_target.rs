@@ -21,8 +21,6 @@ use crate::dbpath::replicated::{Started, address, text};
 use crate::dbpath::shop::{KINDS, commands, pasted};
 use crate::setup::case::{run, says, server};
 
-const RELEASE: &str = "8.0";
-
 /// All that an application finds on a server.
 struct Seen {
     contents: Contents,
@@ -89,13 +87,14 @@ async fn fill(client: &Client) -> Result<()> {
 /// A protected source, and a point in time with all that it has.
 struct Backup<'a> {
     env: &'a TestEnvironment,
+    release: &'a str,
     headwater: Headwater,
     at: String,
     seen: Seen,
 }
 
 impl Backup<'_> {
-    async fn of<'a>(env: &'a TestEnvironment, uri: &str) -> Result<Backup<'a>> {
+    async fn of<'a>(env: &'a TestEnvironment, release: &'a str, uri: &str) -> Result<Backup<'a>> {
         let mut headwater = env.headwater()?;
         headwater.start_daemon().await?;
         headwater.start_agent().await?;
@@ -113,6 +112,7 @@ impl Backup<'_> {
         );
         Ok(Backup {
             env,
+            release,
             headwater,
             at,
             seen,
@@ -124,9 +124,26 @@ impl Backup<'_> {
         self.headwater.json(&[&restore, options].concat()).await
     }
 
+    /// Restores with `--verify`, whose report must cover every kind of collection.
+    async fn verified(&self, options: &[&str]) -> Result<Value> {
+        let done = self.restore(&[options, &["--verify"]].concat()).await?;
+        let report = &done["verification"];
+        ensure!(report["verdict"] == "equal", "{report}");
+        for name in [
+            "admin.datakeys",
+            "shop.capped",
+            "shop.clustered",
+            "shop.empty",
+            "shop.series",
+        ] {
+            ensure!(report["collections"].to_string().contains(name), "{name}: {report}");
+        }
+        Ok(done)
+    }
+
     async fn goes_to_every_single_server(&self) -> Result<()> {
-        let target = self.env.mongod(server(RELEASE).mongod).await?;
-        let done = self.restore(&["--to-uri", &target.uri()]).await?;
+        let target = self.env.mongod(server(self.release).mongod).await?;
+        let done = self.verified(&["--to-uri", &target.uri()]).await?;
         self.seen.is_at(target.client(), &done).await?;
         // Every kind of object replaces itself.
         commands(
@@ -135,12 +152,12 @@ impl Backup<'_> {
             "{delete: 'system.js', deletes: [{q: {}, limit: 0}]}",
         )
         .await?;
-        let done = self.restore(&["--to-uri", &target.uri(), "--drop"]).await?;
+        let done = self.verified(&["--to-uri", &target.uri(), "--drop"]).await?;
         self.seen.is_at(target.client(), &done).await?;
         for (option, of_tool) in [("--to-archive", "--archive"), ("--to-dir", "--dir")] {
             let (path, target) = (
                 self.env.new_folder("dump")?.join("out"),
-                self.env.mongod(server(RELEASE).mongod).await?,
+                self.env.mongod(server(self.release).mongod).await?,
             );
             let done = self.restore(&[option, &path.to_string_lossy()]).await?;
             let from = format!("{of_tool}={}", path.display());
@@ -154,36 +171,35 @@ impl Backup<'_> {
             output_of(Command::new(xtask::tools::program("mongorestore")?), &options).await?;
             self.seen.is_at(target.client(), &done).await?;
         }
-        let (folder, programs) = (self.env.new_folder("restored")?, xtask::mongod::install(RELEASE)?);
+        let (folder, programs) = (self.env.new_folder("restored")?, xtask::mongod::install(self.release)?);
         let data = folder.join("data");
         let done = self
-            .restore(&[
+            .verified(&[
                 "--to-dbpath",
                 &data.to_string_lossy(),
                 "--mongod",
                 &programs.to_string_lossy(),
             ])
             .await?;
-        let target = Mongod::start(server(RELEASE).mongod, folder).await?;
+        let target = Mongod::start(server(self.release).mongod, folder).await?;
         self.seen.is_at(target.client(), &done).await
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_set_is_equal_at_every_kind_of_target() -> Result<()> {
+async fn a_replica_set_is_equal_at_every_kind_of_target(release: &str) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = env.replica_set(server(RELEASE)).await?;
+    let source = env.replica_set(server(release)).await?;
     fill(source.client()).await?;
-    Backup::of(&env, &source.uri())
+    Backup::of(&env, release, &source.uri())
         .await?
         .goes_to_every_single_server()
         .await
 }
+on_every_release!(a_replica_set_is_equal_at_every_kind_of_target);
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_sharded_cluster_is_equal_at_every_kind_of_target() -> Result<()> {
+async fn a_sharded_cluster_is_equal_at_every_kind_of_target(release: &str) -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let mut cluster = Cluster::apart(&env, 2, server(RELEASE)).await?;
+    let mut cluster = Cluster::apart(&env, 2, server(release)).await?;
     cluster.start_mongos(&env).await?;
     let (source, client) = (cluster.uri(), Client::with_uri_str(cluster.uri()).await?);
     for (shard, name) in cluster.shards().zip(["east", "west"]) {
@@ -200,14 +216,14 @@ async fn a_sharded_cluster_is_equal_at_every_kind_of_target() -> Result<()> {
     run(&client, "bank", doc! { "insert": "accounts", "documents": accounts }).await?;
     fill_for_filters(&client, "bank", "accounts").await?;
     fill(&client).await?;
-    let backup = Backup::of(&env, &source).await?;
-    let target = env.mongod(server(RELEASE).mongod).await?;
+    let backup = Backup::of(&env, release, &source).await?;
+    let target = env.mongod(server(release).mongod).await?;
     filters_equal_find(&backup.headwater, &backup.at, (&client, "bank.accounts"), &target, 5).await?;
     drop(target);
 
     let (root, programs) = (
         env.new_folder("new")?.display().to_string(),
-        xtask::mongod::install(RELEASE)?,
+        xtask::mongod::install(release)?,
     );
     let members = [
         format!("cfg={}", address()?),
@@ -223,35 +239,35 @@ async fn a_sharded_cluster_is_equal_at_every_kind_of_target() -> Result<()> {
         "{plan}"
     );
     let done = backup
-        .restore(&[&options[..], &["--mongod", &programs.to_string_lossy()]].concat())
+        .verified(&[&options[..], &["--mongod", &programs.to_string_lossy()]].concat())
         .await?;
     ensure!(!done["notes"].to_string().contains("was called"), "{done}");
     let mut servers = Vec::new();
     for (number, set) in ["cfg", "sh0", "staging"].into_iter().enumerate() {
         let line = text(&done, &format!("/start/{number}/command"))?;
         ensure!(line.contains(&format!("--replSet {set} ")), "{line}");
-        servers.push(Started::new(&backup.headwater, RELEASE, line)?);
+        servers.push(Started::new(&backup.headwater, release, line)?);
         servers[number].until_ready().await?;
     }
     let port = free_port()?;
     let mut mongos = Started::new(
         &backup.headwater,
-        RELEASE,
+        release,
         &format!("{} --port {port}", text(&done, "/start/3/command")?),
     )?;
     backup.seen.is_at(&mongos.client().await?, &done).await?;
     let build = async |port: u16| {
         let line = text(&done, "/build_indexes")?.replace("localhost:27017", &format!("127.0.0.1:{port}"));
-        Headwater::end(pasted(&backup.headwater, RELEASE, &line)?).await
+        Headwater::end(pasted(&backup.headwater, release, &line)?).await
     };
     says(&build(port).await?, 0, &[])?;
     says(&build(cluster.mongos_port()?).await?, 5, &["may be the source"])?;
     drop((mongos, servers, cluster));
 
-    let mut new = Cluster::apart(&env, 2, server(RELEASE)).await?;
+    let mut new = Cluster::apart(&env, 2, server(release)).await?;
     let targets = [("cfg", new.config()), ("east", new.shard(0)), ("sh1", new.shard(1))];
     let targets = targets.map(|(name, set)| format!("--to-cluster={name}={}", set.uri()));
-    let done = backup.restore(&targets.each_ref().map(String::as_str)).await?;
+    let done = backup.verified(&targets.each_ref().map(String::as_str)).await?;
     new.start_mongos(&env).await?;
     backup
         .seen
@@ -260,3 +276,4 @@ async fn a_sharded_cluster_is_equal_at_every_kind_of_target() -> Result<()> {
     drop(new);
     backup.goes_to_every_single_server().await
 }
+on_every_release!(a_sharded_cluster_is_equal_at_every_kind_of_target);

@@ -54,7 +54,7 @@ async fn a_bucket_gives_the_answers_of_its_daemon_to_a_key_that_only_reads() -> 
 
     daemon.daemon()?.kill()?;
     let target = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
-    by_itself(&["restore", "--at", &end, "--to-uri", &target.uri(), "--yes"]).await?;
+    by_itself(&["restore", "--at", &end, "--to-uri", &target.uri(), "--verify", "--yes"]).await?;
     compare(source.client(), target.client(), "the end").await?;
     let drill = by_itself(&["cluster", "recover", "--dry-run"]).await?;
     ensure!(

@@ -11,6 +11,7 @@ mod latest;
 mod mongorestore;
 mod options;
 mod plans;
+mod read_back;
 mod replacing;
 pub mod rules;
 mod search_indexes;

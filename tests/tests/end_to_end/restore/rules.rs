@@ -139,7 +139,7 @@ async fn no_masked_value_reaches_any_target_log_or_answer() -> Result<()> {
         Path::new(&rules).with_file_name("staging.secret"),
         format!("{SECRET}\n"),
     )?;
-    let to_server = ["--rules", &rules, "--to-uri", &target.uri()];
+    let to_server = ["--rules", &rules, "--to-uri", &target.uri(), "--verify"];
     for (right, wrong, cause) in [
         ("email: email", "emial: email", "emial matches nothing"),
         ("others: empty", "", "no rule matches shop.notes"),
@@ -334,6 +334,7 @@ pub async fn filters_equal_find(
             name,
             "--ns-rename",
             &rename,
+            "--verify",
             "--to-uri",
             &target.uri(),
         ];

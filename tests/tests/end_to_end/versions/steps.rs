@@ -114,9 +114,11 @@ pub async fn stored(headwater: &Headwater, source: &ReplicaSet) -> Result<String
     Ok(now.to_string())
 }
 
-/// Restores an instant over what the target has.
+/// Restores an instant over what the target has, and reads it back.
 pub async fn try_restore(headwater: &Headwater, at: &str, uri: &str, more: &[&str]) -> Result<Ended> {
-    let arguments = ["restore", "default", "--at", at, "--to-uri", uri, "--drop", "--yes"];
+    let arguments = [
+        "restore", "default", "--at", at, "--to-uri", uri, "--drop", "--verify", "--yes",
+    ];
     headwater.run(arguments.iter().chain(more)).await
 }
 

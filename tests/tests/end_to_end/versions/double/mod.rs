@@ -32,6 +32,7 @@ pub struct Double {
 struct State {
     dialect: Dialect,
     change: Change,
+    rewrite: Box<dyn FnMut(&mut Document) + Send>,
 }
 
 impl Double {
@@ -52,6 +53,7 @@ impl Double {
         let state = Arc::new(Mutex::new(State {
             dialect: Dialect::new(release, address),
             change: Box::new(|_, _| {}),
+            rewrite: Box::new(|_| {}),
         }));
         let (server, shared) = (behind.member(0).address(), state.clone());
         tokio::spawn(async move {
@@ -71,6 +73,11 @@ impl Double {
     /// Stands for another release from now on.
     pub fn set_release(&self, release: &'static str) {
         self.state.lock().dialect.release = Some(release);
+    }
+
+    /// Lets `rewrite` change every command from now on, before the server gets it.
+    pub fn on_command(&self, rewrite: impl FnMut(&mut Document) + Send + 'static) {
+        self.state.lock().rewrite = Box::new(rewrite);
     }
 
     /// Calls `change` with every command from now on, and with the reply that the double is about to send.
@@ -110,7 +117,8 @@ async fn serve(mut caller: TcpStream, server: String, state: Arc<Mutex<State>>) 
     caller.set_nodelay(true)?;
     let mut server = Wire::connect(&server).await?;
     loop {
-        let (id, command) = receive(&mut caller).await?;
+        let (id, mut command) = receive(&mut caller).await?;
+        (state.lock().rewrite)(&mut command);
         let translated = state.lock().dialect.request(&command);
         let mut reply = match translated {
             Ok(translated) => server.ask(text(&command, "$db"), &translated).await?,
