@@ -30,6 +30,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.next("Where");
     await user.type("Connection string", target.uri);
     await user.type("New names (optional)", `shop.*=${device}.*`);
+    await user.use("checkbox", /^Verify the restore/);
     await user.next("Review");
     await user.sees("3,000", user.row(`${device}.orders`));
 
@@ -40,6 +41,8 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.confirm(target.host);
     await user.press("Start restore");
     await user.sees("The restore is complete.");
+    await user.sees("Every document was read back, and is equal to what was sent.");
+    assert.ok(plan.verify, "the shown command lacks --verify");
 
     const [restore] = await servers.call<RestoreView[]>("GET", "restores");
     const essence = (of?: RestorePlanView) => [
@@ -50,6 +53,9 @@ for (const device of ["mouse", "keyboard"] as const) {
     assert.deepEqual(essence(restore?.plan), essence(plan));
     assert.deepEqual(await target.client.db(device).collection("orders").find().sort("_id").toArray(), wanted);
     assert.equal((await target.client.db(device).collections()).length, 1);
+
+    await user.open(`deployments/${name}/maintenance`);
+    await user.sees(`Restore ${restore?.id}, of a part of the backup`);
   });
 
   journey("a rewind undoes a mistake and keeps what came after it", async (user) => {

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { CheckKind, CheckState } from "../../generated/api";
+import type { CheckKind, CheckState, VerifiedRestoreView } from "../../generated/api";
 import { counted, formatBytes, formatSpan } from "../model/format";
 import { parseInstant } from "../model/instant";
 import { useDeployment } from "../state/deployment";
@@ -31,7 +31,7 @@ export function Verification({ member }: { member: string }) {
       actions={<StartButton member={member} />}
     >
       <Loaded from={usePoll(() => api.checks({ replica_set: member }))}>
-        {({ checks, damage, scrub, last_proof, next_proof_due }) => (
+        {({ checks, damage, scrub, last_proof, next_proof_due, last_verified_restore }) => (
           <>
             {damage.map(({ object, detail, snapshots, ranges }) => (
               <Notice key={object} tone="bad">
@@ -41,6 +41,7 @@ export function Verification({ member }: { member: string }) {
             ))}
             <Facts
               of={{
+                "Last verified restore": last_verified_restore ? <VerifiedRestore of={last_verified_restore} /> : "none yet",
                 "Last restore verification": last_proof ? <Time of={last_proof.ended} /> : "none yet",
                 "Next restore verification": <Time of={next_proof_due} />,
                 "Daily scrub":
@@ -66,6 +67,14 @@ export function Verification({ member }: { member: string }) {
         )}
       </Loaded>
     </Card>
+  );
+}
+
+function VerifiedRestore({ of: { restore, ended, verdict, is_partial } }: { of: VerifiedRestoreView }) {
+  return (
+    <Detailed detail={`Restore ${restore}${is_partial ? ", of a part of the backup" : ""}`}>
+      <Time of={ended} /> <Badge tone={verdict === "equal" ? "good" : "bad"}>{verdict}</Badge>
+    </Detailed>
   );
 }
 

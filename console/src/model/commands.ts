@@ -55,6 +55,8 @@ export function restoreCommand(name: string, request: RestoreRequest) {
     drop: request.drop,
     "allow-older-target": request.allow_older_target,
     ...targetFlags(request.to),
+    mongod: request.verify && request.to !== "archive" && "dbpath" in request.to,
+    verify: request.verify,
   });
 }
 

@@ -11,6 +11,7 @@ import { Loaded, Notice, Remarks } from "../ui/status";
 import { Detailed, Time, UserText } from "../ui/text";
 import { planBytes, RestorePlan } from "./RestorePlan";
 import { RestoreBadge } from "./RestoresPage";
+import { Verdict } from "./Verdict";
 
 /** The user is watching the progress. */
 const POLL_MS = 1000;
@@ -32,6 +33,7 @@ export function RestorePage({ id }: { id: number }) {
           actions={<Actions restore={restore} />}
         >
           <Progress restore={restore} />
+          {restore.verification && <Verdict report={restore.verification} />}
           <Card title="Plan">
             <RestorePlan plan={restore.plan} />
           </Card>

@@ -78,6 +78,9 @@ function Review({ request, back }: Props) {
     if (request.to === "archive" && planBytes(plan) > DOWNLOAD_MAX_BYTES) {
       throw new Error(`The console downloads at most ${formatBytes(DOWNLOAD_MAX_BYTES)}. Use the command above.`);
     }
+    if (request.verify && !plan.verify) {
+      throw new Error("This daemon would not verify the restore. Upgrade all daemons to 0.5.0.");
+    }
     const { id } = await api.restore({ ...request, token });
     location.assign(`#/restores/${id}`);
   }

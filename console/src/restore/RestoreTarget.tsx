@@ -38,6 +38,7 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
       drop: values.checked("drop"),
       no_expiry: values.checked("noExpiry"),
       allow_older_target: values.checked("older"),
+      verify: values.checked("verify"),
     });
   return (
     <Form submit="Next" buttons={back} onSubmit={submit}>
@@ -80,6 +81,14 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
         name="noExpiry"
         defaultChecked={request.no_expiry}
       />
+      {kind !== "archive" && (
+        <Choice
+          label="Verify the restore"
+          hint="Every document is read back from the target, as with --verify."
+          name="verify"
+          defaultChecked={request.verify}
+        />
+      )}
       {kind === "uri" && (
         <>
           <Choice
