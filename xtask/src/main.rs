@@ -351,7 +351,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 19] = [
+const BENCH_PARTS: [&str; 20] = [
     "sync",
     "limited",
     "large",
@@ -362,6 +362,7 @@ const BENCH_PARTS: [&str; 19] = [
     "snapshots",
     "catch-up",
     "restore",
+    "verify",
     "dbpath",
     "distant",
     "own",

@@ -106,10 +106,26 @@ async fn main() -> Result<()> {
     let found = contents::read(target.client(), Scope::Users).await?;
     wanted.require_equal(&found).context("the restored data differs")?;
 
-    announce("A large database comes back faster as a data directory, which no server has to write.");
+    announce(
+        "A large database comes back faster as a data directory, which no server has to write. A private mongod reads it back.",
+    );
     let folder = env.new_folder("restored")?;
     let data = folder.join("data").display().to_string();
-    let line = ["restore", "shop", "--at", &instant, "--to-dbpath", &data];
+    let mongod = xtask::mongod::install(source.release())?
+        .join("mongod")
+        .display()
+        .to_string();
+    let line = [
+        "restore",
+        "shop",
+        "--at",
+        &instant,
+        "--to-dbpath",
+        &data,
+        "--mongod",
+        &mongod,
+        "--verify",
+    ];
     announce(&format!("headwater {}", line.join(" ")));
     let done = trio.commands().run(line).await?;
     ensure!(done.code == 0, "the restore failed:\n{}", done.stderr);
@@ -118,6 +134,14 @@ async fn main() -> Result<()> {
     let server = Mongod::start(MongodSpec::default(), folder).await?;
     let found = contents::read(server.client(), Scope::Users).await?;
     wanted.require_equal(&found).context("the data directory differs")?;
+
+    announce("headwater verify status shop");
+    let status = trio.commands().run(["verify", "status", "shop"]).await?;
+    ensure!(
+        status.stdout.contains("was equal"),
+        "the verdict is missing: {status:?}"
+    );
+    println!("{}", indented(&status.stdout));
     announce(&format!(
         "Verified as equal: every document, byte for byte, with options and indexes: {} documents in {} collections. {} s in all.",
         found.documents(),

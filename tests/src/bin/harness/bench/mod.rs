@@ -9,6 +9,7 @@ mod generated_agent;
 mod growth;
 mod initial_sync;
 mod long_oplog;
+mod read_back;
 mod report;
 mod written_source;
 
@@ -36,9 +37,17 @@ pub async fn run(arguments: &[String]) -> Result<()> {
         .context("a scale, such as 0.1")?;
     let only = arguments.get(1..).unwrap_or_default();
     let wanted = |part: &str| only.is_empty() || only.iter().any(|one| one == part);
-    if ["sync", "limited", "snapshots", "catch-up", "restore", "dbpath"]
-        .into_iter()
-        .any(wanted)
+    if [
+        "sync",
+        "limited",
+        "snapshots",
+        "catch-up",
+        "restore",
+        "verify",
+        "dbpath",
+    ]
+    .into_iter()
+    .any(wanted)
     {
         main_path(scale, wanted).await?;
     }
@@ -121,6 +130,9 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
     }
     if wanted("restore") {
         restore(&env, &source, &mut headwater).await?;
+    }
+    if wanted("verify") {
+        read_back::measure(&env, &source, &headwater).await?;
     }
     memory(&mut headwater, "peak of the run")?;
     if wanted("dbpath") {
