@@ -52,7 +52,7 @@ head:
 checks:
   fullScanInterval: 7d                # period in which the daily scrub verifies all stored data once; 0s disables it
   readRate: 64MiB                     # maximum bytes per second that checks read
-  restoreTestInterval: 1d             # interval between automatic restore tests; 0s disables them
+  restoreTestInterval: 1d             # interval between automatic replay checks; 0s disables them
   sourceInterval: 1d                  # interval between automatic comparisons with the source, which cover all data within a week; 0s disables them
 
 alerts:

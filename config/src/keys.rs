@@ -174,10 +174,10 @@ pub const CHECKS_READ_RATE: Key = Key {
     path: "checks.readRate",
     meaning: "maximum bytes per second that checks read",
 };
-/// How often restores are tested.
+/// How often a replay check runs.
 pub const CHECKS_RESTORE_TEST_INTERVAL: Key = Key {
     path: "checks.restoreTestInterval",
-    meaning: "interval between automatic restore tests; 0s disables them",
+    meaning: "interval between automatic replay checks; 0s disables them",
 };
 /// How often the backup is compared with its source.
 pub const CHECKS_SOURCE_INTERVAL: Key = Key {

@@ -75,7 +75,7 @@ pub struct Settings {
     pub scrub_cycle_days: u64,
     /// Bytes per second that are read for it.
     pub check_bytes_per_second: u64,
-    /// Seconds between restore verifications; 0 for none.
+    /// Seconds between replay checks; 0 for none.
     pub verification_interval_seconds: u64,
     /// Seconds between comparisons with the source; 0 for none.
     pub comparison_interval_seconds: u64,

@@ -42,7 +42,7 @@ fn verification(name: DeploymentName, set: Option<String>) -> UserRequest {
     UserRequest::RestoreVerification(name, verification)
 }
 
-/// Checks every byte and runs a restore verification. Both must find nothing.
+/// Checks every byte and runs a replay check. Both must find nothing.
 pub async fn check_everything(world: &World) -> Result<(), Violation> {
     let Some(name) = deployment() else { return Ok(()) };
     for (id, _) in world.parts.sets() {
@@ -153,7 +153,7 @@ async fn restores(world: &World, rng: &mut StdRng, must: bool) {
     }
 }
 
-/// Requests a check or a restore verification, and waits for its end.
+/// Requests a check or a replay check, and waits for its end.
 pub(crate) async fn ended(world: &World, request: UserRequest, set: Option<String>) -> Result<CheckView, Violation> {
     let began = Instant::now();
     let stuck = |what: &str| Violation::Stuck(PATIENCE.as_secs(), what.to_owned());

@@ -46,9 +46,9 @@ pub enum UserRequest {
     Groom(DeploymentName, GroomRequest),
     /// Starts a check.
     Check(DeploymentName, CheckRequest),
-    /// Starts a restore verification.
+    /// Starts a replay check.
     RestoreVerification(DeploymentName, VerificationRequest),
-    /// Gets the state of a check or restore verification of a replica set.
+    /// Gets the state of a check or replay check of a replica set.
     CheckAt(DeploymentName, Option<String>, u64),
     /// Starts a resync.
     Resync(DeploymentName),

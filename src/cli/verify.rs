@@ -17,7 +17,7 @@ use crate::output::Format;
 #[command(before_help = "Examples:
   headwater verify data shop               check that no stored object is missing
   headwater verify data shop --full        also verify every checksum
-  headwater verify restore shop            test a restore
+  headwater verify restore shop            run a replay check
   headwater verify source shop             compare the backup with the source
   headwater verify status shop\n")]
 pub enum Verify {
@@ -29,7 +29,7 @@ pub enum Verify {
   headwater verify data shop --full --copy vault
   headwater verify data shop/sh0           only one member of a sharded cluster\n")]
     Data(Stored),
-    /// Test that a point in time can be restored: it is built in two ways, which must agree. Nothing is written to a server
+    /// Run a replay check: a point in time is built in two ways, which must agree. `restore --verify` tests with a server
     #[command(before_help = "Examples:
   headwater verify restore shop
   headwater verify restore shop --at -15m

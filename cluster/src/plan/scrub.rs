@@ -74,7 +74,7 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, rhythm: ScrubSchedule, 
     }
 }
 
-/// When the next restore verification is due, milliseconds since 1970. `None`: never.
+/// When the next replay check is due, milliseconds since 1970. `None`: never.
 pub fn verification_due(known: &Integrity, interval_s: u64) -> Option<i64> {
     next_due(known, interval_s, |kind| {
         matches!(kind, CheckKind::RestoreVerification(_))

@@ -69,7 +69,7 @@ pub enum CheckKind {
     /// The daily scrub: the same for one part of the store.
     #[serde(rename = "Share")]
     Scrub,
-    /// Restore verification: one instant is made in two ways that must agree; `None` for a random instant.
+    /// Replay check: one instant is made in two ways that must agree; `None` for a random instant.
     #[serde(rename = "Proof")]
     RestoreVerification(Option<Ts>),
     /// Comparison with the source. From level 2 on.
@@ -141,7 +141,7 @@ pub struct CheckProgress {
     pub repaired: u64,
     /// The first findings, as text.
     pub findings: Vec<String>,
-    /// The result of a restore verification.
+    /// The result of a replay check.
     #[serde(rename = "proof")]
     pub verification: Option<VerificationResult>,
     /// How far a comparison with the source is; `None` for other checks.
@@ -200,7 +200,7 @@ pub struct Counts {
     pub entries: u64,
 }
 
-/// An image from which a restore verification made its instant, with the oplog after it.
+/// An image from which a replay check made its instant, with the oplog after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationBase {
     /// The snapshot; `None` for an image for internal use.
@@ -209,7 +209,7 @@ pub struct VerificationBase {
     pub at: Ts,
 }
 
-/// The result of a restore verification.
+/// The result of a replay check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationResult {
     /// The instant.
@@ -256,7 +256,7 @@ pub enum DamageKind {
     Image,
     /// A slice, a segment or the manifest of the oplog.
     Oplog,
-    /// The two ways of a restore verification gave different data.
+    /// The two ways of a replay check gave different data.
     #[serde(rename = "Proof")]
     RestoreVerification,
     /// The source has other data than the backup. From level 2 on.

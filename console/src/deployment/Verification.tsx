@@ -16,7 +16,7 @@ import { Detailed, Time } from "../ui/text";
 const STARTABLE = {
   structure: "Structure of the backup",
   data: "All stored data",
-  proof: "Restore verification",
+  proof: "Replay check",
   source: "Comparison with the source",
 };
 const KINDS: Record<CheckKind, string> = { ...STARTABLE, share: "Daily scrub" };
@@ -41,9 +41,13 @@ export function Verification({ member }: { member: string }) {
             ))}
             <Facts
               of={{
-                "Last verified restore": last_verified_restore ? <VerifiedRestore of={last_verified_restore} /> : "none yet",
-                "Last restore verification": last_proof ? <Time of={last_proof.ended} /> : "none yet",
-                "Next restore verification": <Time of={next_proof_due} />,
+                "Last verified restore": last_verified_restore ? (
+                  <VerifiedRestore of={last_verified_restore} />
+                ) : (
+                  "none yet"
+                ),
+                "Last replay check": last_proof ? <Time of={last_proof.ended} /> : "none yet",
+                "Next replay check": <Time of={next_proof_due} />,
                 "Daily scrub":
                   scrub &&
                   `${formatBytes(scrub.bytes_read)} of ${formatBytes(scrub.bytes_total)} read in this cycle of ${counted(scrub.cycle_days, "day")}`,

@@ -62,7 +62,7 @@ impl Verification {
         })
     }
 
-    /// Requests a restore verification.
+    /// Requests a replay check.
     pub async fn start_verification(
         &self,
         name: &DeploymentName,
@@ -340,7 +340,7 @@ fn verified_restore_view(restore: &VerifiedRestore) -> VerifiedRestoreView {
     }
 }
 
-/// When the last successful restore verification ended.
+/// When the last successful replay check ended.
 pub(crate) fn last_verification_ms(known: &state::Integrity) -> Option<i64> {
     last_ended_ms(known, |check| {
         let verification = check.standing.verification.as_ref();

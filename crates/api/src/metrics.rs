@@ -376,7 +376,7 @@ impl MetricsPage {
         if let Some(ms) = known.and_then(last_verification_ms) {
             gauge(
                 "headwater_last_proof_timestamp_seconds",
-                "When the last successful restore verification ended.",
+                "When the last successful replay check ended.",
                 ms as f64 / 1000.0,
             );
         }

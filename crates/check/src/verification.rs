@@ -1,4 +1,4 @@
-//! Restore verification: one instant is rebuilt in two ways, and both must give the same documents.
+//! Replay check: one instant is rebuilt in two ways, and both must give the same documents.
 //!
 //! It shows two things. The image nearest to the instant, which the daily work made by applying, flushing and compacting,
 //! equals an older image with the oplog replayed on top. And manifests, the oplog, and blocks that changed in between are
@@ -86,7 +86,7 @@ impl Run {
 
 fn only_one_plan() -> WorkError {
     WorkError::Blocked(format!(
-        "{ONLY_ONE_WAY}: a restore verification needs two images of the current incarnation at or before it, with the \
+        "{ONLY_ONE_WAY}: a replay check needs two images of the current incarnation at or before it, with the \
          oplog from the older one on; take a snapshot, or wait for the next"
     ))
 }

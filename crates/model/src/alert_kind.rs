@@ -130,7 +130,7 @@ kinds! {
     Stopped = "stopped", Warning, Deployment, Deployment,
         "a user stopped a deployment";
     VerificationLate = "proof_late", Warning, Deployment, Checks,
-        "no restore verification succeeded for three times the interval";
+        "no replay check succeeded for three times the interval";
     Loss = "loss", Critical, Deployment, Holds,
         "much of the data disappeared at the source, or its oplog does not say what changed there";
     ClocksDiffer = "clocks_differ", Warning, Deployment, InText,

@@ -92,7 +92,7 @@ features! {
         LeafSlices: "Agents send finished leaves in an initial sync.",
         OplogKeyIndex: "Segments of the oplog have an index of their keys.",
         SourceComparison: "A backup is compared with its source, and repaired from it.",
-        VerificationBases: "A restore verification records the images that it began with.",
+        VerificationBases: "A replay check records the images that it began with.",
     }
     THIRD {
         Trash: "Deletions wait in the trash, and the leader carries them out.",

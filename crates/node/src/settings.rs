@@ -67,7 +67,7 @@ pub struct Tuning {
     pub scrub_schedule: ScrubSchedule,
     /// Bytes per second that the daily scrub may read.
     pub check_bytes_per_second: u64,
-    /// Seconds between restore verifications; 0 for none but those that users ask for.
+    /// Seconds between replay checks; 0 for none but those that users ask for.
     pub verification_interval_s: u64,
     /// Seconds between comparisons with the source; 0 for none but those that users ask for.
     pub comparison_interval_s: u64,

@@ -227,7 +227,7 @@ pub struct ReplicaSetStatus {
     /// The space that the backup takes in the store; `null` if the node that does the work does not answer.
     #[serde(default)]
     pub storage: Option<StorageView>,
-    /// The results of checks and restore verifications.
+    /// The results of checks and replay checks.
     #[serde(default)]
     pub integrity: crate::integrity::IntegrityStatus,
 }

@@ -1,4 +1,4 @@
-//! The requests and answers of the user's API for checks, restore verifications, damage and alerts.
+//! The requests and answers of the user's API for checks, replay checks, damage and alerts.
 
 use headwater_model::{AlertKind, BackupState, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub struct CheckQuery {
     pub replica_set: Option<String>,
 }
 
-/// A restore verification to start.
+/// A replay check to start.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VerificationRequest {
@@ -52,7 +52,7 @@ pub struct VerificationRequest {
     pub replica_set: Option<String>,
 }
 
-/// The beginning of a restore verification's error if there is nothing to compare, which says nothing about the data.
+/// The beginning of a replay check's error if there is nothing to compare, which says nothing about the data.
 pub const ONLY_ONE_WAY: &str = "there are no two ways to that instant";
 
 /// What a check does.
@@ -67,7 +67,7 @@ pub enum CheckKind {
     /// Daily scrub: reads and verifies a part of the stored data.
     #[serde(rename = "share")]
     Scrub,
-    /// Restore verification: rebuilds one point in time in two ways and compares the documents.
+    /// Replay check: rebuilds one point in time in two ways and compares the documents.
     #[serde(rename = "proof")]
     RestoreVerification,
     /// Comparison with the source.
@@ -149,7 +149,7 @@ pub struct CheckView {
     pub repaired: u64,
     /// The first faults, for people.
     pub findings: Vec<String>,
-    /// The result of a restore verification; `null` for other checks.
+    /// The result of a replay check; `null` for other checks.
     #[serde(rename = "proof")]
     pub verification: Option<VerificationView>,
     /// How many documents were compared with the source; `null` for other checks.
@@ -159,7 +159,7 @@ pub struct CheckView {
     pub error: Option<String>,
 }
 
-/// The result of a restore verification.
+/// The result of a replay check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VerificationView {
@@ -179,7 +179,7 @@ pub struct VerificationView {
     pub bytes: u64,
 }
 
-/// An image that a restore verification starts from. The oplog between the image and the verified position is applied to it.
+/// An image that a replay check starts from. The oplog between the image and the verified position is applied to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct VerificationBase {
@@ -245,15 +245,15 @@ pub struct CheckStatus {
     /// The progress of the daily scrub, which reads and verifies all stored data part by part; `null` if it is switched off.
     #[serde(default)]
     pub scrub: Option<ScrubView>,
-    /// When the next restore verification is due, for people. Programs read `next_verification_due`.
+    /// When the next replay check is due, for people. Programs read `next_verification_due`.
     #[cfg_attr(feature = "schema", schemars(extend("deprecated" = true)))]
     #[serde(rename = "next_proof")]
     pub next_verification: String,
-    /// When the next restore verification is due, as RFC 3339; `null` if none begins by itself.
+    /// When the next replay check is due, as RFC 3339; `null` if none begins by itself.
     #[serde(default)]
     #[serde(rename = "next_proof_due")]
     pub next_verification_due: Option<String>,
-    /// The newest successful restore verification.
+    /// The newest successful replay check.
     #[serde(rename = "last_proof")]
     pub last_verification: Option<CheckView>,
     /// The newest restore that has read its target back, whatever it found.
@@ -263,16 +263,16 @@ pub struct CheckStatus {
     pub damage: Vec<DamageView>,
 }
 
-/// The results of checks and restore verifications of a replica set.
+/// The results of checks and replay checks of a replica set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct IntegrityStatus {
     /// When the last check of everything that found no damage ended, as RFC 3339.
     pub last_sound_check: Option<String>,
-    /// When the last successful restore verification ended, as RFC 3339.
+    /// When the last successful replay check ended, as RFC 3339.
     #[serde(rename = "last_proof")]
     pub last_verification: Option<String>,
-    /// Seconds since the last successful restore verification.
+    /// Seconds since the last successful replay check.
     #[serde(rename = "last_proof_age_seconds")]
     pub last_verification_age_seconds: Option<u64>,
     /// Every document was compared with the source after this instant, as RFC 3339; `null` before the first time.

@@ -16,7 +16,7 @@ pub struct WrongCheckResult {
     pub findings: Vec<String>,
 }
 
-/// Judges a finished verification of an undamaged store. A restore verification may report that it has no second image to
+/// Judges a finished verification of an undamaged store. A replay check may report that it has no second image to
 /// compare.
 pub fn sound(check: &CheckView) -> Result<(), WrongCheckResult> {
     if check.state == CheckState::Sound && check.faults == 0 && check.repaired == 0 {

@@ -347,7 +347,7 @@ fn status_text(status: &CheckStatus) -> String {
     );
     out.push_str(&format!("\n\nautomatic checks: {}", status.scrub_progress));
     if !status.next_verification.is_empty() {
-        out.push_str(&format!("\nautomatic restore tests: {}", status.next_verification));
+        out.push_str(&format!("\nautomatic replay checks: {}", status.next_verification));
     }
     out.push_str(&format!(
         "\nlast verified restore: {}",

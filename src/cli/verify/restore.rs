@@ -29,7 +29,7 @@ pub struct Tested {
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples with the current command names:\n  headwater verify restore shop\n")]
 pub enum RestoreVerification {
-    /// Test that a point in time can be restored: it is built in two ways, which must agree. Nothing is written to a server
+    /// Run a replay check: a point in time is built in two ways, which must agree. `restore --verify` tests with a server
     #[command(before_help = "Examples:\n  headwater proof run shop\n  headwater proof run shop --at latest\n")]
     Run(Tested),
 }

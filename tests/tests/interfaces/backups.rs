@@ -231,7 +231,7 @@ pub async fn checks(live: &Live, snapshot: &str) -> Result<()> {
     ensure!(restore["proof"]["agree"] == true, "{restore}");
     live.shows("verify status", &["shop"], "CheckStatus").await?;
     let status = live.shows("check status", &["shop"], "CheckStatus").await?;
-    // The settings turn off scheduled checks and restore verifications, so neither has a date.
+    // The settings turn off scheduled checks and replay checks, so neither has a date.
     for (setting, field) in [("checks.pass", "share"), ("checks.proofInterval", "next_proof")] {
         let has_date = status[field].as_str().is_none_or(|text| text.contains("due at"));
         ensure!(!has_date, "{setting} does nothing: {status}");

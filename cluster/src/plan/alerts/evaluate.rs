@@ -32,7 +32,7 @@ pub struct Thresholds {
     pub node_down_s: u64,
     /// Problems with the source or the store.
     pub problem_s: u64,
-    /// Seconds between restore verifications; 0 for none.
+    /// Seconds between replay checks; 0 for none.
     pub verification_interval_s: u64,
     /// The percentage of free space below which a directory is nearly full; 0 for never.
     pub free_space_percent: u64,
@@ -442,7 +442,7 @@ fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now
     let last = last.unwrap_or(cycle.begun_ms);
     let allowed = i64::try_from(limits.verification_interval_s.saturating_mul(3000)).unwrap_or(i64::MAX);
     let text = format!(
-        "no restore test has succeeded since {}: run `headwater verify restore {}`",
+        "no replay check has succeeded since {}: run `headwater verify restore {}`",
         rfc3339(last),
         set.deployment()
     );

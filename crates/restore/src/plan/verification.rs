@@ -1,4 +1,4 @@
-//! Finds two independent ways to build one instant, for a restore verification. Pure.
+//! Finds two independent ways to build one instant, for a replay check. Pure.
 //!
 //! The near way starts from the newest image at or before the instant. The far way starts from the next older image and replays
 //! the oplog in between. Both must give the same data; otherwise the updates of the head or the replay are wrong.
@@ -41,7 +41,7 @@ pub fn verification_plans(
     })
 }
 
-/// The ranges of instants that can be built in two ways, oldest first. A restore verification picks one of them at random.
+/// The ranges of instants that can be built in two ways, oldest first. A replay check picks one of them at random.
 pub fn provable_ranges(bases: &[Base], ranges: &[ContiguousRange], current: Incarnation) -> Vec<(Ts, Ts)> {
     let has_two_ways = |base: &&Base| verification_plans(bases, ranges, current, base.at.ts).is_some();
     let own = bases.iter().filter(|base| base.incarnation == current);

@@ -15,7 +15,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         get("/api/v1/deployments/{name}/check", View, "check status", "Shows the checks of a replica set, and known damage.", check_status),
         post("/api/v1/deployments/{name}/check", Operate, "check start", "Starts a check of what is stored.", start_check),
         get("/api/v1/deployments/{name}/check/{number}", View, "check show", "Shows a check.", check),
-        post("/api/v1/deployments/{name}/proof", Operate, "proof run", "Starts a restore verification: one point in time is rebuilt in two ways and compared.", start_verification),
+        post("/api/v1/deployments/{name}/proof", Operate, "proof run", "Starts a replay check: one point in time is rebuilt in two ways and compared.", start_verification),
     ]
 }
 

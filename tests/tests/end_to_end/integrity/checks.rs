@@ -1,4 +1,4 @@
-//! Checks, restore verifications and damage, with real processes. Undamaged data must be reported as such, and a flipped bit
+//! Checks, replay checks and damage, with real processes. Undamaged data must be reported as such, and a flipped bit
 //! must be found and never restored silently.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,7 +171,7 @@ async fn a_restore_verification_is_in_the_metrics_and_a_webhook_hears_of_damage_
     headwater.start_quickstart(&source.uri(), "default").await?;
     until_complete(&headwater).await?;
 
-    // A restore verification needs two images.
+    // A replay check needs two images.
     let mut snapshot = Value::Null;
     for round in 0..2 {
         shop.update_many(doc! {}, doc! { "$inc": { "n": 1 } }).await?;
