@@ -1,5 +1,6 @@
 //! Formats instants for users.
 
+use headwater_model::Ts;
 use headwater_protocol::admin::Position;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -10,18 +11,33 @@ pub fn now() -> Zoned {
     Zoned::now()
 }
 
-/// A position as a time with its oplog position: `2026-11-22T10:33:11Z (1795343591,42)`.
-pub fn position(p: Position) -> String {
-    // This is the largest counter, which no entry has: it means everything up to the end of the second.
-    if p.i == u32::MAX {
-        return format!("{}, to its end", wall_clock(i64::from(p.t) * 1000));
-    }
-    format!("{} ({},{})", wall_clock(i64::from(p.t) * 1000), p.t, p.i)
+/// A position in both of its forms: `2026-11-22T10:33:11Z,42 (1795343591,42)`.
+pub fn position(position: Position) -> String {
+    Ts::from(position).in_both_forms()
 }
 
-/// Like [`position`], preceded by the time in this machine's zone if that is not UTC.
-pub fn position_here(p: Position) -> String {
-    here(&position(p), i64::from(p.t) * 1000, &TimeZone::system())
+/// A position as one word, for tables: `2026-11-22T10:33:11Z,42`.
+pub fn short_position(position: Position) -> String {
+    Ts::from(position).dated()
+}
+
+/// Like [`position`], preceded by the same position in this machine's zone if that is not UTC.
+pub fn position_here(at: Position) -> String {
+    position_in_zone(at, &TimeZone::system())
+}
+
+fn position_in_zone(at: Position, zone: &TimeZone) -> String {
+    let time = Timestamp::from_second(at.t.into()).unwrap_or_default();
+    let offset = zone.to_offset(time);
+    if offset.is_zero() {
+        return position(at);
+    }
+
+    let local = time.display_with_offset(offset);
+    match at.i {
+        u32::MAX => format!("{local} = {}", position(at)),
+        ordinal => format!("{local},{ordinal} = {}", position(at)),
+    }
 }
 
 /// Milliseconds since 1970, in this machine's time zone and in UTC.
@@ -58,7 +74,7 @@ mod tests {
                 t: 1_795_343_591,
                 i: 42
             }),
-            "2026-11-22T10:33:11Z (1795343591,42)"
+            "2026-11-22T10:33:11Z,42 (1795343591,42)"
         );
         let end = Position {
             t: 1_795_343_591,
@@ -66,6 +82,19 @@ mod tests {
         };
         assert_eq!(position(end), "2026-11-22T10:33:11Z, to its end");
         assert_eq!(wall_clock(1_795_343_591_500), "2026-11-22T10:33:11.5Z");
+    }
+
+    #[test]
+    fn a_printed_position_and_each_word_of_it_mean_that_position() {
+        let at = Position::from(Ts::new(1_795_343_591, 42));
+        for zone in ["UTC", "Europe/Berlin", "America/St_Johns"] {
+            let printed = position_in_zone(at, &TimeZone::get(zone).unwrap());
+            let words = printed.split(' ').filter(|word| *word != "=");
+            for typed in words.chain([printed.as_str(), &short_position(at)]) {
+                let read = crate::at::parse(typed, &now());
+                assert_eq!(read, Ok(headwater_protocol::admin::At::Position(at)), "{typed}");
+            }
+        }
     }
 
     #[test]

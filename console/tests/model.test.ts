@@ -6,7 +6,7 @@ import type { SnapshotView } from "../generated/api";
 import { deploymentOf, remedyOf } from "../src/model/alerts";
 import { haveCommonHost, restoreCommand } from "../src/model/commands";
 import { fieldsOf } from "../src/model/document";
-import { withZone } from "../src/model/format";
+import { formatPoint, withZone } from "../src/model/format";
 import { dailyGrowth, storedSize } from "../src/model/history";
 import { instantText, parseInstant } from "../src/model/instant";
 import { isLastSound, lostPoints, lostRanges } from "../src/model/losses";
@@ -29,6 +29,20 @@ test("times are read in the chosen zone, and a time of day is the last such one"
     assert.deepEqual(at, { wall_clock: Date.parse(wanted) }, text);
     assert.deepEqual(parseInstant(instantText(at), zone), at);
   }
+});
+
+test("a printed position means that position when it is typed back", () => {
+  const position = { t: 1795343591, i: 42 };
+  const ofDaemon = "2026-11-22T10:33:11Z,42";
+  const printed = [
+    ofDaemon,
+    `${ofDaemon} (1795343591,42)`,
+    withZone(ofDaemon, "local"),
+    formatPoint(position, "local"),
+    formatPoint(position, "utc"),
+  ];
+  for (const text of printed) assert.deepEqual(parseInstant(text, "local"), { position }, text);
+  assert.throws(() => parseInstant("2026-11-22 10:33:11,42", "utc"), /not a point in time/);
 });
 
 test("a text that means no instant, or two, is refused", () => {

@@ -2,9 +2,13 @@
 
 use headwater_model::Ts;
 
-/// An oplog position in an unmistakable form: `2026-11-22T10:33:11Z (1795343591,42)` as this program prints it,
+/// An oplog position in an unmistakable form: `2026-11-22T10:33:11Z,42 (1795343591,42)` as this program prints it,
 /// `Timestamp({ t: …, i: … })` and `Timestamp(…, …)` as `mongosh` does, `{"$timestamp":{"i":…,"t":…}}`.
 pub(super) fn position(text: &str) -> Option<Ts> {
+    if let Some(position) = dated_position(text) {
+        return Some(position);
+    }
+
     let inner = match text.strip_suffix(')').and_then(|rest| rest.rsplit_once('(')) {
         Some((_, inner)) => inner,
         None if text.starts_with('{') => text,
@@ -26,6 +30,17 @@ pub(super) fn position(text: &str) -> Option<Ts> {
         ([] | [.., "t", "i"], [t, i]) => Some(Ts::new(*t, *i)),
         _ => None,
     }
+}
+
+/// A position whose seconds are written as a time: `2026-11-22T10:33:11Z,42`, or `2026-11-22 11:33:11 +01:00,42` from the console.
+/// The zone is required, since a comma directly after the seconds begins their fraction.
+fn dated_position(text: &str) -> Option<Ts> {
+    let (time, ordinal) = text.rsplit_once(',')?;
+    let time = time.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+    let time: jiff::Timestamp = time.parse().ok()?;
+
+    let seconds = u32::try_from(time.as_second()).ok()?;
+    Some(Ts::new(seconds, ordinal.trim().parse().ok()?))
 }
 
 /// The time within `ISODate("…")` and `{"$date":"…"}`.

@@ -95,7 +95,7 @@ impl Hold {
                     "Hold {number} of {name} keeps {} and the {} h before {}. The retention policy may remove them afterwards.",
                     counted(hold.snapshots as usize, "snapshot"),
                     hold.window_hours,
-                    hold.time
+                    restore_point::short_position(hold.at)
                 );
                 confirm::on_terminal(&about, name.as_str(), yes)?;
                 client.remove(&format!("{}/{number}", place(&name))).await?

@@ -209,10 +209,10 @@ mod tests {
             lost_text(&lost(&timeline, &ids.iter().collect::<Vec<_>>()))
         };
         assert!(lost(&["b", "c"]).starts_with("Every point in time"));
-        assert!(lost(&["a"]).contains("from 1970-01-01T00:00:10Z (10,1) to before 1970-01-01T00:00:20Z (20,1)"));
-        assert!(lost(&["old"]).contains("shop/rs0 at 1970-01-01T00:00:05Z (5,1)"));
-        assert!(lost(&["r"]).contains("(25,1) to before 1970-01-01T00:00:30Z (30,1)"));
-        assert!(lost(&["a", "b", "r", "c"]).contains("to 1970-01-01T00:00:50Z (50,1)"));
+        assert!(lost(&["a"]).contains("from 1970-01-01T00:00:10Z,1 (10,1) to before 1970-01-01T00:00:20Z,1 (20,1)"));
+        assert!(lost(&["old"]).contains("shop/rs0 at 1970-01-01T00:00:05Z,1 (5,1)"));
+        assert!(lost(&["r"]).contains("(25,1) to before 1970-01-01T00:00:30Z,1 (30,1)"));
+        assert!(lost(&["a", "b", "r", "c"]).contains("to 1970-01-01T00:00:50Z,1 (50,1)"));
     }
 
     #[test]

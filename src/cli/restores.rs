@@ -116,7 +116,7 @@ fn list(views: &[RestoreView]) -> String {
                 } else {
                     view.plan.replica_set.deployment().to_string()
                 },
-                restore_point::wall_clock(i64::from(view.plan.at.t) * 1000),
+                restore_point::short_position(view.plan.at),
                 view.plan.to.clone(),
                 state(view),
                 done(view),

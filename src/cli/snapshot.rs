@@ -343,10 +343,7 @@ pub fn list_text(views: &[SnapshotView]) -> String {
         let cells = [
             view.id.to_string(),
             state_name(view).to_owned(),
-            view.at.map_or_else(
-                || "-".to_owned(),
-                |at| restore_point::wall_clock(i64::from(at.t) * 1000),
-            ),
+            view.at.map_or_else(|| "-".to_owned(), restore_point::short_position),
             bytes(view.logical_bytes),
             bytes(view.stored_bytes),
             expires(view),

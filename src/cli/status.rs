@@ -9,12 +9,12 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::readable::some_of;
 use headwater_model::server_version::Support;
 use headwater_model::{DeploymentName, NamespaceFilter};
-use headwater_protocol::admin::{BackupState, Phase, Position, ReplicaSetStatus, Status as StatusView};
+use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
 use crate::output::{Format, bytes, counted, seconds, table};
-use crate::restore_point;
+use crate::restore_point::short_position;
 
 /// Show the state of every backup.
 #[derive(Debug, Args)]
@@ -178,10 +178,15 @@ fn copy_text(copy: &CopyView) -> String {
         let reach = set.restorable_to.map_or_else(
             || "nothing can be restored yet".to_owned(),
             |to| {
-                let time = |at: Position| restore_point::wall_clock(i64::from(at.t) * 1000);
-                let since = set.restorable_from.map(|from| format!(" since {}", time(from)));
+                let since = set
+                    .restorable_from
+                    .map(|from| format!(" since {}", short_position(from)));
                 let snapshots = counted(set.snapshots as usize, "snapshot");
-                format!("restorable to {}, {snapshots}{}", time(to), since.unwrap_or_default())
+                format!(
+                    "restorable to {}, {snapshots}{}",
+                    short_position(to),
+                    since.unwrap_or_default()
+                )
             },
         );
         let lacking = if set.lacking.is_empty() {
@@ -241,13 +246,12 @@ pub fn versions(sets: &[ReplicaSetStatus]) -> String {
 
 fn row(set: &ReplicaSetStatus) -> Vec<String> {
     let none = || "-".to_owned();
-    let instant = |p| restore_point::wall_clock(i64::from(p) * 1000);
     vec![
         set.name.to_string(),
         state(set),
         set.lag_seconds.map_or_else(none, seconds),
-        set.restorable.map_or_else(none, |range| instant(range.from.t)),
-        set.restorable.map_or_else(none, |range| instant(range.to.t)),
+        set.restorable.map_or_else(none, |range| short_position(range.from)),
+        set.restorable.map_or_else(none, |range| short_position(range.to)),
         set.last_snapshot.as_ref().map_or_else(none, |s| s.id.to_string()),
     ]
 }
@@ -277,7 +281,7 @@ fn phase(set: &ReplicaSetStatus) -> String {
 pub mod samples {
     //! A status for tests of this output.
 
-    use headwater_protocol::admin::Range;
+    use headwater_protocol::admin::{Position, Range};
 
     use super::*;
 

@@ -47,10 +47,7 @@ impl StoreCopy {
         // A time in the future counts too, so that a clock that was set back hides no lag.
         if (now_ms - reach.current_ms.or(waits_since_ms)?).abs() > self.interval_s as i64 * 1000 + COPY_LAG_MAX_MS {
             return Some(match reach.restorable_to {
-                Some(to) => format!(
-                    "nothing after {} is copied yet",
-                    rfc3339(i64::from(to.seconds()) * 1000)
-                ),
+                Some(to) => format!("nothing after {} is copied yet", to.dated()),
                 None => "its first snapshot is not copied yet".to_owned(),
             });
         }

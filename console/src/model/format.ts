@@ -27,6 +27,15 @@ export function formatZoned(moment: Moment, zone: Zone) {
   return `${formatTime(moment, zone)} ${offset === 0 ? "UTC" : (offset < 0 ? "-" : "+") + hours}`;
 }
 
+/** No oplog entry has this ordinal: it stands for the end of a second. */
+const END_OF_SECOND = 2 ** 32 - 1;
+
+/** `2026-11-22 10:33:11 +01:00,42` for an oplog position. Without its ordinal, the time would mean the whole second. */
+export function formatPoint(moment: Moment, zone: Zone): string {
+  const time = formatZoned(moment, zone);
+  return typeof moment === "object" && moment.i < END_OF_SECOND ? `${time},${moment.i}` : time;
+}
+
 /** Rewrites the RFC 3339 times in a text. */
 export function withZone(text: string, zone: Zone) {
   return text.replace(/\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, (time) =>

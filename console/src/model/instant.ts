@@ -9,11 +9,11 @@ export const DAY_MS = 86_400_000;
 const UNIT_MS: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: DAY_MS };
 
 export function parseInstant(typed: string, zone: Zone, now = Date.now()): At {
-  const text = typed.trim();
+  const text = typed.trim().replace(/, to its end$/, "");
   if (text === "latest") return "latest";
   if (/^\d{8}T\d{6}Z-\w+$/.test(text)) return { snapshot: text };
-  const [, t, i] = text.match(/^(\d{1,10}), ?(\d{1,10})$/) ?? [];
-  if (t) return { position: { t: Number(t), i: Number(i) } };
+  const position = parsePosition(text, zone);
+  if (position) return { position };
   const [, amount, unit = ""] = text.match(/^-(\d{1,5})([smhd])$/) ?? [];
   if (amount) return { wall_clock: now - Number(amount) * (UNIT_MS[unit] ?? 0) };
   if (/^\d\d?:\d\d(:\d\d)?$/.test(text)) {
@@ -22,6 +22,20 @@ export function parseInstant(typed: string, zone: Zone, now = Date.now()): At {
     return { wall_clock: on(today) <= now ? on(today) : on(today - DAY_MS) };
   }
   return { wall_clock: parseTime(text, zone) };
+}
+
+/** Reads an oplog position as Headwater prints it: `1795343591,42`, `2026-11-22T10:33:11Z,42`, or both. */
+function parsePosition(text: string, zone: Zone): Position | undefined {
+  const [, inParentheses] = text.match(/\(([^()]+)\)$/) ?? [];
+  const [, seconds, ordinal] = (inParentheses ?? text).match(/^(.+), ?(\d{1,10})$/) ?? [];
+  if (!seconds) return undefined;
+
+  const i = Number(ordinal);
+  if (/^\d{1,10}$/.test(seconds)) return { t: Number(seconds), i };
+
+  // Directly after the seconds of a time, a comma would begin their fraction.
+  const hasZone = /(Z|UTC|[+-]\d\d:\d\d)$/.test(seconds);
+  return hasZone ? { t: parseTime(seconds, zone) / 1000, i } : undefined;
 }
 
 /** Reads a date with a time. A local time that a change of the clocks skips or repeats is refused. */

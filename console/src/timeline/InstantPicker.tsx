@@ -1,7 +1,7 @@
 import { ZoomIn, ZoomOut } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { Burst } from "../../generated/api";
-import { formatCount, formatTime, formatZoned, type Moment, spaced, toMs } from "../model/format";
+import { formatCount, formatPoint, type Moment, spaced, toMs } from "../model/format";
 import { INSTANT_EXAMPLES, parseInstant, positionText } from "../model/instant";
 import { fitted, isCovered, locate, type Viewport, ZOOM_LEVELS, zoomed } from "../model/viewport";
 import { useDeployment } from "../state/deployment";
@@ -89,8 +89,8 @@ function Picker({ text, onText, marks, now }: Props & { marks: Marks; now: numbe
           ) : (
             <Facts
               of={{
-                Local: formatZoned(moment, "local"),
-                UTC: formatTime(moment, "utc"),
+                Local: formatPoint(moment, "local"),
+                UTC: formatPoint(moment, "utc"),
                 "Just before": burst && (
                   <UserText>{`${formatCount(burst.count)} × ${spaced(burst.operation)} in ${burst.namespace}`}</UserText>
                 ),

@@ -1,6 +1,6 @@
 import type { ScaleTime } from "d3-scale";
 import type { Burst, HoldView, Range, SnapshotView } from "../../generated/api";
-import { formatCount, formatTime, type Moment, spaced, toMs } from "../model/format";
+import { formatCount, formatPoint, type Moment, spaced, toMs } from "../model/format";
 import { positionText } from "../model/instant";
 import { gapsOf } from "../model/viewport";
 import { timeZone } from "../state/preferences";
@@ -31,7 +31,7 @@ export function Lanes({ marks: { ranges, snapshots, holds, bursts = [] }, scale,
   // At the closest zoom a year is billions of pixels wide, which browsers do not draw.
   const x = (moment: Moment) => Math.min(Math.max(scale(toMs(moment)), -20), width + 20);
   const extent = (from: Moment, to: Moment) => ({ x: x(from), width: Math.max(x(to) - x(from), MARK_PIXELS) });
-  const time = (moment: Moment) => formatTime(moment, timeZone.value);
+  const time = (moment: Moment) => formatPoint(moment, timeZone.value);
   const bar =
     (kind: string, label: string) =>
     ({ from, to }: Range) => (

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { At } from "../../generated/api";
-import { counted, formatTime, formatZoned, type Moment, toMs, withZone } from "../model/format";
+import { counted, formatPoint, formatTime, formatZoned, type Moment, toMs, withZone } from "../model/format";
 import { instantText, positionText } from "../model/instant";
 import { timeZone } from "../state/preferences";
 
@@ -36,10 +36,11 @@ export function Message({ children: text }: { children: string }) {
 
 export function Time({ of }: { of: Moment | null | undefined }) {
   if (of == null) return <>–</>;
-  const title = `${formatZoned(of, "local")}\n${formatZoned(of, "utc")}`;
+  const title = `${formatPoint(of, "local")}\n${formatPoint(of, "utc")}`;
+  const isPosition = typeof of === "object";
   return (
     <time dateTime={new Date(toMs(of)).toISOString()} title={title}>
-      {formatTime(of, timeZone.value)}
+      {isPosition ? formatPoint(of, timeZone.value) : formatTime(of, timeZone.value)}
     </time>
   );
 }
@@ -49,7 +50,7 @@ export function Instant({ at }: { at: At }) {
   if ("wall_clock" in at) return <>{formatZoned(at.wall_clock, timeZone.value)}</>;
   return (
     <>
-      {formatZoned(at.position, timeZone.value)} <span class="muted">({positionText(at.position)})</span>
+      {formatPoint(at.position, timeZone.value)} <span class="muted">({positionText(at.position)})</span>
     </>
   );
 }

@@ -33,6 +33,31 @@ impl Ts {
     pub const fn ordinal(self) -> u32 {
         self.0 as u32
     }
+
+    /// The position after every entry of a second. No entry has its ordinal.
+    pub const fn end_of_second(seconds: u32) -> Self {
+        Ts::new(seconds, u32::MAX)
+    }
+
+    /// The position with its seconds written as a time: `2026-11-22T10:33:11Z,42`.
+    ///
+    /// A time that a user types includes its whole second. So the ordinal is part of the same word, and whoever copies that word
+    /// gets this very position.
+    pub fn dated(self) -> String {
+        let time = jiff::Timestamp::from_second(self.seconds().into()).unwrap_or_default();
+        match self.ordinal() {
+            u32::MAX => time.to_string(),
+            ordinal => format!("{time},{ordinal}"),
+        }
+    }
+
+    /// The position for people and as MongoDB's tools show it: `2026-11-22T10:33:11Z,42 (1795343591,42)`.
+    pub fn in_both_forms(self) -> String {
+        match self.ordinal() {
+            u32::MAX => format!("{}, to its end", self.dated()),
+            _ => format!("{} ({self})", self.dated()),
+        }
+    }
 }
 
 impl fmt::Display for Ts {

@@ -22,7 +22,6 @@ use super::history::{History, steps};
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
 use super::plan::plan_at;
-use crate::not_restorable::position_text;
 
 /// What is read of a member.
 #[derive(Clone, Copy)]
@@ -322,7 +321,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
                     .is_none_or(|one| one.incomplete.is_none())
             };
             if found.is_ok_and(|found| is_whole(&found)) {
-                nearest.push(position_text(candidate));
+                nearest.push(candidate.in_both_forms());
                 break;
             }
         }

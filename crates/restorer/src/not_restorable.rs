@@ -118,18 +118,14 @@ fn describe(refused: &NotRestorable) -> String {
     format!("{reason}; {}", nearest(refused.before, refused.after))
 }
 
-/// A position with its time.
-pub(super) fn position_text(ts: Ts) -> String {
-    format!("{} ({ts})", rfc3339(i64::from(ts.seconds()) * 1000))
-}
-
 fn nearest(before: Option<Ts>, after: Option<Ts>) -> String {
     match (before, after) {
         (None, None) => "nothing can be restored yet: wait for the first snapshot".to_owned(),
-        (Some(before), None) => format!("the nearest restorable point in time is {}", position_text(before)),
-        (None, Some(after)) => format!("the first restorable point in time is {}", position_text(after)),
+        (Some(before), None) => format!("the nearest restorable point in time is {}", before.in_both_forms()),
+        (None, Some(after)) => format!("the first restorable point in time is {}", after.in_both_forms()),
         (Some(before), Some(after)) => {
-            let (before, after) = (position_text(before), position_text(after));
+            let before = before.in_both_forms();
+            let after = after.in_both_forms();
             format!("the nearest restorable points in time are {before} and {after}")
         }
     }
@@ -184,7 +180,7 @@ mod tests {
         assert_eq!(
             describe_undecided(2, until, Some(before), true),
             "2 transactions over several shards were prepared by 1795343600,1 and not decided in the oplog stored so \
-             far: the nearest restorable point in time is 2026-11-22T10:33:11Z (1795343591,42), or try again in a \
+             far: the nearest restorable point in time is 2026-11-22T10:33:11Z,42 (1795343591,42), or try again in a \
              moment"
         );
         assert_eq!(
@@ -226,7 +222,7 @@ mod tests {
         assert_eq!(
             refused(Reason::OutsideClock(1_795_343_595_500), before, after),
             "2026-11-22T10:33:15Z is outside the restorable range; the nearest restorable points in time are \
-             2026-11-22T10:33:11Z (1795343591,42) and 2026-11-22T10:33:20Z (1795343600,1)"
+             2026-11-22T10:33:11Z,42 (1795343591,42) and 2026-11-22T10:33:20Z,1 (1795343600,1)"
         );
         let not_over = refused(Reason::SecondNotOver(1_795_343_591_000), before, None);
         assert!(

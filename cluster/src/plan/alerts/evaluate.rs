@@ -309,13 +309,12 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
 
 /// A loss at the source stays an alert until a user releases its hold.
 fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Problem {
-    let (seconds, ordinal) = (hold.at.seconds(), hold.at.ordinal());
+    // The text has no time of day: a reader in a hurry would type that, and the loss may lie within the same second.
+    let before = hold.at;
     let text = format!(
-        "{}. The last point in time before the loss is {} ({seconds},{ordinal}); it stays restorable until `headwater \
-         hold release {name} {number}`. To restore it: `headwater restore {name} --at {seconds},{ordinal} --to-uri \
-         URI`",
+        "{}. The last point in time before the loss is {before}; it stays restorable until `headwater hold release \
+         {name} {number}`. To restore it: `headwater restore {name} --at {before} --to-uri URI`",
         hold.reason.trim_end_matches('.'),
-        rfc3339(i64::from(seconds) * 1000),
     );
     Problem {
         key: Some(format!("{name}:{number}")),

@@ -106,7 +106,7 @@ impl HealthInputs<'_> {
             .lag_s()
             .filter(|lag| self.is_complete && *lag >= self.behind_s.min(BEHIND_S))
         {
-            let tip_ms = self.tip.map_or(0, |tip| i64::from(tip.ts.seconds()) * 1000);
+            let tip = self.tip.unwrap_or_default().ts;
             let cure = match (is_store_well, &self.report.only_secondary) {
                 (true, Some(member)) => {
                     format!("the agent reads only {member}; check whether that member lags or is delayed")
@@ -114,7 +114,7 @@ impl HealthInputs<'_> {
                 (true, None) => "check the load and the network of source, agent and daemon".to_owned(),
                 (false, _) => "the store does not accept them".to_owned(),
             };
-            let reason = format!("the source's changes are stored up to {} only: {cure}", rfc3339(tip_ms));
+            let reason = format!("the source's changes are stored up to {} only: {cure}", tip.dated());
             let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
             found.push(Problem::new(BackupState::Behind, since_ms, reason));
         }

@@ -100,9 +100,10 @@ async fn instants_stay_restorable_while_shards_come_and_go() -> Result<()> {
         || async {
             let said = headwater.run(count).await?.stderr;
             let (_, until) = said.split_once("changes up to").unwrap_or_default();
-            let seconds = until
-                .split(['(', ','])
-                .nth(1)
+            let (_, position) = until.split_once('(').unwrap_or_default();
+            let seconds = position
+                .split(',')
+                .next()
                 .and_then(|seconds| seconds.parse::<u32>().ok());
             Ok(seconds.filter(|seconds| *seconds >= newest.time))
         },
