@@ -8,7 +8,8 @@ mod trash;
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{
-    DeploymentName, Epoch, Incarnation, NamespaceFilter, Optime, Phase, ReplicaSetId, SnapshotId, Ts, WrappedKey,
+    ClockStep, DeploymentName, Epoch, Incarnation, NamespaceFilter, Optime, Phase, ReplicaSetId, SnapshotId, Ts,
+    WrappedKey,
 };
 use serde::{Deserialize, Serialize};
 
@@ -671,6 +672,8 @@ pub enum Command {
         summary: VerifiedRestore,
         report_json: String,
     },
+    /// Records a step of the source's clock. It needs no epoch, since it is a fact of the stored oplog.
+    RecordClockStep { set: ReplicaSetId, step: ClockStep },
 }
 
 impl Stored for Command {

@@ -41,6 +41,7 @@ use if_empty::{NothingToDo, TypedAt};
 use receive::Directories;
 use rules::RuleOptions;
 use text::few;
+pub use text::warnings;
 
 /// Restore data to any point in time.
 #[derive(Clone, Debug, Args)]

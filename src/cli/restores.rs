@@ -132,7 +132,9 @@ fn list(views: &[RestoreView]) -> String {
 
 /// All facts about a restore.
 pub fn text(view: &RestoreView) -> String {
-    let mut facts = vec![
+    let warnings = restore::warnings(&view.plan);
+    let mut facts = Vec::from_iter(warnings.into_iter().map(|text| ("warning", text)));
+    facts.extend([
         ("restore", view.id.to_string()),
         ("of", restore::of(&view.plan)),
         ("at", restore_point::position(view.plan.at)),
@@ -140,7 +142,7 @@ pub fn text(view: &RestoreView) -> String {
         ("state", state(view)),
         ("done", done(view)),
         ("created", view.created.clone()),
-    ];
+    ]);
     let error = match view.state {
         RestoreState::Running => "held up by",
         _ => "error",

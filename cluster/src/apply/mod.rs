@@ -114,6 +114,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::RecordSourceId { set, incarnation, id } => {
             replica_sets::record_source_id(state, set, *incarnation, id)
         }
+        Command::RecordClockStep { set, step } => replica_sets::record_clock_step(state, set, step),
         Command::KeepWindowImage { set, epoch, name } => window_images::keep(state, set, *epoch, name),
         Command::DropWindowImages { set, epoch } => window_images::drop_all(state, set, *epoch),
         Command::SetHeadStop {

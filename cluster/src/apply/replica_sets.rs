@@ -1,6 +1,6 @@
 //! Replica sets are registered and assigned, and their backups advance.
 
-use headwater_model::{Epoch, Incarnation, Optime, Phase, ReplicaSetId, limits};
+use headwater_model::{ClockStep, Epoch, Incarnation, Optime, Phase, ReplicaSetId, limits};
 
 use super::phases;
 use crate::queries::deployments;
@@ -57,6 +57,7 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         next_snapshot_ms: None,
         members: Vec::new(),
         head_stops: Vec::new(),
+        clock_steps: Vec::new(),
         source_id: None,
         window_images: Vec::new(),
     };
@@ -212,6 +213,23 @@ pub(crate) fn record_source_id(state: &mut State, set: &ReplicaSetId, incarnatio
     if known.source_id.get_or_insert_with(|| id.to_owned()) != id {
         let message = format!("incarnation {incarnation} of {set} is of another source");
         return Err(Response::refused(RejectionKind::Conflict, message));
+    }
+    Ok(Response::Done)
+}
+
+pub(crate) fn record_clock_step(state: &mut State, set: &ReplicaSetId, step: &ClockStep) -> Answer {
+    let known = find(state, set)?;
+    check_incarnation(set, known, step.incarnation)?;
+
+    // A new owner applies some entries again, and finds their steps again.
+    let steps = &mut known.clock_steps;
+    let is_later = |last: &ClockStep| (last.incarnation, last.at) < (step.incarnation, step.at);
+    if steps.last().is_none_or(is_later) {
+        steps.push(*step);
+    }
+
+    if steps.len() > limits::CLOCK_STEPS_KEPT {
+        steps.remove(0);
     }
     Ok(Response::Done)
 }

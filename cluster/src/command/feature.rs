@@ -31,6 +31,7 @@ impl Command {
             Command::History(..) => Feature::HistoryMarkers,
             Command::KeepWindowImage { .. } | Command::DropWindowImages { .. } => Feature::WindowImages,
             Command::RecordReadBack { .. } => Feature::ReadBack,
+            Command::RecordClockStep { .. } => Feature::ClockSteps,
             _ => Feature::Format2,
         }
     }

@@ -1,6 +1,6 @@
 //! Replica sets: the incarnation, the owner, and the progress of the backup.
 
-use headwater_model::{Epoch, Incarnation, NamespaceFilter, Optime, Phase, limits};
+use headwater_model::{ClockStep, Epoch, Incarnation, NamespaceFilter, Optime, Phase, limits};
 use serde::{Deserialize, Serialize};
 
 use super::nodes::NodeId;
@@ -42,6 +42,9 @@ pub struct ReplicaSet {
     /// Former recovery images that shorten the replay of restores within the window, the oldest first. Since level 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub window_images: Vec<ImageRef>,
+    /// The last steps of the source's clock, the oldest first, by which a time is found in the oplog. Since level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clock_steps: Vec<ClockStep>,
 }
 
 impl ReplicaSet {

@@ -241,6 +241,15 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
             epoch: Epoch(1),
         },
         read_back(1, Some(Epoch(1)), true),
+        Command::RecordClockStep {
+            set: set(),
+            step: headwater_model::ClockStep {
+                incarnation: Incarnation(1),
+                at: headwater_model::Ts::new(7300, 2),
+                from_s: 7300,
+                to_s: 100,
+            },
+        },
         Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
         Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
@@ -333,10 +342,11 @@ fn name(command: &Command) -> &'static str {
         Command::KeepWindowImage { .. } => NAMES[74],
         Command::DropWindowImages { .. } => NAMES[75],
         Command::RecordReadBack { .. } => NAMES[76],
+        Command::RecordClockStep { .. } => NAMES[77],
     }
 }
 
-pub const NAMES: [&str; 77] = [
+pub const NAMES: [&str; 78] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -414,4 +424,5 @@ pub const NAMES: [&str; 77] = [
     "KeepWindowImage",
     "DropWindowImages",
     "RecordReadBack",
+    "RecordClockStep",
 ];

@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 21] = [
+const SINCE_0_2_0: [&str; 22] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -23,6 +23,7 @@ const SINCE_0_2_0: [&str; 21] = [
     "KeepWindowImage",
     "PlaceHold",
     "RaiseLevel",
+    "RecordClockStep",
     "RecordMembers",
     "RecordReadBack",
     "RecordSourceId",

@@ -9,7 +9,7 @@ import { TypeToConfirm } from "../ui/fields";
 import { Card, Facts, Screen } from "../ui/layout";
 import { Loaded, Notice, Remarks } from "../ui/status";
 import { Detailed, Time, UserText } from "../ui/text";
-import { planBytes, RestorePlan } from "./RestorePlan";
+import { PointWarnings, planBytes, RestorePlan } from "./RestorePlan";
 import { RestoreBadge } from "./RestoresPage";
 import { Verdict } from "./Verdict";
 
@@ -32,6 +32,7 @@ export function RestorePage({ id }: { id: number }) {
           }
           actions={<Actions restore={restore} />}
         >
+          <PointWarnings plan={restore.plan} />
           <Progress restore={restore} />
           {restore.verification && <Verdict report={restore.verification} />}
           <Card title="Plan">

@@ -2,6 +2,7 @@ import type { RestorePlanView } from "../../generated/api";
 import { behindText, counted, formatBytes, formatCount, formatSpan } from "../model/format";
 import { Facts } from "../ui/layout";
 import { Table } from "../ui/lists";
+import { Notice } from "../ui/status";
 import { Instant, Time, UserText } from "../ui/text";
 
 export function planBytes(plan: RestorePlanView) {
@@ -10,6 +11,11 @@ export function planBytes(plan: RestorePlanView) {
 
 const list = (lines: string[]) =>
   lines.length > 0 && <UserText>{lines.map((line) => `• ${line}`).join("\n")}</UserText>;
+
+/** Why the point in time may not be the one that the user wants. A plan and a result begin with this. */
+export function PointWarnings({ plan }: { plan: RestorePlanView }) {
+  return <Notice tone="warning">{plan.time_doubt}</Notice>;
+}
 
 /** What `headwater restore --dry-run` prints. */
 export function RestorePlan({ plan }: { plan: RestorePlanView }) {

@@ -12,7 +12,7 @@ import { Form, type FormValues } from "../ui/Form";
 import { Choice, ListField, Select, TypeToConfirm } from "../ui/fields";
 import { PAGE_ITEMS } from "../ui/lists";
 import { Loaded, Notice } from "../ui/status";
-import { planBytes, RestorePlan } from "./RestorePlan";
+import { PointWarnings, planBytes, RestorePlan } from "./RestorePlan";
 import { RestoreTarget } from "./RestoreTarget";
 import { InstantStep, type StepProps, Wizard } from "./Wizard";
 
@@ -90,6 +90,7 @@ function Review({ request, back }: Props) {
         <Loaded from={loading}>
           {(plan) => (
             <>
+              <PointWarnings plan={plan} />
               <RestorePlan plan={plan} />
               <ServiceCommand label="Run this on the machine of the new server" text={restoreCommand(name, request)} />
             </>
@@ -103,6 +104,7 @@ function Review({ request, back }: Props) {
       <Loaded from={loading}>
         {(plan) => (
           <Form submit="Start restore" danger={request.drop} buttons={back} onSubmit={() => start(plan)}>
+            <PointWarnings plan={plan} />
             <RestorePlan plan={plan} />
             <SameCommand text={restoreCommand(name, request)} />
             <Warnings plan={plan} drops={request.drop} />

@@ -10,12 +10,13 @@ use headwater_model::{DeploymentName, KeyName, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::{submit, submit_by};
-use headwater_protocol::admin::{At, Position};
+use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::retention::{HoldRequest, HoldView, HoldsView};
 use headwater_restore::naming::Pattern;
 
 use crate::present::Presence;
+use crate::restores::Restores;
 use crate::snapshots::Snapshots;
 use crate::status::StatusViews;
 
@@ -25,6 +26,7 @@ pub struct Holds {
     pub(crate) present: Arc<Presence>,
     pub(crate) status: Arc<StatusViews>,
     pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) restores: Arc<Restores>,
 }
 
 impl Holds {
@@ -114,10 +116,10 @@ impl Holds {
         let wanted = match at {
             At::Latest => latest,
             At::Position(position) => *position,
-            At::WallClock(ms) => Position {
-                t: u32::try_from(ms.div_euclid(1000)).unwrap_or(0),
-                i: u32::MAX,
-            },
+            At::WallClock(ms) => {
+                let subject = self.restores.subject(name, None).await?;
+                subject.end_of_second(*ms).await?.at.into()
+            }
             At::Snapshot(id) => {
                 let snapshot = self.snapshots.snapshot(name, id).await?;
                 snapshot.at.ok_or_else(|| not_found("complete snapshot", id))?

@@ -169,12 +169,6 @@ impl Api {
             status: status.clone(),
             snapshots: snapshots.clone(),
         });
-        let holds = Arc::new(Holds {
-            ctx: ctx.clone(),
-            present: present.clone(),
-            status: status.clone(),
-            snapshots: snapshots.clone(),
-        });
         let deployments = Arc::new(Deployments {
             ctx: ctx.clone(),
             router: router.clone(),
@@ -194,6 +188,13 @@ impl Api {
             local: Arc::new(LocalRestores::new(ctx.clone(), tree.clone())),
             jobs: Arc::default(),
             shown: Arc::default(),
+        });
+        let holds = Arc::new(Holds {
+            ctx: ctx.clone(),
+            present: present.clone(),
+            status: status.clone(),
+            snapshots: snapshots.clone(),
+            restores: restores.clone(),
         });
         let past = Arc::new(Past {
             ctx: ctx.clone(),

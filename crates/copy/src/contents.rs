@@ -192,6 +192,7 @@ impl Contents {
                 ..record.clone()
             });
             copied.head_stops.clone_from(&record.head_stops);
+            copied.clock_steps.clone_from(&record.clock_steps);
             if copied.incarnation == record.incarnation {
                 copied.source_id.clone_from(&record.source_id);
             }

@@ -4,6 +4,7 @@
 
 pub mod alert_kind;
 pub mod backup_state;
+pub mod clock_step;
 pub mod driver_error;
 pub mod eviction;
 pub mod feature;
@@ -29,6 +30,7 @@ pub mod written;
 
 pub use alert_kind::AlertKind;
 pub use backup_state::BackupState;
+pub use clock_step::ClockStep;
 pub use feature::{Feature, Level};
 pub use ids::{
     BlockId, CollectionUuid, DataKeyId, DeploymentName, Epoch, Incarnation, InvalidName, KeyName, MasterKeyId,

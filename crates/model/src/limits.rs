@@ -527,6 +527,12 @@ pub const ALERT_EPISODES_KEPT: usize = 4;
 pub const MISSED_ALERT_NEWS_MS: i64 = 86_400_000;
 /// Holds of one deployment that are kept, released ones included.
 pub const HOLDS_KEPT: usize = 100;
+/// The newest steps of a source's clock that are kept. Each outage of the whole source is one, and a wrong clock makes two.
+pub const CLOCK_STEPS_KEPT: usize = 32;
+/// A longer pause between two oplog entries counts as a step of the clock: an idle server writes one within 20 seconds.
+pub const CLOCK_STEP_FORWARD_S: u32 = 30;
+/// An entry that is more than this older than the one before shows a step back. Less may come from a write that was held up.
+pub const CLOCK_STEP_BACK_S: u32 = 5;
 /// Entries in the trash. Each has an open alert, and retention reads all of them. Beyond this number deletions are
 /// rejected, since dropping an entry would let a flood of requests shorten the delay.
 pub const TRASH_ENTRIES_MAX: usize = 2000;

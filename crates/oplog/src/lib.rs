@@ -16,6 +16,7 @@ pub mod source;
 pub mod touched;
 pub mod validate;
 pub mod version;
+pub mod write_time;
 
 pub use effect::Effect;
 pub use interpret::{EntryError, EntryProblem, Interpreter};

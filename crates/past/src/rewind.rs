@@ -125,6 +125,7 @@ impl Rewind {
             ));
         }
         let mut remarks = self.wanted.doubts.clone();
+        remarks.extend_from_slice(&self.wanted.remarks);
         let aspects = redefined(Some(defined(wanted)), Some(defined(present)));
         if !aspects.is_empty() {
             remarks.push(format!(

@@ -33,7 +33,7 @@ pub async fn run(
         &[from],
     )?;
     out.send(PastLine::From(from.at.into())).await?;
-    for doubt in from.doubts.iter().chain(&lacking) {
+    for doubt in from.doubts.iter().chain(&from.remarks).chain(&lacking) {
         out.warn(doubt.clone()).await?;
     }
     for name in chosen {

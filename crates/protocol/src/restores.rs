@@ -248,6 +248,9 @@ pub struct RestorePlanView {
     /// For `latest`: why that position may lack writes that were confirmed before the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Behind>,
+    /// For a time: why it may mean another position, after a wrong clock at the source; for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_doubt: Option<String>,
     /// The name of the image that the restore starts from.
     pub base: String,
     /// The position of that image.

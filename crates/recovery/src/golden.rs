@@ -82,6 +82,7 @@ fn sample() -> Catalog {
                     next_snapshot_ms: Some(1_795_360_000_000),
                     members: Vec::new(),
                     head_stops: Vec::new(),
+                    clock_steps: Vec::new(),
                     source_id: None,
                     window_images: Vec::new(),
                 },

@@ -454,6 +454,7 @@ fn record_by_evidence(there: &FoundReplicaSet) -> ReplicaSet {
         next_snapshot_ms: None,
         members: Vec::new(),
         head_stops: Vec::new(),
+        clock_steps: Vec::new(),
         source_id: None,
         window_images: Vec::new(),
     }

@@ -19,12 +19,11 @@ use super::history::steps;
 use super::inventory::inventory;
 use super::materialize::definitions_at;
 use super::members::{Members, concurrently, refused};
-use super::plan::plan_at;
 use super::shared::{joined, shared};
 use crate::not_restorable::not_restorable;
 
 /// The shards of a cluster at an instant of its config servers.
-async fn shards_at(config: &ReplicaSetContext, plan: &Plan) -> Result<Shards, RequestError> {
+pub(crate) async fn shards_at(config: &ReplicaSetContext, plan: &Plan) -> Result<Shards, RequestError> {
     Ok(Shards::read(&definitions_at(config, plan).await?).await?)
 }
 
@@ -197,17 +196,7 @@ pub async fn cluster_time(members: &Members, at: &At) -> Result<At, RequestError
                 None => Ok(at.clone()),
             }
         }
-        At::WallClock(_) => {
-            // The shards cannot change after the last entry of the config servers within that second.
-            let of_config = plan_at(&members.config, at).await?;
-            let mut planning = Vec::new();
-            for (shard, set) in shards_at(&members.config, &of_config).await?.sets {
-                planning.push(plan_at(members.behind(&shard, &set)?, at).boxed());
-            }
-            let plans = concurrently(planning).await?;
-            let last = plans.iter().map(|plan| plan.until).fold(of_config.until, Ts::max);
-            Ok(At::Position(last.into()))
-        }
+        At::WallClock(ms) => Ok(At::Position(crate::time::of_cluster(members, *ms).await?.at.into())),
         At::Latest => latest(members).await,
     }
 }

@@ -4,6 +4,7 @@
 //! - [`mod@subject`]: a replica set or a sharded cluster; [`mod@planner`]: the plan for either.
 //! - [`mod@inventory`]: the images and oplog that a restore can start from; [`mod@plan`]: the choice for one replica set.
 //! - [`mod@expiry`]: repeats work whose image has expired.
+//! - [`mod@time`]: the position that a typed time means.
 //! - [`mod@cluster`]: what only a sharded cluster needs.
 //! - [`mod@members`]: the backups of a cluster's members; [`mod@eras`]: which of them it had when.
 //! - [`mod@catalog`]: the collections of a cluster at one cluster time; [`mod@history`]: the steps that led there.
@@ -43,6 +44,7 @@ mod shared;
 mod stored;
 pub mod subject;
 mod target;
+pub mod time;
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! The image and the oplog from which one replica set is restored, and what users see of them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{ImageRef, Restore};
@@ -14,60 +13,24 @@ use headwater_restore::expiry::expiring;
 use headwater_restore::naming::{Chosen, Item, Kind};
 use headwater_restore::plan::{Plan, Wanted};
 use headwater_restore::search::SearchIndex;
-use tokio::time::Instant;
 
 use super::inventory::{base_of_restore, inventory, shortened};
 use crate::not_restorable::{mention_damage, not_restorable, refuse_damaged};
-
-/// How long to wait for the next entry of an idle source. Every ten seconds it checks whether to write an empty entry,
-/// and skips that if anything was written since the last check. So one comes within twenty seconds, and a little more.
-const NEXT_ENTRY: Duration = Duration::from_secs(25);
-
-/// Waits until a second is over, which a later stored entry proves. Waits only if that entry is on its way: the second
-/// has begun by this node's clock, and an agent streams.
-async fn wait_for_end_of_second(set: &ReplicaSetContext, second: u32) -> Result<(), RequestError> {
-    let deadline = Instant::now() + NEXT_ENTRY;
-    loop {
-        let (_, record) = set.record()?;
-        let tip = set.tip(record.incarnation).await?;
-        let is_over = tip.is_some_and(|tip| tip.ts.seconds() > second);
-        let now_ms = set.ctx.host.clock.now_ms();
-        let streams = set.live_status.last_report().is_streamed();
-        let has_begun = i64::from(second) <= now_ms / 1000;
-        if is_over || !streams || !has_begun || Instant::now() > deadline {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
+use crate::time::plan_at_time;
 
 /// Chooses the image and the oplog for an instant.
 pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestError> {
-    // First, because what can be restored grows during this wait.
-    if let At::WallClock(ms) = at
-        && let Some(second) = Wanted::second(*ms)
-    {
-        wait_for_end_of_second(set, second).await?;
-    }
-    let found = inventory(set).await?;
-    refuse_damaged(set, at, &found)?;
-    let (bases, ranges, current) = found;
     let wanted = match at {
         At::Latest => Wanted::Latest,
         At::Snapshot(id) => Wanted::Snapshot(id.clone()),
         At::Position(position) => Wanted::Position(Ts::from(*position)),
-        At::WallClock(ms) => {
-            let mut found = Vec::new();
-            if let Some(second) = Wanted::second(*ms) {
-                for range in &ranges {
-                    let oplog = set.oplog_to_read(range.incarnation).await?;
-                    let last = oplog.find_wall(second).await?;
-                    found.extend(last.map(|optime| (range.incarnation, optime)));
-                }
-            }
-            Wanted::WallClock { ms: *ms, found }
-        }
+        At::WallClock(ms) => return Box::pin(plan_at_time(set, *ms)).await.map(|(plan, _)| plan),
     };
+
+    let found = inventory(set).await?;
+    refuse_damaged(set, at, &found)?;
+
+    let (bases, ranges, current) = found;
     let plan = headwater_restore::plan::plan(&bases, &ranges, current, &wanted);
     let plan = plan.map_err(|refused| mention_damage(set, not_restorable(refused)))?;
     Ok(shortened(&set.ctx.control.state(), &set.id, plan))
@@ -150,6 +113,7 @@ pub(super) async fn view(
         accounts: chosen.accounts.clone(),
         search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
         behind: None,
+        time_doubt: None,
         left_out: chosen.left_out.clone(),
         expiring: expiring(chosen),
         remarks: warnings.chain(chosen.remarks.clone()).collect(),

@@ -177,17 +177,17 @@ struct Outline {
 }
 
 impl Outliner<'_> {
-    async fn of(&self, subject: &Subject) -> Result<Outline, RequestError> {
+    async fn of(&self, subject: &Subject, at: &At) -> Result<Outline, RequestError> {
         let request = self.request;
         let members = match subject {
             Subject::Cluster(members) => members,
             Subject::Set(set) => {
-                let plan = plan_at(set, &request.at).await?;
+                let plan = plan_at(set, at).await?;
                 let source = as_requested(self.outline(set, &plan, "").await?, "", request, &self.skipped);
                 self.progress.read.store(1, Ordering::Relaxed);
                 return Ok(Outline {
                     at: if plan.verbatim {
-                        request.at.clone()
+                        at.clone()
                     } else {
                         At::Position(plan.until.into())
                     },
@@ -197,7 +197,7 @@ impl Outliner<'_> {
                 });
             }
         };
-        let at = cluster_time(members, &request.at).await?;
+        let at = cluster_time(members, at).await?;
         let ClusterAtTime { mut catalog, at, plans } = resolve(members, &at, self).await?;
         cluster::check_new_cluster(members, request, &catalog).await?;
         // The routing tables are read by now, where a loss is an error.
@@ -256,9 +256,11 @@ async fn plan_once(
         lost: Mutex::default(),
         version: Mutex::default(),
     };
-    let outline = outliner.of(subject).await?;
+    let (at, time_doubt) = subject.resolve_time(&request.at).await?;
+    let outline = outliner.of(subject, &at).await?;
     let chosen = chosen(&*outline.source, request).await?;
     let mut view = view(request, &outline.plans, &chosen).await?;
+    view.time_doubt = time_doubt.map(|doubt| doubt.to_string());
     if let (Subject::Cluster(members), Some(catalog)) = (subject, &outline.catalog) {
         cluster::describe(members, request, catalog, &outline.plans, &chosen, &mut view).await?;
     }

@@ -128,6 +128,7 @@ mod tests {
             search_indexes: Vec::new(),
             expiring: Vec::new(),
             behind: None,
+            time_doubt: None,
             left_out: Vec::new(),
             remarks: Vec::new(),
             lost: Vec::new(),

@@ -31,6 +31,8 @@ pub struct MongodSpec {
     pub parameters: Vec<(String, String)>,
     /// Further arguments.
     pub arguments: Vec<String>,
+    /// A shared library that is loaded before all others.
+    pub preload: Option<PathBuf>,
 }
 
 /// Closes idle files soon. With ten thousand collections, there would be more open files than many machines permit for a
@@ -56,6 +58,7 @@ impl Default for MongodSpec {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .to_vec(),
             arguments: Vec::new(),
+            preload: None,
         }
     }
 }
@@ -133,6 +136,9 @@ impl Mongod {
         };
         for (name, value) in &self.spec.parameters {
             command.args(["--setParameter", &format!("{name}={value}")]);
+        }
+        if let Some(library) = &self.spec.preload {
+            command.env("LD_PRELOAD", library);
         }
         command
             .args(&self.spec.arguments)

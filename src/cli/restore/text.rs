@@ -31,7 +31,8 @@ impl Restore {
 
     /// The plan, as text.
     pub(super) fn plan_text(&self, plan: &RestorePlanView) -> String {
-        let mut facts = vec![("restore", of(plan)), ("at", restore_point::position_here(plan.at))];
+        let mut facts = Vec::from_iter(warnings(plan).into_iter().map(|text| ("warning", text)));
+        facts.extend([("restore", of(plan)), ("at", restore_point::position_here(plan.at))]);
         if let At::WallClock(ms) = &self.at.at
             && ms / 1000 != i64::from(plan.at.t)
         {
@@ -105,7 +106,11 @@ impl Restore {
             return crate::cli::restores::text(done);
         }
 
-        let mut text = warning(done.plan.behind.as_ref());
+        let mut text = String::new();
+        for line in warnings(&done.plan) {
+            text.push_str(&format!("warning: {line}\n"));
+        }
+        text.push_str(&warning(done.plan.behind.as_ref()));
         for remark in &done.remarks {
             text.push_str(&format!("note: {remark}\n"));
         }
@@ -156,6 +161,11 @@ fn backup_filter(plan: &RestorePlanView) -> Option<&str> {
         .iter()
         .filter_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
     plan.backup_filter.as_deref().or(remarked.next().map(str::trim))
+}
+
+/// Why the point in time may not be the one that the user wants. A plan and a result begin with these lines.
+pub fn warnings(plan: &RestorePlanView) -> Vec<String> {
+    Vec::from_iter(plan.time_doubt.clone())
 }
 
 /// The image that the restore starts from, as text.

@@ -170,7 +170,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
                 });
                 found.extend(seen.map(|problem| problem.about(set)));
                 found.extend(head_behind(set, sight, limits));
-                found.extend(clocks_differ(set, sight));
+                found.extend(clocks_differ(set, sight).or_else(|| positions_ahead(set, sight, now_ms)));
                 found.extend(sight.unknown_options.iter().map(|name| unknown_option(set, name)));
             }
             found.extend(snapshot_late(
@@ -279,6 +279,23 @@ fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Problem
         (true, None) => format!("the agent's clock is {} {} the daemon's", span(agent), side(agent)),
     };
     let text = format!("{what}: synchronize the clocks with NTP. `--at` refers to the source's clock");
+    Some(Problem::of(AlertKind::ClocksDiffer, set.to_string(), &text))
+}
+
+/// The clocks agree now, but one was ahead, and the positions of the oplog have stayed there.
+fn positions_ahead(set: &ReplicaSetId, sight: &ReplicaSetHealth, now_ms: i64) -> Option<Problem> {
+    let tip_ms = i64::from(sight.tip_s?) * 1000;
+    let ahead_s = u64::try_from((tip_ms - now_ms) / 1000).ok()?;
+    if ahead_s < CLOCKS_DIFFER_S {
+        return None;
+    }
+
+    let text = format!(
+        "the positions of the source's oplog are {} ahead of the daemon's clock, as after a wrong clock at the source: \
+         synchronize the clocks with NTP. Until the time has caught up, points in time are shown with a later time than their \
+         writes had. `--at` goes by the time of the writes",
+        headwater_model::readable::seconds(ahead_s)
+    );
     Some(Problem::of(AlertKind::ClocksDiffer, set.to_string(), &text))
 }
 

@@ -25,6 +25,7 @@ use headwater_restorer::catalog::{ClusterAtTime, Need, Opener, doubts, reject_in
 use headwater_restorer::eras::cluster_time;
 use headwater_restorer::inventory::image_ref;
 use headwater_restorer::materialize::materialize_from;
+use headwater_restorer::members::Members;
 use headwater_restorer::plan::{differed, oplog_of, plan_at};
 use headwater_restorer::retry_if_expired;
 use headwater_restorer::subject::Subject;
@@ -85,10 +86,23 @@ impl Reading {
     }
 
     async fn open_of(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, RequestError> {
-        let members = match &self.subject {
-            Subject::Set(set) => return self.open_set(set, at, names, keys).await,
-            Subject::Cluster(members) => members,
+        let (at, time_doubt) = self.subject.resolve_time(at).await?;
+        let mut dataset = match &self.subject {
+            Subject::Set(set) => self.open_set(set, &at, names, keys).await?,
+            Subject::Cluster(members) => self.open_cluster(members, &at, names, keys).await?,
         };
+
+        dataset.remarks.extend(time_doubt.map(|doubt| doubt.to_string()));
+        Ok(dataset)
+    }
+
+    async fn open_cluster(
+        &self,
+        members: &Members,
+        at: &At,
+        names: &Namespaces,
+        keys: Option<&Keys>,
+    ) -> Result<Dataset, RequestError> {
         let time = cluster_time(members, at).await?;
         let reader = Reader {
             reading: self,

@@ -169,12 +169,13 @@ impl Reading {
                 .fold(newest, Ts::max);
             stored.push((set, bases, ranges));
         }
+        let mut remarks = Vec::new();
         let end = match until {
-            Some(at) => self.position(at, u32::MAX, newest).await?,
+            Some(at) => self.end_at(at, newest, &mut remarks).await?,
             None => Ts::MAX,
         };
         let begin = match since {
-            Some(at) => self.position(at, 0, newest).await?,
+            Some(at) => self.begin_at(at, newest, &mut remarks).await?,
             None => Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0),
         };
         if begin > end {
@@ -184,7 +185,8 @@ impl Reading {
             .into_iter()
             .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
             .collect();
-        let coverage = coverage(&window, &self.eras(&window).await)?;
+        let mut coverage = coverage(&window, &self.eras(&window).await)?;
+        coverage.time_doubts = remarks;
         Ok((window, coverage))
     }
 
@@ -205,12 +207,32 @@ impl Reading {
         all
     }
 
-    /// An end of a search, which need not be restorable. A time gets `ordinal` as its place within the second.
-    pub(super) async fn position(&self, at: &At, ordinal: u32, newest: Ts) -> Result<Ts, RequestError> {
+    /// The position after which a search begins. The search includes the whole second of a time.
+    pub(super) async fn begin_at(&self, at: &At, newest: Ts, remarks: &mut Vec<String>) -> Result<Ts, RequestError> {
+        let At::WallClock(ms) = at else {
+            return self.end_at(at, newest, remarks).await;
+        };
+
+        let second_before = At::WallClock(ms.saturating_sub(1000));
+        let end = self.end_at(&second_before, newest, remarks).await?;
+
+        // No entry has the ordinal 0, so this is the same bound, and shows the second that the user has typed.
+        if end == Ts::end_of_second(end.seconds()) {
+            return Ok(Ts(end.0.saturating_add(1)));
+        }
+        Ok(end)
+    }
+
+    /// The position at which a search ends, which need not be restorable. A doubt about a time is added to `remarks`.
+    pub(super) async fn end_at(&self, at: &At, newest: Ts, remarks: &mut Vec<String>) -> Result<Ts, RequestError> {
         Ok(match at {
             At::Latest => newest,
             At::Position(position) => (*position).into(),
-            At::WallClock(ms) => Ts::new((ms / 1000).clamp(0, u32::MAX.into()) as u32, ordinal),
+            At::WallClock(ms) => {
+                let resolved = self.subject.end_of_second(*ms).await?;
+                remarks.extend(resolved.doubt.map(|doubt| doubt.to_string()));
+                resolved.at
+            }
             At::Snapshot(_) => plan_at(self.subject.anchor(), at).await?.until,
         })
     }
@@ -222,13 +244,15 @@ pub(super) struct Coverage {
     pub to: Ts,
     /// The description of each oplog that has gaps.
     pub gaps: Vec<String>,
+    /// Why the times that the user typed may mean other positions.
+    time_doubts: Vec<String>,
 }
 
 impl Coverage {
     /// The lines that tell the user.
     pub fn lines(self) -> Vec<PastLine> {
         let mut lines = vec![PastLine::From(self.from.into()), PastLine::To(self.to.into())];
-        lines.extend(self.gaps.into_iter().map(PastLine::Remark));
+        lines.extend(self.time_doubts.into_iter().chain(self.gaps).map(PastLine::Remark));
         lines
     }
 }
@@ -243,6 +267,7 @@ fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Coverage, RequestError>
         from,
         to,
         gaps: Vec::new(),
+        time_doubts: Vec::new(),
     };
     for (set, stretches) in window {
         let mut bounds = vec![from];

@@ -24,10 +24,13 @@ impl Reading {
         out: &Lines,
     ) -> Result<UndoPlan, RequestError> {
         let end = self.subject.latest().await?;
-        let (since, until) = (
-            self.position(since, 0, end).await?,
-            self.position(until, u32::MAX, end).await?.min(end),
-        );
+        let mut remarks = Vec::new();
+        let since = self.begin_at(since, end, &mut remarks).await?;
+        let until = self.end_at(until, end, &mut remarks).await?.min(end);
+        for remark in remarks {
+            out.warn(remark).await?;
+        }
+
         if since > until {
             return Err(RequestError::invalid(
                 "--since is later than --until, or in the future; choose an earlier one",

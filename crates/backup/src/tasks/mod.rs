@@ -1,5 +1,6 @@
 //! What the children of a deployment do: plain structs with an async step, no actix.
 
+mod clock_watch;
 mod ddl_in_progress;
 pub mod groom;
 pub mod head_store;

@@ -101,7 +101,7 @@ impl OplogApplyActor {
             .ok_or_else(|| WorkError::Retry("no recovery image yet".into()))?;
         let stores = set.stores(record.incarnation).await?;
         let mut head = open_head(&set, &recovery_image).await?;
-        let watch = SourceWatch::new(set.clone(), &mut head.head);
+        let watch = SourceWatch::new(set.clone(), head.incarnation, &mut head.head);
         let applied = head.head.applied();
         set.live_status.set_applied(head.incarnation, applied);
         let reader = stores.oplog.read(applied);

@@ -10,13 +10,14 @@ use headwater_cluster::{HoldCause, State};
 use headwater_head::live::is_users;
 use headwater_head::{Collection, Head};
 use headwater_model::readable::some_of;
-use headwater_model::{NamespaceFilter, Optime, Ts};
+use headwater_model::{Incarnation, NamespaceFilter, Optime, Ts};
 use headwater_oplog::raw;
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::holds::matcher;
 use crate::replica_set::live_status::Uncovered;
+use crate::tasks::clock_watch::ClockWatch;
 use crate::tasks::loss::LossWatch;
 
 /// With more collections than this, their names are compared only once in [`NAMES_EVERY`], since that takes milliseconds.
@@ -35,6 +36,7 @@ struct Event {
 pub struct SourceWatch {
     set: Arc<ReplicaSetContext>,
     losses: LossWatch,
+    clock: ClockWatch,
     /// The position of the head when it was opened.
     began: Ts,
     purges: BTreeSet<String>,
@@ -49,11 +51,12 @@ pub struct SourceWatch {
 
 impl SourceWatch {
     /// Begins with the present state of the head.
-    pub fn new(set: Arc<ReplicaSetContext>, head: &mut Head) -> Self {
+    pub fn new(set: Arc<ReplicaSetContext>, incarnation: Incarnation, head: &mut Head) -> Self {
         let losses = LossWatch::new(set.ctx.tuning.loss);
         let mut watch = SourceWatch {
             set,
             losses,
+            clock: ClockWatch::new(incarnation, head.applied().ts),
             began: head.applied().ts,
             purges: BTreeSet::new(),
             is_shard: false,
@@ -107,6 +110,7 @@ impl SourceWatch {
         let is_move = self.is_shard && is_true(raw::find(entry, "fromMigrate").ok().flatten());
         self.losses.shift(head.take_coverage_change());
         self.losses.observe(head.applied(), head.live(), is_move);
+        self.clock.observe(entry, head.applied().ts);
         let unknown = head.take_unknown();
         if !unknown.is_empty() && !self.has_unlogged {
             let mut named = unknown.into_values().filter_map(|unknown| unknown.namespace);
@@ -166,6 +170,7 @@ impl SourceWatch {
             }
             self.events.remove(0);
         }
+        self.clock.record(&self.set).await;
     }
 }
 

@@ -40,6 +40,7 @@ fn take(first: &mut Contents, members: &[&str], day: u32, keep: bool) {
         next_snapshot_ms: None,
         members: vec![],
         head_stops: vec![],
+        clock_steps: vec![],
         source_id: None,
         window_images: Vec::new(),
     };

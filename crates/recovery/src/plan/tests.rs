@@ -39,6 +39,7 @@ fn record(incarnation: u64, phase: Phase, recovery_image: Option<u32>) -> Replic
         next_snapshot_ms: None,
         members: Vec::new(),
         head_stops: Vec::new(),
+        clock_steps: Vec::new(),
         source_id: None,
         window_images: Vec::new(),
     }

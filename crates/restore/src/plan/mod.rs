@@ -4,11 +4,14 @@
 //! incarnation, from an image at or before T, if every oplog entry between the image and T is known to be stored. An image
 //! contains the entries of transactions that were open when it was written, so nothing before it is read again.
 
+pub mod clock;
 pub mod verification;
 
 use std::cmp::Reverse;
 
 use headwater_model::{Incarnation, Optime, SnapshotId, Ts};
+
+use clock::Boundary;
 
 /// An image that a restore can start from. Only images that showed a consistent state may be offered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +64,8 @@ pub enum Wanted {
     WallClock {
         /// Milliseconds since 1970, rounded down to the second.
         ms: i64,
-        /// For each incarnation the last stored entry at or before the end of that second (`OplogStore::find_wall`).
-        found: Vec<(Incarnation, Optime)>,
+        /// Where that second ends in each stretch of oplog that began before its end, the oldest first.
+        found: Vec<(Incarnation, Boundary)>,
     },
 }
 
@@ -250,27 +253,28 @@ fn at_wall_clock(
     bases: &[Base],
     ranges: &[ContiguousRange],
     ms: i64,
-    found: &[(Incarnation, Optime)],
+    found: &[(Incarnation, Boundary)],
 ) -> Result<Plan, NotRestorable> {
     let Some(second) = Wanted::second(ms) else {
         let edge = if ms < 0 { Ts::ZERO } else { Ts::MAX };
         return Err(refusal(Reason::OutsideClock(ms), edge, bases, ranges));
     };
-    let end = Ts::new(second, u32::MAX);
+
     // The same request must always give the same instant, so the second counts as over only once a later entry is stored.
-    let over = |i: Incarnation| ranges.iter().any(|r| r.incarnation == i && end < r.tip.ts);
-    let mut newest_first: Vec<_> = found.iter().filter(|(i, _)| over(*i)).collect();
-    newest_first.sort_by_key(|(i, _)| std::cmp::Reverse(*i));
-    for (incarnation, optime) in newest_first {
+    let over = found.iter().filter(|(_, boundary)| boundary.next.is_some());
+    for (incarnation, boundary) in over.rev() {
         let of_it: Vec<_> = bases
             .iter()
             .filter(|b| b.incarnation == *incarnation)
             .cloned()
             .collect();
-        if let Some(plan) = reaching(&of_it, ranges, optime.ts) {
+        if let Some(plan) = reaching(&of_it, ranges, boundary.last) {
             return Ok(plan);
         }
     }
+
+    let ends = found.iter().map(|(_, boundary)| boundary.last);
+    let end = ends.fold(Ts::end_of_second(second), Ts::max);
     let begun = restorable(bases, ranges).iter().any(|r| r.from <= end);
     let later_stored = ranges.iter().any(|r| end < r.tip.ts);
     let reason = if begun && !later_stored {

@@ -157,7 +157,18 @@ fn where_two_incarnations_overlap_the_newer_one_counts() {
 #[test]
 fn a_second_of_the_clock_means_its_last_entry_once_it_is_over() {
     let wall = |second: i64, found: &[(u64, Optime)]| {
-        let found = found.iter().map(|(i, o)| (Incarnation(*i), *o)).collect();
+        let boundary = |last: Optime| {
+            let is_tip = backup().1.iter().any(|range| range.tip == last);
+            let next = clock::Stamp {
+                at: Ts::MAX,
+                written_s: None,
+            };
+            Boundary {
+                last: last.ts,
+                next: (!is_tip).then_some(next),
+            }
+        };
+        let found = found.iter().map(|(i, o)| (Incarnation(*i), boundary(*o))).collect();
         ask(Wanted::WallClock {
             ms: second * 1000 + 999,
             found,

@@ -48,12 +48,6 @@ impl OplogSlice {
         Ok(SliceEntries(self.payload.slice(start..end)))
     }
 
-    /// The last entry not after `ts`, or the position before the slice.
-    pub(super) fn last_up_to(&self, ts: Ts) -> Result<Optime, StoreError> {
-        let last = self.entries(Ts::ZERO, ts)?.last();
-        last.map_or(Ok(self.header.previous), |entry| self.position(&entry))
-    }
-
     fn position(&self, entry: &[u8]) -> Result<Optime, StoreError> {
         let entry = RawDocument::from_bytes(entry).map_err(|e| self.damaged(e))?;
         let at = entry.get_timestamp("ts").map_err(|e| self.damaged(e))?;

@@ -26,7 +26,7 @@ mod walk;
 
 use std::sync::Arc;
 
-use headwater_model::{Incarnation, Optime, ReplicaSetId, Ts, limits};
+use headwater_model::{Incarnation, Optime, ReplicaSetId, limits};
 use headwater_protocol::agent::TailOrder;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -202,24 +202,6 @@ impl OplogStore {
             )
         };
         self.read_index(sizes).unwrap_or_default()
-    }
-
-    /// The last stored position whose time is at most `seconds`; the start itself counts. `None` if everything stored
-    /// is later. While the tip is within that second, more entries may follow.
-    pub async fn find_wall(self: &Arc<Self>, seconds: u32) -> Result<Option<Optime>, StoreError> {
-        let end = Optime::new(Ts::new(seconds, u32::MAX), i64::MAX);
-        let (start, tip) = self.range().ok_or_else(|| self.not_begun())?;
-        if end < start || tip <= end {
-            return Ok((tip <= end).then_some(tip));
-        }
-        // The entries of that second were removed, so it is no longer known which one was the last.
-        if self.end_of_gap(end).is_some() {
-            return Ok(None);
-        }
-        match self.read(end).next().await? {
-            Some(slice) => slice.last_up_to(end.ts).map(Some),
-            None => Ok(Some(tip)),
-        }
     }
 
     fn index(&self) -> MutexGuard<'_, Option<Index>> {

@@ -179,7 +179,6 @@ async fn oplog_between_two_needed_ranges_is_removed() {
         }
         assert!(matches!(reader.next().await, Err(StoreError::Refused { .. })));
         assert_eq!(last_positions(store, 22).await.len(), 7);
-        assert_eq!(store.find_wall(1003).await.unwrap(), None);
         assert_eq!(store.check_structure().await.unwrap(), (4, Vec::new()));
         let verified = store.verify().await.unwrap();
         assert_eq!(
@@ -203,16 +202,6 @@ async fn oplog_between_two_needed_ranges_is_removed() {
     assert_eq!(store.trim(at(31)).await.unwrap(), at(30));
     let again = open(&objects).await.unwrap();
     assert_eq!(again.verify().await.unwrap().range, (at(30), at(36)));
-}
-
-#[tokio::test]
-async fn a_second_is_found_within_a_slice() {
-    let (_, store) = filled(10).await;
-    // Two entries per second: positions 2n and 2n + 1 are in second 1000 + n.
-    assert_eq!(store.find_wall(999).await.unwrap(), None);
-    assert_eq!(store.find_wall(1000).await.unwrap(), Some(at(1)));
-    assert_eq!(store.find_wall(1003).await.unwrap(), Some(at(7)));
-    assert_eq!(store.find_wall(u32::MAX).await.unwrap(), Some(at(20)));
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Restores of a replica set: their plans, points in time, targets and options.
 
 mod advice;
+mod clocks;
 mod definitions;
 mod dependencies;
 mod dumps;
