@@ -274,14 +274,22 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped data
     (await servers.call<AlertView[]>("GET", "alerts")).find(({ kind }) => kind === "loss"),
   );
   await user.follow("shop");
-  const [before = "", time = "", after = ""] = loss.text.replaceAll("`", "").split(/(\S+T\d\d:\d\d:\d\dZ)/);
-  await user.sees(before + new Date(time).toLocaleString("sv-SE", { timeZone: "Europe/Berlin" }));
-  await user.sees(after);
+  await user.sees(loss.text.replaceAll("`", ""));
   await user.page.locator("svg .loss").last().click();
   await user.sees(/× (drop|delete) in /, user.page.locator(".readout"));
   await user.follow("Restore", user.row("logs.*", "drop"));
   await user.next("What");
   assert.ok(await user.find("checkbox", "events").isChecked());
+
+  const [before] = loss.text.match(/\d{10},\d+/) ?? [];
+  await user.open("alerts");
+  await user.open("deployments/shop/restore?ns=shop.orders");
+  await user.next("What");
+  await user.next("Where");
+  await user.type("Connection string", shop.target.uri);
+  await user.type("New names (optional)", "shop.*=after_loss.*");
+  await user.next("Review");
+  await user.sees(new RegExp(`lies after a loss: .* The last one before it is ${before}`));
 });
 
 test("with 1000 deployments the first view loads at most 300 KB, and the list grows by scrolling", async (context) => {

@@ -327,6 +327,9 @@ pub async fn granted(
     }
     let message = String::from_utf8_lossy(&body).into_owned();
     trace::line(&format!("a restore of {instant} was refused: {status} {message}"));
+    if message.contains("would bring no document") && has_nothing(world, &request, instant) {
+        return None;
+    }
     let is_undecided = message.contains(UNDECIDED);
     if is_undecided {
         trace::mark("restore: refused, a transaction is undecided");
@@ -341,6 +344,17 @@ pub async fn granted(
         });
     }
     None
+}
+
+/// Whether the source had nothing that a request would restore. After a loss, the daemon must reject such a request.
+fn has_nothing(world: &World, request: &UserRequest, at: Ts) -> bool {
+    let UserRequest::Restore(_, member, _) = request else {
+        return false;
+    };
+
+    let mut sets = world.parts.sets();
+    sets.retain(|(id, _)| member.as_ref().is_none_or(|member| member == id.set()));
+    sets.iter().all(|(_, source)| restored::is_empty(source, at))
 }
 
 /// A snapshot may expire between the timeline and the request.

@@ -291,6 +291,7 @@ impl Restore {
         done.remarks.extend(misleading_name);
         // The restore was ordered by its position, so only the plan knows that the user meant the present.
         done.plan.behind = plan.behind;
+        done.plan.after_losses = plan.after_losses;
         done.plan.server = plan.server;
         done.plan.search_indexes = plan.search_indexes;
         done.plan.rules = plan.rules;

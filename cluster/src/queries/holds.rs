@@ -3,7 +3,7 @@
 use headwater_model::{DeploymentName, ReplicaSetId, SnapshotId};
 
 use super::checkpoints::sharded_members;
-use crate::records::holds::Hold;
+use crate::records::holds::{Hold, HoldCause};
 use crate::state::State;
 
 /// The active holds of a deployment.
@@ -12,6 +12,11 @@ pub fn active<'a>(state: &'a State, name: &DeploymentName) -> impl Iterator<Item
     holds
         .filter(|(_, hold)| hold.is_active())
         .map(|(number, hold)| (*number, hold))
+}
+
+/// The active holds that Headwater has placed by itself. Each stands for a loss at the source that nobody has accepted yet.
+pub fn losses<'a>(state: &'a State, name: &DeploymentName) -> impl Iterator<Item = (u64, &'a Hold)> + use<'a> {
+    active(state, name).filter(|(_, hold)| hold.cause != HoldCause::User)
 }
 
 /// Fails with a text for users if a hold keeps the snapshot, or that of another member of its checkpoint.

@@ -1,5 +1,6 @@
 import type { RestorePlanView } from "../../generated/api";
 import { behindText, counted, formatBytes, formatCount, formatSpan } from "../model/format";
+import { positionText } from "../model/instant";
 import { Facts } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Notice } from "../ui/status";
@@ -14,7 +15,16 @@ const list = (lines: string[]) =>
 
 /** Why the point in time may not be the one that the user wants. A plan and a result begin with this. */
 export function PointWarnings({ plan }: { plan: RestorePlanView }) {
-  return <Notice tone="warning">{plan.time_doubt}</Notice>;
+  return (
+    <>
+      {plan.after_losses?.map(({ hold, reason, before }) => (
+        <Notice key={hold} tone="warning">
+          {`This point in time lies after a loss: ${reason}. The last one before it is \`${positionText(before)}\`.`}
+        </Notice>
+      ))}
+      <Notice tone="warning">{plan.time_doubt}</Notice>
+    </>
+  );
 }
 
 /** What `headwater restore --dry-run` prints. */

@@ -110,7 +110,7 @@ impl Exit {
                 "Start the daemon, or pass its address with --service or HEADWATER_SERVICE.",
             ),
             Exit::NotRestorable => (
-                "The requested point in time is not in a restorable range.",
+                "The requested point in time is not in a restorable range, or a loss has left nothing to restore there.",
                 "See `headwater timeline NAME` and choose a point in time within a range.",
             ),
             Exit::Verification => (

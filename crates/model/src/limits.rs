@@ -527,6 +527,8 @@ pub const ALERT_EPISODES_KEPT: usize = 4;
 pub const MISSED_ALERT_NEWS_MS: i64 = 86_400_000;
 /// Holds of one deployment that are kept, released ones included.
 pub const HOLDS_KEPT: usize = 100;
+/// The losses before its point in time that the record of a restore names, at up to [`FINDING_MAX_BYTES`] each.
+pub const RESTORE_LOSSES_KEPT: usize = 3;
 /// The newest steps of a source's clock that are kept. Each outage of the whole source is one, and a wrong clock makes two.
 pub const CLOCK_STEPS_KEPT: usize = 32;
 /// A longer pause between two oplog entries counts as a step of the clock: an idle server writes one within 20 seconds.

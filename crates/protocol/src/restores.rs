@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Behind, Position, RestoreRules, RulesView};
@@ -235,6 +235,29 @@ impl std::fmt::Display for ServerView {
     }
 }
 
+/// A loss at the source before the point in time of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct EarlierLoss {
+    /// The number of the hold that keeps the time before it.
+    pub hold: u64,
+    /// What happened, for people.
+    pub reason: String,
+    /// The last point in time before it.
+    pub before: Position,
+}
+
+impl std::fmt::Display for EarlierLoss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "this point in time lies after a loss: {}. The last one before it is `--at {}`",
+            self.reason.trim_end_matches('.'),
+            Ts::from(self.before)
+        )
+    }
+}
+
 /// What a restore does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -248,6 +271,10 @@ pub struct RestorePlanView {
     /// For `latest`: why that position may lack writes that were confirmed before the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Behind>,
+    /// The losses at the source that lie before that position, and whose holds nobody has released; the oldest first. A restore
+    /// that was started lists only the last ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after_losses: Vec<EarlierLoss>,
     /// For a time: why it may mean another position, after a wrong clock at the source; for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_doubt: Option<String>,

@@ -109,7 +109,7 @@ pub(super) async fn describe(
 }
 
 /// The only member whose documents a request needs, if it writes one data directory.
-fn only_member(request: &RestoreRequest) -> Option<&str> {
+pub(super) fn only_member(request: &RestoreRequest) -> Option<&str> {
     match &request.to {
         Destination::Dbpath(Topology::Cluster(cluster)) => cluster.only.as_deref(),
         _ => None,

@@ -14,6 +14,7 @@
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
 //! - [`mod@dbpath`]: the stream from which a command writes data directories.
 //! - [`mod@target`]: checks the target server before the restore.
+//! - [`mod@losses`]: warns of a point in time after a loss at the source.
 //! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
 //! - [`mod@not_restorable`]: explains to users why an instant cannot be restored.
 //! - [`mod@runner`]: carries out restores to servers; [`mod@cursors`] lets them resume.
@@ -30,6 +31,7 @@ mod expiry;
 pub mod hidden;
 mod history;
 pub mod inventory;
+mod losses;
 pub mod materialize;
 pub mod members;
 mod not_restorable;

@@ -113,6 +113,7 @@ pub(super) async fn view(
         accounts: chosen.accounts.clone(),
         search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
         behind: None,
+        after_losses: Vec::new(),
         time_doubt: None,
         left_out: chosen.left_out.clone(),
         expiring: expiring(chosen),

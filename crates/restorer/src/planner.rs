@@ -37,8 +37,8 @@ use super::read_back::provenance;
 use super::request::{chosen, selection};
 use super::subject::Subject;
 use super::target::{RestoreTarget, refuse_stray_database};
-use crate::cluster;
 use crate::stored::StoredRequest;
+use crate::{cluster, losses};
 
 /// A plan.
 pub struct Planned {
@@ -258,7 +258,12 @@ async fn plan_once(
     };
     let (at, time_doubt) = subject.resolve_time(&request.at).await?;
     let outline = outliner.of(subject, &at).await?;
-    let chosen = chosen(&*outline.source, request).await?;
+    let position = outline.plans.iter().map(|(_, plan)| plan.until).max();
+    let earlier_losses = losses::before(subject, &at, position.unwrap_or_default());
+
+    let chosen = chosen(&*outline.source, request).await;
+    let chosen = chosen.map_err(|error| losses::explain_choice(&earlier_losses, &*outline.source, request, error))?;
+
     let mut view = view(request, &outline.plans, &chosen).await?;
     view.time_doubt = time_doubt.map(|doubt| doubt.to_string());
     if let (Subject::Cluster(members), Some(catalog)) = (subject, &outline.catalog) {
@@ -272,10 +277,13 @@ async fn plan_once(
         at: outline.at,
         ..request.clone()
     };
+    losses::reject_empty(&earlier_losses, subject, &request, &chosen).await?;
+    view.after_losses = earlier_losses;
     try_rules(subject, &request, (&*outline.source, &version), &chosen, &mut view).await?;
     if request.verify {
         view.verify = Some(provenance(&subject.anchor().ctx, view.at, &version));
     }
+
     let mut uses = BTreeMap::new();
     for (set, plan) in &outline.plans {
         let image = image_ref(set, &plan.base)?;

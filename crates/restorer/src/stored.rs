@@ -69,6 +69,9 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     ] {
         *list = few(list);
     }
+
+    let surplus = view.after_losses.len().saturating_sub(limits::RESTORE_LOSSES_KEPT);
+    view.after_losses.drain(..surplus);
     view
 }
 
@@ -128,6 +131,7 @@ mod tests {
             search_indexes: Vec::new(),
             expiring: Vec::new(),
             behind: None,
+            after_losses: Vec::new(),
             time_doubt: None,
             left_out: Vec::new(),
             remarks: Vec::new(),

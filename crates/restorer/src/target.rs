@@ -12,6 +12,7 @@ use headwater_restore::naming::Chosen;
 use headwater_restore::search::SearchIndex;
 use headwater_restore::source::Source;
 
+use super::losses;
 use super::request::load_settings;
 
 /// The source and the selection of a plan.
@@ -77,7 +78,8 @@ impl RestoreTarget {
                 view.unreachable = Some(format!("the target {target} cannot be reached: {detail}"));
                 return Ok(None);
             }
-            foreseen => foreseen.map_err(|e| refusal(&e))?,
+            Err(error) => return Err(losses::mentioned(&view.after_losses, refusal(&error))),
+            Ok(foreseen) => foreseen,
         };
         view.dropped = foreseen.dropped.iter().map(ToString::to_string).collect();
         view.search_indexes = foreseen.search_indexes.iter().map(SearchIndex::planned).collect();

@@ -69,6 +69,17 @@ impl Restored {
     }
 }
 
+/// Whether a restore of this source would have no document and no setting, with or without its prepared transactions.
+pub fn is_empty(source: &set::Shared, at: Ts) -> bool {
+    let source = set::lock(source);
+    let has_nothing = |at| {
+        wanted(&source, at)
+            .values()
+            .all(|contents| contents.documents.is_empty())
+    };
+    has_nothing(PointInTime::Entry(at)) || has_nothing(PointInTime::Cluster(at))
+}
+
 /// Compares an archive with the state of the source at an instant.
 pub fn check(archive: &Bytes, at: PointInTime, source: &set::Shared) -> Result<Restored, RestoreMismatch> {
     let mut wanted = wanted(&set::lock(source), at);

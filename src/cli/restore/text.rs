@@ -165,7 +165,8 @@ fn backup_filter(plan: &RestorePlanView) -> Option<&str> {
 
 /// Why the point in time may not be the one that the user wants. A plan and a result begin with these lines.
 pub fn warnings(plan: &RestorePlanView) -> Vec<String> {
-    Vec::from_iter(plan.time_doubt.clone())
+    let losses = plan.after_losses.iter().map(|loss| printable(&loss.to_string()));
+    losses.chain(plan.time_doubt.clone()).collect()
 }
 
 /// The image that the restore starts from, as text.

@@ -12,7 +12,7 @@ use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
 use crate::records::alerts::AlertKind;
 use crate::records::copies::{Reach, StoreCopy};
-use crate::records::holds::{Hold, HoldCause};
+use crate::records::holds::Hold;
 use crate::records::integrity::CheckKind;
 use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
@@ -142,7 +142,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
         };
         let due = problems.iter().filter(is_due);
         found.extend(due.map(|problem| problem.about(name)));
-        let losses = holds::active(state, name).filter(|(_, hold)| hold.cause != HoldCause::User);
+        let losses = holds::losses(state, name);
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
     }
     found.extend(state.trash.iter().map(|(id, entry)| in_trash(*id, entry)));

@@ -1,6 +1,7 @@
 //! Restores of a replica set: their plans, points in time, targets and options.
 
 mod advice;
+mod after_a_loss;
 mod clocks;
 mod definitions;
 mod dependencies;

@@ -119,19 +119,21 @@ async fn names_counts_and_accounts_are_those_of_the_instant() -> Result<()> {
         list(&all, "expiring") == ["shop.young: documents are deleted 1 hour after at"],
         "{all:#}"
     );
-    let gone = headwater
-        .run([
-            "restore",
-            "default",
-            "--at",
-            &after.to_string(),
-            "--to-dir",
-            "nowhere",
-            "--ns-include",
-            "shop.young",
-        ])
+
+    // A name that matches nothing is a typing error, unless a loss explains it.
+    let is_held = |listed: &Value| listed[0]["holds"].get(0).map(drop);
+    headwater
+        .until("the hold of the loss", &["hold", "list"], is_held)
         .await?;
-    ensure!(gone.code == 2 && gone.stderr.contains("shop.staff"), "{}", gone.stderr);
+    for (at, missing, code, offered) in [
+        (before, "shop.staff", 2, "shop.people"),
+        (after, "shop.young", 8, "shop.staff"),
+    ] {
+        let line = format!("restore default --at {at} --to-dir nowhere --ns-include {missing}");
+        let ended = headwater.run(line.split(' ')).await?;
+        ensure!(ended.code == code && ended.stderr.contains(offered), "{}", ended.stderr);
+    }
+
     // Restores a collection that was created after the newest image.
     let rescue = [
         "--ns-include",

@@ -48,7 +48,8 @@ pub fn servers(version: &str) -> ReplicaSetSpec {
 
 /// Protects a cluster as `shop`, and waits for its first checkpoint.
 pub async fn protected(env: &TestEnvironment, cluster: &Cluster) -> Result<Headwater> {
-    let mut headwater = env.headwater()?;
+    // These tests drop all that a cluster has, and restore the empty points in time too. After a loss, those would be rejected.
+    let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_LOSS_SHARE", "0%");
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     let add = ["deployment", "add", "shop", "--uri", &cluster.uri()];

@@ -1,0 +1,147 @@
+//! What a plan says about losses at the source before its point in time.
+//!
+//! After a drop or a lost volume, `latest` is a true point in time, and lacks just what the user wants back. So the plan names the
+//! point before the loss. It rejects only a restore that would bring nothing, since nightly jobs restore `latest` too.
+
+use headwater_backup::replica_set::scratch::scratch_in_memory;
+use headwater_cluster::{Hold, HoldCause, holds};
+use headwater_head::live::is_users;
+use headwater_model::Ts;
+use headwater_protocol::admin::{At, EarlierLoss, RestoreRequest};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restore::materialize::Extent;
+use headwater_restore::naming::{Chosen, Item, Kind};
+use headwater_restore::routing::Repeats;
+use headwater_restore::rules::{RuleSet, Ruled};
+use headwater_restore::skipping::Skipped;
+use headwater_restore::source::Source;
+
+use crate::open::Opening;
+use crate::request::selection;
+use crate::subject::Subject;
+
+/// The losses before a position that nobody has released, the oldest first. `wanted` is what the user has asked for.
+pub(crate) fn before(subject: &Subject, wanted: &At, position: Ts) -> Vec<EarlierLoss> {
+    // The positions of a new server may be lower than those of the lost one, and `latest` follows the new server all the same.
+    let is_newest_incarnation = *wanted == At::Latest && !subject.is_cluster();
+    let is_earlier = |hold: &Hold| match hold.cause {
+        HoldCause::NewIncarnation if is_newest_incarnation => hold.at != position,
+        _ => hold.at < position,
+    };
+
+    let anchor = subject.anchor();
+    let state = anchor.ctx.control.state();
+    let mut losses = Vec::new();
+    for (number, hold) in holds::losses(&state, anchor.id.deployment()) {
+        if is_earlier(hold) {
+            losses.push(EarlierLoss {
+                hold: number,
+                reason: hold.reason.clone(),
+                before: hold.at.into(),
+            });
+        }
+    }
+
+    losses.sort_by_key(|loss| loss.before);
+    losses
+}
+
+/// Puts the losses before the message of an error that they may explain.
+pub(crate) fn mentioned(losses: &[EarlierLoss], mut error: RequestError) -> RequestError {
+    let lines = String::from_iter(losses.iter().map(|loss| format!("{loss}\n")));
+    error.message.insert_str(0, &lines);
+    error
+}
+
+/// Explains why the names of a request could not be chosen. After a loss, a pattern that matches nothing is hardly a typing error.
+pub(crate) fn explain_choice(
+    losses: &[EarlierLoss],
+    outline: &dyn Source,
+    request: &RestoreRequest,
+    mut error: RequestError,
+) -> RequestError {
+    if losses.is_empty() || error.kind != RequestErrorKind::Invalid {
+        return error;
+    }
+
+    let collections = outline.collections();
+    let mut filled = collections
+        .iter()
+        .filter(|one| one.documents > 0 && is_users(&one.namespace));
+    let selects_documents = selection(request).is_ok_and(|names| filled.any(|one| names.includes(&one.namespace)));
+    if !selects_documents {
+        error.kind = RequestErrorKind::NotRestorable;
+    }
+    mentioned(losses, error)
+}
+
+/// Rejects a restore after a loss that would bring no document, account or setting. The request has its point in time fixed.
+pub(crate) async fn reject_empty(
+    losses: &[EarlierLoss],
+    subject: &Subject,
+    request: &RestoreRequest,
+    chosen: &Chosen,
+) -> Result<(), RequestError> {
+    let Some(last) = losses.last() else {
+        return Ok(());
+    };
+    if brings_anything(subject, request, chosen).await? {
+        return Ok(());
+    }
+
+    let message = format!(
+        "the restore would bring no document, account or setting, so nothing was written. If the loss was intended, \
+         `headwater hold release {} {}` accepts it",
+        subject.anchor().id.deployment(),
+        last.hold
+    );
+    Err(mentioned(
+        losses,
+        RequestError::new(RequestErrorKind::NotRestorable, message),
+    ))
+}
+
+async fn brings_anything(subject: &Subject, request: &RestoreRequest, chosen: &Chosen) -> Result<bool, RequestError> {
+    // The directory of one member is planned without the documents of the others, and a cluster needs its empty members too.
+    let has_uncounted_members = crate::cluster::only_member(request).is_some();
+    let is_filled = |item: &&Item| {
+        let has_documents = item.data.as_ref().is_some_and(|data| data.documents > 0);
+        match item.kind {
+            Kind::Collection | Kind::TimeSeries => has_documents || has_uncounted_members,
+            Kind::Settings => has_documents,
+            Kind::View(_) | Kind::Users | Kind::Roles | Kind::AuthSchema => false,
+        }
+    };
+    let filled = Vec::from_iter(chosen.items.iter().filter(is_filled).filter_map(Item::uuid));
+
+    if !chosen.accounts.is_empty() {
+        return Ok(true);
+    }
+    if filled.is_empty() {
+        return Ok(false);
+    }
+    let Some(rules) = &request.rules else {
+        return Ok(true);
+    };
+
+    // The counts of a plan are those before its rules, so only the documents show whether any is left.
+    let opening = Opening {
+        subject,
+        request,
+        restore: None,
+        scratch: scratch_in_memory(subject.anchor()).await?,
+        skipped: &Skipped::of(request),
+    };
+    let extent = Extent::Only(filled.iter().copied().collect());
+    let (source, version) = opening.source(extent, Repeats::Unnoticed).await?;
+    let rules = RuleSet::new(rules, &source.collections(), chosen, &version).map_err(RequestError::invalid)?;
+    let ruled = Ruled::new(source, rules).await?;
+
+    for uuid in filled {
+        let first_batch = ruled.rows(uuid, None).await?.next_batch().await?;
+        if !first_batch.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
