@@ -13,7 +13,7 @@ use headwater_api::Api;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
-use headwater_model::{DeploymentName, KeyRole, Ts};
+use headwater_model::{DeploymentName, KeyRole, Ts, redact};
 use headwater_node::context::NodeContext;
 use headwater_node::settings::Tuning;
 use headwater_protocol::internal::ClusterKey;
@@ -22,6 +22,7 @@ use headwater_service::{Listen, PeerEndpoint};
 use headwater_store::backend::open::Access;
 
 use crate::cli::daemon;
+use crate::cli::past::quoted;
 use crate::output::Format;
 use crate::recover::Recovery;
 use crate::{keys, logging, restore_point};
@@ -51,6 +52,21 @@ pub struct Wanted {
 }
 
 impl FromStore {
+    /// These options for a printed command, without secrets.
+    pub fn as_typed(&self) -> Vec<String> {
+        let mut options = Vec::new();
+        if let Some(uri) = &self.store {
+            options.push(format!("--store {}", quoted(&redact::argument(uri))));
+        }
+
+        for (flag, file) in [("--config", &self.config), ("--master-key-file", &self.master_key_file)] {
+            if let Some(file) = file {
+                options.push(format!("{flag} {}", quoted(&file.to_string_lossy())));
+            }
+        }
+        options
+    }
+
     /// What to read; `None` if a daemon is asked.
     pub fn wanted(&self, deployment: Option<&DeploymentName>) -> Option<Wanted> {
         (self.store.is_some() || self.config.is_some()).then(|| Wanted {

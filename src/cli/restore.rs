@@ -1,5 +1,6 @@
 //! `headwater restore`: restores data as they were at a point in time.
 
+mod addition;
 pub mod archive;
 mod dbpath;
 mod dbpath_result;
@@ -113,6 +114,9 @@ pub struct Restore {
     /// Also restore server settings: default read and write concern, cluster parameters, query settings
     #[arg(long)]
     with_settings: bool,
+    /// Restore only the users, roles or settings that you ask for, to add them after an earlier restore
+    #[arg(long)]
+    skip_collections: bool,
     /// Turn TTL indexes at the target into ordinary ones, so that nothing expires there
     #[arg(long)]
     no_expiry: bool,
@@ -258,7 +262,7 @@ impl Restore {
             let failure = CommandError::new(Exit::Usage, "--drop needs the name of the deployment");
             return Err(failure.help("write `headwater restore NAME … --drop`"));
         }
-        let source = Named::or_only(client, self.source.take()).await?;
+        let source = Named::or_only(client, self.source.clone()).await?;
         self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;
         let request = self.request(source.member.clone(), rules);
         headwater_restore::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
@@ -398,6 +402,7 @@ impl Restore {
             with_users: self.with_users || self.all_users,
             all_users: self.all_users,
             with_settings: self.with_settings,
+            skip_collections: self.skip_collections,
             no_expiry: self.no_expiry,
             drop: self.drop,
             allow_older_target: self.allow_older_target,

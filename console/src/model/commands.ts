@@ -51,6 +51,7 @@ export function restoreCommand(name: string, request: RestoreRequest) {
     "with-users": request.with_users && !request.all_users,
     "all-users": request.all_users,
     "with-settings": request.with_settings,
+    "skip-collections": request.skip_collections,
     "no-expiry": request.no_expiry,
     drop: request.drop,
     "allow-older-target": request.allow_older_target,

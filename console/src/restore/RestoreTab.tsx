@@ -51,6 +51,7 @@ function What({ request, next, back }: Props) {
       with_users: values.checked("users") || values.checked("allUsers"),
       all_users: values.checked("allUsers"),
       with_settings: values.checked("settings"),
+      skip_collections: values.checked("skipCollections"),
     });
   return (
     <Form submit="Next" buttons={back} onSubmit={submit}>
@@ -65,6 +66,11 @@ function What({ request, next, back }: Props) {
       <Choice label="Restore the users and roles of these databases" name="users" defaultChecked={request.with_users} />
       <Choice label="Restore all users and roles" name="allUsers" defaultChecked={request.all_users} />
       <Choice label="Restore the settings of the server" name="settings" defaultChecked={request.with_settings} />
+      <Choice
+        label="Skip the collections, to add accounts or settings to an earlier restore"
+        name="skipCollections"
+        defaultChecked={request.skip_collections}
+      />
     </Form>
   );
 }

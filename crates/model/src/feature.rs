@@ -137,6 +137,7 @@ features! {
     FIFTH {
         ReadBack: "A restore reads its target back, and the control state keeps its verdict.",
         ClockSteps: "The control state records the steps of each source's clock.",
+        SkippedCollections: "A restore can bring only accounts and settings.",
     }
 }
 

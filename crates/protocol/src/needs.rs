@@ -195,6 +195,7 @@ impl Request for RestoreRequest {
             with_users: _,
             all_users: _,
             with_settings,
+            skip_collections,
             no_expiry,
             drop: _,
             allow_older_target,
@@ -222,6 +223,7 @@ impl Request for RestoreRequest {
             .when(adds_settings, "--with-settings", Feature::SettingsOnRequest)
             .when(rules.is_some(), "--filter or --rules", Feature::RestoreRules)
             .when(*verify, "--verify", Feature::ReadBack)
+            .when(*skip_collections, "--skip-collections", Feature::SkippedCollections)
             .when(
                 renames_sets,
                 "a new name for a replica set",
@@ -365,6 +367,7 @@ mod tests {
                 ("to", renamed, 4),
                 ("rules", json!({ "rules": [] }), 4),
                 ("verify", json!(true), 5),
+                ("skip_collections", json!(true), 5),
             ],
         );
         assert_levels::<AddDeployment>(

@@ -148,6 +148,9 @@ pub struct RestoreRequest {
     /// Whether the settings of the server are restored: default read and write concern, cluster parameters, query settings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_settings: bool,
+    /// Whether only the accounts and settings that the request asks for are restored, as an addition to an earlier restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_collections: bool,
     /// Whether documents never expire at the target, although they do at the source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_expiry: bool,
@@ -187,6 +190,7 @@ impl RestoreRequest {
             with_users: false,
             all_users: false,
             with_settings: false,
+            skip_collections: false,
             no_expiry: false,
             drop: false,
             allow_older_target: false,
@@ -258,6 +262,16 @@ impl std::fmt::Display for EarlierLoss {
     }
 }
 
+/// What the defaults leave out of a restore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NotRequested {
+    /// Whether the backup has users or roles, and the request asks for none.
+    pub accounts: bool,
+    /// Whether the backup has settings of the server that `with_settings` would add.
+    pub settings: bool,
+}
+
 /// What a restore does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -300,6 +314,9 @@ pub struct RestorePlanView {
     /// Users and roles that are restored, such as `user shop.app`.
     #[serde(default)]
     pub accounts: Vec<String>,
+    /// What the backup has, and a restore brings only on request.
+    #[serde(default)]
+    pub not_requested: NotRequested,
     /// The search and vector indexes that the target is to have. A restore that was started lists only the first ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub search_indexes: Vec<PlannedSearchIndex>,

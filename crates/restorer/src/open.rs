@@ -75,7 +75,7 @@ pub async fn source_of(
         _ => Repeats::Unnoticed,
     };
     let mut extent = Extent::Everything;
-    if !selection(request)?.is_everything() {
+    if request.skip_collections || !selection(request)?.is_everything() {
         let (names, _) = opening.source(Extent::Definitions, Repeats::Unnoticed).await?;
         extent = Extent::Only(
             chosen(&*names, request)

@@ -111,6 +111,7 @@ pub(super) async fn view(
         bytes_left_out: 0,
         backup_filter: chosen.selection.backup_filter().map(ToString::to_string),
         accounts: chosen.accounts.clone(),
+        not_requested: chosen.not_requested,
         search_indexes: chosen.search_indexes.iter().map(SearchIndex::planned).collect(),
         behind: None,
         after_losses: Vec::new(),

@@ -20,6 +20,7 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {
         let message = "`verify` needs a server that reads the data back, and an archive has none: restore to a server or a data directory";
         return Err(RequestError::invalid(message));
     }
+    check_skipping(request)?;
     rules::check(request).map_err(RequestError::invalid)?;
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
@@ -31,6 +32,23 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {
     } else {
         selection
     })
+}
+
+fn check_skipping(request: &RestoreRequest) -> Result<(), RequestError> {
+    if !request.skip_collections {
+        return Ok(());
+    }
+
+    let message = if !(request.with_users || request.all_users || request.with_settings) {
+        "--skip-collections alone would restore nothing; add --with-users or --with-settings"
+    } else if matches!(request.to, Destination::Cluster(_) | Destination::Dbpath(_)) {
+        "--skip-collections adds to a running server, or writes a dump; pass --to-uri or --to-archive"
+    } else if request.rules.is_some() {
+        "--filter and --rules apply only to collections; omit them with --skip-collections"
+    } else {
+        return Ok(());
+    };
+    Err(RequestError::invalid(message))
 }
 
 /// The parts of the source that are restored, and their new names.
@@ -56,6 +74,9 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
         .extend(unreadable.map(|view| format!("view {view}: its stored definition is not that of a view")));
     accounts::resolve(source, &mut chosen).await?;
     search::choose(source, &mut chosen).await?;
+    if request.skip_collections {
+        chosen.skip_collections();
+    }
     let why = match request.to {
         Destination::Uri(_) => None,
         Destination::Archive => Some("a dump cannot hold it"),

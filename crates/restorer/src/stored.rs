@@ -128,6 +128,7 @@ mod tests {
             bytes_left_out: 0,
             backup_filter: None,
             accounts: vec!["user shop.app".to_owned(); 1000],
+            not_requested: Default::default(),
             search_indexes: Vec::new(),
             expiring: Vec::new(),
             behind: None,

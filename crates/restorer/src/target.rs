@@ -78,7 +78,14 @@ impl RestoreTarget {
                 view.unreachable = Some(format!("the target {target} cannot be reached: {detail}"));
                 return Ok(None);
             }
-            Err(error) => return Err(losses::mentioned(&view.after_losses, refusal(&error))),
+            Err(error) => {
+                let mut rejection = refusal(&error);
+                let asks_for_more = request.with_users || request.all_users || request.with_settings;
+                if asks_for_more && matches!(error, LoadError::Exists { .. }) {
+                    rejection.message += ". To add only the accounts or settings, pass --skip-collections";
+                }
+                return Err(losses::mentioned(&view.after_losses, rejection));
+            }
             Ok(foreseen) => foreseen,
         };
         view.dropped = foreseen.dropped.iter().map(ToString::to_string).collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView};
 
-use super::{Restore, of, rules, search_commands, verdict};
+use super::{Restore, addition, of, rules, search_commands, verdict};
 use crate::cli::past::printable;
 use crate::output::{bytes, pairs, seconds, table, warning};
 use crate::restore_point;
@@ -16,17 +16,32 @@ const NAMESPACES_SHOWN: usize = 200;
 const LINES_SHOWN: usize = 20;
 
 impl Restore {
-    /// Which namespaces are restored, as text.
-    pub(super) fn chosen(&self) -> String {
-        let mut text = if self.ns_include.is_empty() {
-            "everything".to_owned()
-        } else {
-            self.ns_include.join(", ")
-        };
-        if !self.ns_exclude.is_empty() {
-            text.push_str(&format!(" without {}", self.ns_exclude.join(", ")));
+    /// What was restored, as text. It is "everything" only if nothing of the backup is missing.
+    fn restored_part(&self, done: &RestoreView) -> String {
+        if self.skip_collections {
+            let kinds = addition::kinds(self.with_users || self.all_users, self.with_settings);
+            return format!("the {}", kinds.unwrap_or_default());
         }
-        text
+
+        let whole = if !self.ns_include.is_empty() {
+            self.ns_include.join(", ")
+        } else if !done.left_out.is_empty() {
+            "a part of the backup".to_owned()
+        } else {
+            backup_filter(&done.plan).unwrap_or("everything").to_owned()
+        };
+
+        let mut without = Vec::from_iter(self.ns_exclude.iter().map(String::as_str));
+        if self.ns_include.is_empty() {
+            let missing = done.plan.not_requested;
+            without.extend(addition::kinds(missing.accounts, missing.settings));
+        }
+
+        if without.is_empty() {
+            whole
+        } else {
+            format!("{whole} without {}", without.join(", "))
+        }
     }
 
     /// The plan, as text.
@@ -120,16 +135,17 @@ impl Restore {
         for command in search_commands(done) {
             text.push_str(&format!("in mongosh: {command}\n"));
         }
-        let chosen = match (done.left_out.is_empty(), self.chosen()) {
-            (false, all) if all == "everything" => "a part of the backup".to_owned(),
-            (true, all) if all == "everything" => backup_filter(&done.plan).map_or(all, str::to_owned),
-            (_, chosen) => chosen,
-        };
+        if let Some(advice) = self.addition(&done.plan) {
+            text.push_str(&format!("{advice}\n"));
+        }
+
+        let chosen = self.restored_part(done);
         let chosen = match &done.plan.rules {
             Some(rules) => format!("{chosen}, {},", rules.kind()),
             None => chosen,
         };
         let amount = match done.documents_done {
+            _ if self.skip_collections => chosen,
             // Documents in an archive are counted by the program that reads it.
             0 if self.destination() == Destination::Archive => chosen,
             documents => format!("{documents} documents ({}) of {chosen}", bytes(done.bytes_done)),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::Bson;
 use headwater_model::owner::Role;
 use headwater_model::{CollectionUuid, Namespace};
+use headwater_protocol::admin::NotRequested;
 
 use super::{ASIDE, Accounts, BUCKETS, NamingError, Selection, needs, state, view};
 use crate::search::SearchIndex;
@@ -148,6 +149,8 @@ pub struct Chosen {
     pub remarks: Vec<String>,
     /// What was asked for and cannot be restored, each as `what: why`.
     pub left_out: Vec<String>,
+    /// What the defaults leave out.
+    pub not_requested: NotRequested,
     /// What was asked for.
     pub selection: Selection,
     /// Users and roles by name, once [`crate::accounts::resolve`] has read them.
@@ -157,6 +160,15 @@ pub struct Chosen {
 }
 
 impl Chosen {
+    /// Keeps only the accounts and the settings. The collections have decided by then whose accounts these are.
+    pub fn skip_collections(&mut self) {
+        let is_collection = |item: &Item| matches!(item.kind, Kind::Collection | Kind::TimeSeries | Kind::View(_));
+        self.items.retain(|item| !is_collection(item));
+        self.left_out.clear();
+        self.search_indexes.clear();
+        self.selection.skips_collections = true;
+    }
+
     /// Estimated number of documents.
     pub fn documents(&self) -> u64 {
         self.items
@@ -252,7 +264,17 @@ pub fn choose(
             "the settings of the server are left out ({names}); --with-settings restores them"
         ));
     }
-    let accounts = accounts.into_iter().filter(|_| selection.accounts != Accounts::None);
+
+    let mut not_requested = NotRequested {
+        accounts: false,
+        settings: !withheld.is_empty(),
+    };
+    if selection.accounts == Accounts::None {
+        let remark = unrequested_accounts(&std::mem::take(&mut accounts), selection);
+        not_requested.accounts = remark.is_some();
+        remarks.extend(remark);
+    }
+
     let mut items: Vec<Item> = items.into_values().chain(accounts).collect();
     check_clashes(&items)?;
     view::check_cycles(&items)?;
@@ -261,10 +283,35 @@ pub fn choose(
         items,
         remarks,
         left_out,
+        not_requested,
         selection: selection.clone(),
         accounts: Vec::new(),
         search_indexes: Vec::new(),
     })
+}
+
+/// The remark for a restore without accounts; `None` if the backup has none.
+fn unrequested_accounts(accounts: &[Item], selection: &Selection) -> Option<String> {
+    let counted = |kind: Kind, noun: &str| {
+        let item = accounts.iter().find(|item| item.kind == kind)?;
+        match item.data.as_ref()?.documents {
+            0 => None,
+            1 => Some(format!("1 {noun}")),
+            count => Some(format!("{count} {noun}s")),
+        }
+    };
+    let amounts = [counted(Kind::Users, "user"), counted(Kind::Roles, "role")];
+    let amounts = Vec::from_iter(amounts.into_iter().flatten());
+    if amounts.is_empty() {
+        return None;
+    }
+
+    let option = if selection.include.is_empty() {
+        "--with-users restores them"
+    } else {
+        "--with-users restores those of these databases, --all-users all"
+    };
+    Some(format!("the accounts are left out ({}); {option}", amounts.join(", ")))
 }
 
 /// Everything that can be restored, under its name in the backup, and the selected views that cannot.

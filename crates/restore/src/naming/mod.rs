@@ -125,6 +125,8 @@ pub struct Selection {
     renames: Vec<Renaming>,
     accounts: Accounts,
     with_settings: bool,
+    /// Whether the patterns only choose accounts.
+    skips_collections: bool,
     /// What the backup has.
     backed_up: NamespaceFilter,
 }
@@ -155,6 +157,7 @@ impl Selection {
                 Accounts::None
             },
             with_settings: false,
+            skips_collections: false,
             backed_up: NamespaceFilter::default(),
         })
     }
@@ -202,6 +205,10 @@ impl Selection {
 
     /// Whether a restore would write this name, if the backup had a collection for it.
     pub(crate) fn leads_to(&self, name: &Namespace) -> bool {
+        if self.skips_collections {
+            return false;
+        }
+
         let renamed = self.renames.iter().filter_map(|rename| rename.origin(name));
         let mut origins = renamed.chain([name.clone()]);
         origins.any(|from| self.includes(&from) && self.renamed(&from).is_ok_and(|to| to == *name))

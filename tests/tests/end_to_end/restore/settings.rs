@@ -1,6 +1,6 @@
 //! Settings of the server are restored on request only.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
 use headwater_tests::{Cluster, ReplicaSet};
 use mongodb::Client;
@@ -78,6 +78,50 @@ async fn the_settings_of_the_target_stay_unless_those_of_the_backup_are_asked_fo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_printed_command_adds_accounts_and_settings_without_the_collections() -> Result<()> {
+    let case = with_settings("8.0").await?;
+    case.run("shop", doc! { "createUser": "app", "pwd": "x", "roles": ["read"] })
+        .await?;
+    let target = case.target().await?;
+    let uri = target.uri();
+
+    let first = case.restore(&["--to-uri", &uri]).await?;
+    for output in [&first.stderr, &first.stdout] {
+        ensure!(
+            output.contains("the accounts are left out (1 user); --with-users"),
+            "{output}"
+        );
+    }
+    says(&first, 0, &["everything without accounts and settings"])?;
+    says(
+        &case.restore(&["--to-uri", &uri, "--with-users"]).await?,
+        5,
+        &["--skip-collections"],
+    )?;
+    says(
+        &case.restore(&["--to-uri", &uri, "--skip-collections"]).await?,
+        2,
+        &["--with-users"],
+    )?;
+
+    fill(target.client(), "orders", 10..11).await?;
+    let mut lines = first.stdout.lines();
+    let printed = lines.find_map(|line| line.strip_prefix("to add the accounts and settings: headwater "));
+    let words = printed
+        .context("no command")?
+        .split(' ')
+        .map(|word| word.trim_matches('\''));
+    let added = case.headwater.run(words.chain(["--yes", "--drop"])).await?;
+    says(&added, 0, &["Restored the accounts and settings as of"])?;
+    ensure!(!added.stdout.contains("shop.orders"), "{added:?}");
+
+    let application = Client::with_uri_str(login(target.member(0), "shop", "app")).await?;
+    ensure!(count(&application, "shop", "orders").await? == 11);
+    ensure!(applied(&target).await? == [true, true, true, false]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_documented_roles_restore_a_source_with_settings() -> Result<()> {
     let case = with_settings("8.0").await?;
     case.run("shop", doc! { "createUser": "app", "pwd": "x", "roles": ["read"] })
@@ -110,6 +154,19 @@ async fn an_archive_of_a_source_with_settings_goes_through_a_mongos() -> Result<
     let cluster = Cluster::start(&case.env, 1).await?;
     mongorestore(&cluster.uri(), &archive, &[]).await?;
     ensure!(count(cluster.shard(0).client(), "shop", "orders").await? == 10);
+
+    case.run("shop", doc! { "createUser": "app", "pwd": "x", "roles": ["read"] })
+        .await?;
+    let accounts = case.path("accounts")?;
+    says(
+        &case
+            .restore(&["--to-archive", &accounts, "--skip-collections", "--with-users"])
+            .await?,
+        0,
+        &[],
+    )?;
+    mongorestore(&cluster.uri(), &accounts, &[]).await?;
+    ensure!(count(cluster.config().client(), "admin", "system.users").await? == 1);
     Ok(())
 }
 
