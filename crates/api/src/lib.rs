@@ -23,7 +23,6 @@ mod oplog_amounts;
 mod orders;
 mod overview;
 mod past;
-mod plan_jobs;
 mod present;
 mod reclaim;
 mod restores;
@@ -186,8 +185,7 @@ impl Api {
             present: present.clone(),
             peers: peers.clone(),
             local: Arc::new(LocalRestores::new(ctx.clone(), tree.clone())),
-            jobs: Arc::default(),
-            shown: Arc::default(),
+            plans: Arc::default(),
         });
         let holds = Arc::new(Holds {
             ctx: ctx.clone(),

@@ -20,7 +20,7 @@ impl Restores {
             replica_set: request.replica_set.clone(),
             ..RestoreRequest::everything(request.at.clone(), Destination::Archive)
         };
-        let plan = self.plan_restore(name, &restore).await?;
+        let plan = self.orders(name).contents(&restore).await?;
         let all = listed(&plan.namespaces, request);
         let (namespaces, matching) = request.page.of(all, |one| one.name.as_str())?;
         Ok(Namespaces {

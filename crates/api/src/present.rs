@@ -12,8 +12,9 @@ use headwater_backup::replica_set::catch_up::{CaughtUp, Patience};
 use headwater_model::{DeploymentName, Feature, ReplicaSetId, Ts};
 use headwater_node::context::NodeContext;
 use headwater_peers::rpc::PeerRequest;
-use headwater_protocol::admin::{At, Behind, ReplicaSetStatus};
+use headwater_protocol::admin::{At, ReplicaSetStatus};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restorer::present::Present;
 use tokio::time::{Instant, sleep};
 
 use crate::router::Router;
@@ -23,53 +24,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// Within this time an agent has reported the source's position again, and a lag of a second is over.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
-
-/// The present of a deployment, as of one request.
-pub(crate) struct Present {
-    /// The position that an answer must reach; `None` if the source could not be asked.
-    confirmed: Option<Ts>,
-    /// The position up to which every member's oplog is stored.
-    pub stored: Ts,
-    obstacle: Option<String>,
-    now_ms: i64,
-}
-
-impl Present {
-    /// For a request that does not mean the present: no answer is behind.
-    const IRRELEVANT: Present = Present {
-        confirmed: Some(Ts::ZERO),
-        stored: Ts::ZERO,
-        obstacle: None,
-        now_ms: 0,
-    };
-
-    fn of(members: &[(ReplicaSetId, CaughtUp)], now_ms: i64) -> Present {
-        let confirmed: Option<Vec<Ts>> = members.iter().map(|(_, one)| one.confirmed).collect();
-        let named = |(set, one): &(ReplicaSetId, CaughtUp)| match (members.len(), one.obstacle.as_ref()?) {
-            (1, why) => Some(why.clone()),
-            (_, why) => Some(format!("{}: {why}", set.set())),
-        };
-        Present {
-            confirmed: confirmed.map(|all| all.into_iter().max().unwrap_or_default()),
-            stored: members
-                .iter()
-                .filter_map(|(_, one)| one.stored)
-                .min()
-                .unwrap_or_default(),
-            obstacle: members.iter().find_map(named),
-            now_ms,
-        }
-    }
-
-    /// What to say about an answer that has everything up to `at`; `None` if that is the present.
-    pub fn behind(&self, at: Ts) -> Option<Behind> {
-        let otherwise = || "they are stored, but cannot be restored at present; see `headwater timeline`".to_owned();
-        self.confirmed.is_none_or(|confirmed| at < confirmed).then(|| Behind {
-            seconds: u64::try_from(self.now_ms / 1000 - i64::from(at.seconds())).unwrap_or(0),
-            reason: self.obstacle.clone().unwrap_or_else(otherwise),
-        })
-    }
-}
 
 /// Finds out what the present of a deployment is.
 pub struct Presence {
@@ -105,10 +59,8 @@ impl Presence {
                 .iter_mut()
                 .filter(|(_, one)| one.stored.is_some_and(|stored| stored < confirmed));
             join_all(idle.map(async |(set, one)| *one = self.caught_up_at(set, confirmed, patience).await)).await;
-            present = Present {
-                confirmed: Some(confirmed),
-                ..Present::of(&members, self.ctx.now_ms())
-            };
+            present = Present::of(&members, self.ctx.now_ms());
+            present.confirmed = Some(confirmed);
         }
         present
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::try_join_all;
 use headwater_actors::deployment::ownership::Ownership;
@@ -13,16 +14,17 @@ use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
-use headwater_protocol::admin::{Behind, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
+use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::read_back::ReadBackReport;
-use headwater_restore::rules;
+use headwater_restore::load::Target;
 use headwater_restorer as restores;
+use headwater_restorer::orders::{Orders, Plans, Surroundings, ordered_before};
 use headwater_restorer::pipe::ArchiveStream;
-use headwater_restorer::{Names, PlanProgress, Planned, Subject};
+use headwater_restorer::present::Present;
+use headwater_restorer::{Names, Subject};
 
 use crate::identity::SourceIdentity;
-use crate::plan_jobs::{PlanJobs, ShownPlans};
 use crate::present::Presence;
 
 const WITHOUT_MAJORITY: &str = "this daemon reaches no majority, so it restores by itself, from the snapshots that it last knew. \
@@ -37,8 +39,7 @@ pub struct Restores {
     pub(crate) identity: Arc<SourceIdentity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) local: Arc<LocalRestores>,
-    pub(crate) jobs: Arc<PlanJobs>,
-    pub(crate) shown: Arc<ShownPlans>,
+    pub(crate) plans: Arc<Plans>,
 }
 
 impl Restores {
@@ -48,59 +49,27 @@ impl Restores {
         name: &DeploymentName,
         request: &RestoreRequest,
     ) -> Result<RestorePlanView, RequestError> {
-        let (planned, behind) = self.planned(name, request).await?;
-        let mut view = self.inspected(&planned, request).await?;
-        view.behind = behind;
-        view.remarks
-            .extend(self.peers.lack_majority().then(|| WITHOUT_MAJORITY.to_owned()));
-        if planned.fixed.is_undamaged(&self.ctx.control.state()) {
-            self.shown.keep(name, request.clone(), planned.fixed.clone());
+        let mut view = self.orders(name).plan(request).await?;
+        if self.peers.lack_majority() {
+            view.remarks.push(WITHOUT_MAJORITY.to_owned());
         }
         Ok(view)
     }
 
-    /// A plan, and what it may lack of the present.
-    async fn planned(
-        &self,
-        name: &DeploymentName,
-        request: &RestoreRequest,
-    ) -> Result<(Arc<Planned>, Option<Behind>), RequestError> {
-        self.ctx.known(name)?;
-        restores::for_oldest_node(self.ctx.control.state().level, request.clone())?;
-        let member = request.replica_set.as_deref();
-        let present = self.present.present_for(name, member, &request.at).await;
-        let work = |progress: Arc<PlanProgress>| {
-            let (this, name, request) = (self.clone(), name.clone(), request.clone());
-            let work = async move {
-                let subject = this.subject(&name, request.replica_set.as_deref()).await?;
-                restores::plan(&subject, &request, &progress).await
-            };
-            work.boxed()
-        };
-        let (planned, is_joined) = self.jobs.plan(&self.ctx.host, (name, request), work).await?;
-        let mut behind = present.behind(planned.view.at.into());
-        if let Some(behind) = behind.as_mut().filter(|_| is_joined) {
-            behind.reason = "the plan began before them".to_owned();
+    pub(crate) fn orders(&self, name: &DeploymentName) -> Orders {
+        Orders {
+            name: name.clone(),
+            ctx: self.ctx.clone(),
+            surroundings: Arc::new(self.clone()),
+            plans: self.plans.clone(),
         }
-        Ok((planned, behind))
-    }
-
-    /// The plan with what its target shows.
-    async fn inspected(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
-        let (mut view, level) = (planned.view.clone(), self.ctx.control.state().level);
-        let mut doubt = Some(view.replica_set.deployment().clone());
-        if let Some(target) = planned.target.inspect_target(request, level, &mut view).await? {
-            doubt = self.identity.describe(&target, &mut view).await;
-        }
-        rules::protect_source(request, &view, doubt.as_ref())?;
-        Ok(view)
     }
 
     /// Starts a restore to a running MongoDB, or prepares an archive.
     pub async fn start_restore(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, RequestError> {
-        let (token, state) = (order.token, self.ctx.control.state());
-        let mut known = state.restores.values();
-        let is_repeated = known.any(|restore| Some(restore.token) == token && restore.replica_set.deployment() == name);
+        let token = order.token;
+        let is_repeated = ordered_before(&self.ctx.control.state(), name, &order).is_some();
+
         let local = match self.local.by_token(name, token) {
             Some(ctx) => self.over(ctx),
             None if !is_repeated && self.peers.lack_majority() => {
@@ -109,9 +78,9 @@ impl Restores {
             }
             // The control state of a command is its own already.
             None if self.present.member.only_reads() => self.clone(),
-            None => return self.create(name, order).await,
+            None => return self.orders(name).start(order).await,
         };
-        let view = local.create(name, order).await?;
+        let view = local.orders(name).start(order).await?;
         let set = local.ownership.to_read(&local.record(view.id)?.replica_set).await?;
         self.restore(self.local.adopt(view.id, token, set)?).await
     }
@@ -156,31 +125,6 @@ impl Restores {
             .ok_or_else(|| not_found("restore", id))
     }
 
-    /// An order that is repeated with the same token returns the same restore.
-    async fn create(&self, name: &DeploymentName, mut order: RestoreOrder) -> Result<RestoreView, RequestError> {
-        self.ctx.known(name)?;
-        order.request = restores::for_oldest_node(self.ctx.control.state().level, order.request)?;
-        let token = match restores::ordered_before(&self.ctx, name, &order)? {
-            Ok(view) => return Ok(view),
-            Err(token) => token,
-        };
-        let request = &order.request;
-        let attempt = || async {
-            let shown = self.shown.take(name, request);
-            if let Some(plan) = shown.filter(|plan| plan.is_undamaged(&self.ctx.control.state())) {
-                return restores::create(&self.ctx, token, plan).await;
-            }
-            let (planned, behind) = self.planned(name, request).await?;
-            if rules::may_harm_source(request) {
-                self.inspected(&planned, request).await?;
-            }
-            let mut plan = planned.fixed.clone();
-            plan.set_behind(behind);
-            restores::create(&self.ctx, token, plan).await
-        };
-        restores::retry_if_expired(attempt).await
-    }
-
     /// All restores known: the local ones, then those of the cluster, each newest first.
     pub async fn restores(&self) -> Result<Vec<RestoreView>, RequestError> {
         let state = self.ctx.control.state();
@@ -210,19 +154,10 @@ impl Restores {
     pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, RequestError> {
         let keeper = self.keeper_of(id)?;
         let restore = keeper.record(id)?;
-        let (name, request) = (
-            restore.replica_set.deployment(),
-            restores::stored_request(id, &restore)?.request,
-        );
-        if request.to.is_streamed() {
-            let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
-            return Err(RequestError::new(RequestErrorKind::Conflict, message));
-        }
-        let attempt = || async {
-            let (planned, _) = keeper.planned(name, &request).await?;
-            restores::resume(&keeper.ctx, id, planned.fixed.clone()).await
-        };
-        restores::retry_if_expired(attempt).await?;
+        keeper
+            .orders(restore.replica_set.deployment())
+            .resume(id, &restore)
+            .await?;
         self.restore(id).await
     }
 
@@ -255,6 +190,23 @@ impl Restores {
             }
         };
         self.ownership.to_read(&id).await.map(Subject::Set)
+    }
+}
+
+#[async_trait]
+impl Surroundings for Restores {
+    async fn catch_up(&self, name: &DeploymentName, request: &RestoreRequest) -> Present {
+        self.present
+            .present_for(name, request.replica_set.as_deref(), &request.at)
+            .await
+    }
+
+    async fn open(&self, name: &DeploymentName, request: &RestoreRequest) -> Result<Subject, RequestError> {
+        self.subject(name, request.replica_set.as_deref()).await
+    }
+
+    async fn identify(&self, target: &Target, plan: &mut RestorePlanView) -> Option<DeploymentName> {
+        self.identity.describe(target, plan).await
     }
 }
 

@@ -1,6 +1,8 @@
 //! Serves restores from a daemon's backups. It finds the images and the oplog for a request, and hands them to
 //! `headwater_restore`, which knows nothing of the control state.
 //!
+//! - [`mod@orders`]: where a request comes in; [`mod@plan_jobs`] let its plan outlive it.
+//! - [`mod@present`]: whether an answer has the last writes of the source.
 //! - [`mod@subject`]: a replica set or a sharded cluster; [`mod@planner`]: the plan for either.
 //! - [`mod@inventory`]: the images and oplog that a restore can start from; [`mod@plan`]: the choice for one replica set.
 //! - [`mod@expiry`]: repeats work whose image has expired.
@@ -36,9 +38,12 @@ pub mod materialize;
 pub mod members;
 mod not_restorable;
 mod open;
+pub mod orders;
 pub mod pipe;
 pub mod plan;
+mod plan_jobs;
 mod planner;
+pub mod present;
 pub mod read_back;
 mod request;
 pub mod runner;
@@ -48,20 +53,10 @@ pub mod subject;
 mod target;
 pub mod time;
 
-use std::collections::BTreeMap;
-
-use headwater_cluster::command::PinnedImage;
-use headwater_cluster::levels::Level;
-use headwater_cluster::retention::check_usable;
 use headwater_cluster::times::rfc3339;
-use headwater_cluster::{Command, ControlError, Response, Restore, RestoreState as State, State as ControlState};
-use headwater_model::{DeploymentName, Feature, ReplicaSetId};
-use headwater_node::context::NodeContext;
-use headwater_node::error::not_found;
-use headwater_node::submit::submit;
-use headwater_protocol::admin::{RestoreOrder, RestoreRequest, RestoreState, RestoreView};
-use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_protocol::needs::Request;
+use headwater_cluster::{Restore, RestoreState as State, State as ControlState};
+use headwater_protocol::admin::{RestoreState, RestoreView};
+use headwater_protocol::error::RequestError;
 
 pub use archive::archive;
 pub use expiry::retry_if_expired;
@@ -69,106 +64,10 @@ pub use inventory::{bases, inventory, oplog_range, undamaged};
 pub use materialize::materialize;
 pub use members::{Members, Names};
 pub use open::{old_cluster, source_of};
-pub use planner::{FixedPlan, PlanProgress, Planned, plan};
+pub use planner::{PlanProgress, plan};
 pub use request::load_settings;
 pub use stored::{StoredRequest, stored_lists, stored_request};
 pub use subject::Subject;
-pub use target::RestoreTarget;
-
-/// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
-pub fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
-    if let Some((option, feature)) = request.needs().unmet(level) {
-        let message = format!("{option}: {}", ControlError::TooNew(*feature));
-        return Err(RequestError::new(RequestErrorKind::Conflict, message));
-    }
-    if level.has(Feature::AccountsByDatabase) {
-        return Ok(request);
-    }
-
-    // Those nodes restore all accounts, whichever databases are included.
-    let with_users = request.with_users || request.all_users;
-    Ok(RestoreRequest {
-        with_users,
-        all_users: with_users,
-        ..request
-    })
-}
-
-/// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
-pub async fn resume(ctx: &NodeContext, id: u64, plan: FixedPlan) -> Result<(), RequestError> {
-    let command = Command::ResumeRestore {
-        id,
-        uses: plan.uses.clone(),
-    };
-    submit_pinning(ctx, command, &plan.uses).await.map(drop)
-}
-
-/// Submits a command that keeps images for a restore. The kinds of rejections are part of the control state's format and have
-/// none for an expired image, so the state itself is asked for the cause.
-async fn submit_pinning(
-    ctx: &NodeContext,
-    command: Command,
-    uses: &BTreeMap<ReplicaSetId, PinnedImage>,
-) -> Result<Response, RequestError> {
-    let error = match submit(&ctx.control, command).await {
-        Err(error) if error.kind == RequestErrorKind::Conflict => error,
-        outcome => return outcome,
-    };
-
-    let state = ctx.control.state();
-    let are_usable = uses
-        .iter()
-        .all(|(set, pinned)| check_usable(&state, set, &pinned.image, pinned.until).is_ok());
-    Err(if are_usable { error } else { error.after_expiry() })
-}
-
-/// The restore that was ordered with this token before, or else the token for a new one.
-pub fn ordered_before(
-    ctx: &NodeContext,
-    name: &DeploymentName,
-    order: &RestoreOrder,
-) -> Result<Result<RestoreView, u64>, RequestError> {
-    let Some(token) = order.token else {
-        return Ok(Err(ctx.host.entropy.number()));
-    };
-    let state = ctx.control.state();
-    let is_it = |restore: &Restore| restore.token == token && restore.replica_set.deployment() == name;
-    match state.restores.iter().find(|(_, restore)| is_it(restore)) {
-        Some((id, restore)) => same(*id, restore, &order.request).map(Ok),
-        None => Ok(Err(token)),
-    }
-}
-
-/// The restore, if the request matches. The instant is not compared, since planning fixed it.
-fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, RequestError> {
-    let there = stored_request(id, restore)?.request;
-    let at = wanted.at.clone();
-    if (RestoreRequest { at, ..there }) == *wanted {
-        return view_of(id, restore);
-    }
-    let message = "that token belongs to another restore; choose a new one at random";
-    Err(RequestError::new(RequestErrorKind::Conflict, message))
-}
-
-/// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
-pub async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, RequestError> {
-    let FixedPlan { kept, uses } = plan;
-    let request_json = serde_json::to_string(&kept).map_err(RequestError::invalid)?;
-    let command = Command::CreateRestore {
-        token,
-        set: kept.view.replica_set.clone(),
-        request_json,
-        created_ms: ctx.host.clock.now_ms(),
-        uses: uses.clone(),
-    };
-    let Response::RestoreCreated { id } = submit_pinning(ctx, command, &uses).await? else {
-        return Err(RequestError::internal("the restore was not given a number"));
-    };
-    let state = ctx.control.state();
-    let restore = state.restores.get(&id);
-    let restore = restore.ok_or_else(|| not_found("restore", id))?;
-    same(id, restore, &kept.request)
-}
 
 /// The restore that this one waits for. The restores of one replica set run one after the other.
 pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {

@@ -7,7 +7,7 @@ use headwater_backup::replica_set::scratch::scratch_in_memory;
 use headwater_cluster::{Hold, HoldCause, holds};
 use headwater_head::live::is_users;
 use headwater_model::Ts;
-use headwater_protocol::admin::{At, EarlierLoss, RestoreRequest};
+use headwater_protocol::admin::{At, EarlierLoss, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::materialize::Extent;
 use headwater_restore::naming::{Chosen, Item, Kind};
@@ -75,33 +75,25 @@ pub(crate) fn explain_choice(
     mentioned(losses, error)
 }
 
-/// Rejects a restore after a loss that would bring no document, account or setting. The request has its point in time fixed.
-pub(crate) async fn reject_empty(
-    losses: &[EarlierLoss],
+/// The rejection of a plan after a loss that would bring nothing.
+pub(crate) fn nothing_left(plan: &RestorePlanView) -> RequestError {
+    let name = plan.replica_set.deployment();
+    let message = format!(
+        "the restore would bring no document, account or setting, so nothing was written. If the loss was intended, release \
+         its hold: see `headwater hold list {name}`"
+    );
+    mentioned(
+        &plan.after_losses,
+        RequestError::new(RequestErrorKind::NotRestorable, message),
+    )
+}
+
+/// Whether a restore has any document, account or setting. The request has its point in time fixed.
+pub(crate) async fn brings_anything(
     subject: &Subject,
     request: &RestoreRequest,
     chosen: &Chosen,
-) -> Result<(), RequestError> {
-    let Some(last) = losses.last() else {
-        return Ok(());
-    };
-    if brings_anything(subject, request, chosen).await? {
-        return Ok(());
-    }
-
-    let message = format!(
-        "the restore would bring no document, account or setting, so nothing was written. If the loss was intended, \
-         `headwater hold release {} {}` accepts it",
-        subject.anchor().id.deployment(),
-        last.hold
-    );
-    Err(mentioned(
-        losses,
-        RequestError::new(RequestErrorKind::NotRestorable, message),
-    ))
-}
-
-async fn brings_anything(subject: &Subject, request: &RestoreRequest, chosen: &Chosen) -> Result<bool, RequestError> {
+) -> Result<bool, RequestError> {
     // The directory of one member is planned without the documents of the others, and a cluster needs its empty members too.
     let has_uncounted_members = crate::cluster::only_member(request).is_some();
     let is_filled = |item: &&Item| {

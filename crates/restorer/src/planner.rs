@@ -48,6 +48,18 @@ pub struct Planned {
     pub target: RestoreTarget,
     /// What an order needs of it.
     pub fixed: FixedPlan,
+    /// Whether it lies after a loss, and would bring nothing.
+    is_futile: bool,
+}
+
+impl Planned {
+    /// Rejects a restore after a loss that would bring no document, account or setting.
+    pub fn require_contents(&self) -> Result<(), RequestError> {
+        if self.is_futile {
+            return Err(losses::nothing_left(&self.view));
+        }
+        Ok(())
+    }
 }
 
 /// A request with its point in time fixed, and the images that it needs.
@@ -277,9 +289,11 @@ async fn plan_once(
         at: outline.at,
         ..request.clone()
     };
-    losses::reject_empty(&earlier_losses, subject, &request, &chosen).await?;
+    let is_futile = !earlier_losses.is_empty() && !losses::brings_anything(subject, &request, &chosen).await?;
     view.after_losses = earlier_losses;
-    try_rules(subject, &request, (&*outline.source, &version), &chosen, &mut view).await?;
+    if !is_futile {
+        try_rules(subject, &request, (&*outline.source, &version), &chosen, &mut view).await?;
+    }
     if request.verify {
         view.verify = Some(provenance(&subject.anchor().ctx, view.at, &version));
     }
@@ -303,6 +317,7 @@ async fn plan_once(
             chosen,
         },
         fixed: FixedPlan { kept, uses },
+        is_futile,
     })
 }
 

@@ -45,6 +45,12 @@ async fn latest_does_not_restore_the_empty_server_that_replaced_a_lost_one() -> 
     let rejection = [AFTER_A_LOSS, &format!("`--at {before}`"), "nothing was written"];
     says(&case.restore_at("latest", &to_source).await?, 8, &rejection)?;
 
+    // The console lists what a point in time has before it asks for a plan.
+    let route = "POST /api/v1/deployments/default/namespaces";
+    let request = serde_json::json!({ "at": "latest" });
+    let listed = case.headwater.json_by_http(route, "admin.key", Some(&request)).await?;
+    ensure!(listed["matching"] == 0, "{listed}");
+
     let store = format!("file:{}", case.headwater.node_folder().join("store").display());
     let dump = case.path("dump")?;
     until("the catalog to have the new incarnation", || async {

@@ -13,10 +13,11 @@ use headwater_host::Host;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_protocol::admin::{At, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restorer::{FixedPlan, PlanProgress, Planned};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::planner::{FixedPlan, PlanProgress, Planned};
 
 /// How long a request waits for a plan. Clients stop waiting after two minutes without an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);

@@ -1,0 +1,269 @@
+//! The way of a request for a restore: it is planned, shown, and then recorded in the control state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use headwater_cluster::command::PinnedImage;
+use headwater_cluster::retention::check_usable;
+use headwater_cluster::{Command, ControlError, Level, Response, Restore, State};
+use headwater_model::{DeploymentName, Feature, ReplicaSetId};
+use headwater_node::context::NodeContext;
+use headwater_node::error::not_found;
+use headwater_node::submit::submit;
+use headwater_protocol::admin::{Behind, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_protocol::needs::Request;
+use headwater_restore::load::Target;
+use headwater_restore::rules;
+
+use crate::expiry::retry_if_expired;
+use crate::plan_jobs::{PlanJobs, ShownPlans};
+use crate::planner::{self, FixedPlan, PlanProgress, Planned};
+use crate::present::Present;
+use crate::stored::stored_request;
+use crate::subject::Subject;
+use crate::view_of;
+
+/// What a plan needs from the actors, the agents and the other daemons, which this crate does not know.
+#[async_trait]
+pub trait Surroundings: Send + Sync {
+    /// Lets the backup catch up with the source, if the request means the present.
+    async fn catch_up(&self, name: &DeploymentName, request: &RestoreRequest) -> Present;
+
+    /// Opens what the request reads.
+    async fn open(&self, name: &DeploymentName, request: &RestoreRequest) -> Result<Subject, RequestError>;
+
+    /// Adds to a plan whose source its target is. Returns a deployment for which that could not be decided.
+    async fn identify(&self, target: &Target, plan: &mut RestorePlanView) -> Option<DeploymentName>;
+}
+
+/// The plans that a daemon is making, and those that it has shown lately.
+#[derive(Default)]
+pub struct Plans {
+    jobs: PlanJobs,
+    shown: ShownPlans,
+}
+
+/// Takes the requests for restores of one deployment.
+pub struct Orders {
+    /// The deployment.
+    pub name: DeploymentName,
+    /// Its control state gets the restores.
+    pub ctx: NodeContext,
+    /// The rest of the daemon.
+    pub surroundings: Arc<dyn Surroundings>,
+    /// All requests to a daemon share these.
+    pub plans: Arc<Plans>,
+}
+
+impl Orders {
+    /// Shows what a restore would do, and keeps that plan for the order that follows.
+    pub fn plan<'a>(&'a self, request: &'a RestoreRequest) -> BoxFuture<'a, Result<RestorePlanView, RequestError>> {
+        Box::pin(async move {
+            let request = self.admitted(request)?;
+            let (planned, behind) = self.planned(&request).await?;
+            planned.require_contents()?;
+
+            let mut view = self.inspected(&planned, &request).await?;
+            view.behind = behind;
+
+            if planned.fixed.is_undamaged(&self.ctx.control.state()) {
+                self.plans.shown.keep(&self.name, request, planned.fixed.clone());
+            }
+            Ok(view)
+        })
+    }
+
+    /// The plan of a request as a list of what the backup has. Unlike a restore, that list may be empty after a loss.
+    pub async fn contents(&self, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
+        let (planned, behind) = self.planned(&self.admitted(request)?).await?;
+        Ok(RestorePlanView {
+            behind,
+            ..planned.view.clone()
+        })
+    }
+
+    /// Records a restore. An order that is repeated with the same token returns the same restore.
+    pub fn start(&self, order: RestoreOrder) -> BoxFuture<'_, Result<RestoreView, RequestError>> {
+        Box::pin(async move {
+            let request = self.admitted(&order.request)?;
+
+            let state = self.ctx.control.state();
+            if let Some((id, restore)) = ordered_before(&state, &self.name, &order) {
+                return same(id, restore, &request);
+            }
+
+            let token = order.token.unwrap_or_else(|| self.ctx.host.entropy.number());
+            retry_if_expired(|| async {
+                let plan = self.plan_to_start(&request).await?;
+                create(&self.ctx, token, plan).await
+            })
+            .await
+        })
+    }
+
+    /// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
+    pub async fn resume(&self, id: u64, restore: &Restore) -> Result<(), RequestError> {
+        let request = self.admitted(&stored_request(id, restore)?.request)?;
+        if request.to.is_streamed() {
+            let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
+        }
+
+        retry_if_expired(|| async {
+            let (planned, _) = self.planned(&request).await?;
+            let uses = &planned.fixed.uses;
+            let command = Command::ResumeRestore { id, uses: uses.clone() };
+            submit_pinning(&self.ctx, command, uses).await.map(drop)
+        })
+        .await
+    }
+
+    /// The request as every daemon of the cluster would carry it out.
+    fn admitted(&self, request: &RestoreRequest) -> Result<RestoreRequest, RequestError> {
+        self.ctx.known(&self.name)?;
+        for_oldest_node(self.ctx.control.state().level, request.clone())
+    }
+
+    /// The plan that was shown for a request, or else a new one.
+    async fn plan_to_start(&self, request: &RestoreRequest) -> Result<FixedPlan, RequestError> {
+        if let Some(shown) = self.plans.shown.take(&self.name, request)
+            && shown.is_undamaged(&self.ctx.control.state())
+        {
+            return Ok(shown);
+        }
+
+        let (planned, behind) = self.planned(request).await?;
+        planned.require_contents()?;
+        if rules::may_harm_source(request) {
+            self.inspected(&planned, request).await?;
+        }
+
+        let mut plan = planned.fixed.clone();
+        plan.set_behind(behind);
+        Ok(plan)
+    }
+
+    /// A plan, and what it may lack of the present.
+    async fn planned(&self, request: &RestoreRequest) -> Result<(Arc<Planned>, Option<Behind>), RequestError> {
+        let present = self.surroundings.catch_up(&self.name, request).await;
+
+        let work = |progress| self.planning(request.clone(), progress);
+        let job = self.plans.jobs.plan(&self.ctx.host, (&self.name, request), work);
+        let (planned, is_joined) = job.await?;
+
+        let mut behind = present.behind(planned.view.at.into());
+        if is_joined && let Some(behind) = &mut behind {
+            behind.reason = "the plan began before them".to_owned();
+        }
+        Ok((planned, behind))
+    }
+
+    /// The work of a job, which may outlive its request.
+    fn planning(
+        &self,
+        request: RestoreRequest,
+        progress: Arc<PlanProgress>,
+    ) -> BoxFuture<'static, Result<Planned, RequestError>> {
+        let surroundings = self.surroundings.clone();
+        let name = self.name.clone();
+
+        async move {
+            let subject = surroundings.open(&name, &request).await?;
+            planner::plan(&subject, &request, &progress).await
+        }
+        .boxed()
+    }
+
+    /// The plan with what its target shows.
+    async fn inspected(&self, planned: &Planned, request: &RestoreRequest) -> Result<RestorePlanView, RequestError> {
+        let mut view = planned.view.clone();
+        let level = self.ctx.control.state().level;
+
+        let possible_source_of = match planned.target.inspect_target(request, level, &mut view).await? {
+            Some(target) => self.surroundings.identify(&target, &mut view).await,
+            None => Some(self.name.clone()),
+        };
+        rules::protect_source(request, &view, possible_source_of.as_ref())?;
+        Ok(view)
+    }
+}
+
+/// The restore that an earlier order with the same token has started, and its number.
+pub fn ordered_before<'a>(state: &'a State, name: &DeploymentName, order: &RestoreOrder) -> Option<(u64, &'a Restore)> {
+    let token = order.token?;
+    let mut restores = state.restores.iter().map(|(id, restore)| (*id, restore));
+    restores.find(|(_, restore)| restore.token == token && restore.replica_set.deployment() == name)
+}
+
+/// Adapts a request while the cluster may have nodes of earlier releases, since any node may take a restore over.
+fn for_oldest_node(level: Level, request: RestoreRequest) -> Result<RestoreRequest, RequestError> {
+    if let Some((option, feature)) = request.needs().unmet(level) {
+        let message = format!("{option}: {}", ControlError::TooNew(*feature));
+        return Err(RequestError::new(RequestErrorKind::Conflict, message));
+    }
+    if level.has(Feature::AccountsByDatabase) {
+        return Ok(request);
+    }
+
+    // Those nodes restore all accounts, whichever databases are included.
+    let with_users = request.with_users || request.all_users;
+    Ok(RestoreRequest {
+        with_users,
+        all_users: with_users,
+        ..request
+    })
+}
+
+/// Submits a command that keeps images for a restore. The kinds of rejections are part of the control state's format and have
+/// none for an expired image, so the state itself is asked for the cause.
+async fn submit_pinning(
+    ctx: &NodeContext,
+    command: Command,
+    uses: &BTreeMap<ReplicaSetId, PinnedImage>,
+) -> Result<Response, RequestError> {
+    let error = match submit(&ctx.control, command).await {
+        Err(error) if error.kind == RequestErrorKind::Conflict => error,
+        outcome => return outcome,
+    };
+
+    let state = ctx.control.state();
+    let are_usable = uses
+        .iter()
+        .all(|(set, pinned)| check_usable(&state, set, &pinned.image, pinned.until).is_ok());
+    Err(if are_usable { error } else { error.after_expiry() })
+}
+
+/// The restore, if the request matches. The instant is not compared, since planning fixed it.
+fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, RequestError> {
+    let there = stored_request(id, restore)?.request;
+    let at = wanted.at.clone();
+    if (RestoreRequest { at, ..there }) == *wanted {
+        return view_of(id, restore);
+    }
+    let message = "that token belongs to another restore; choose a new one at random";
+    Err(RequestError::new(RequestErrorKind::Conflict, message))
+}
+
+/// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
+async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, RequestError> {
+    let FixedPlan { kept, uses } = plan;
+    let request_json = serde_json::to_string(&kept).map_err(RequestError::invalid)?;
+    let command = Command::CreateRestore {
+        token,
+        set: kept.view.replica_set.clone(),
+        request_json,
+        created_ms: ctx.host.clock.now_ms(),
+        uses: uses.clone(),
+    };
+    let Response::RestoreCreated { id } = submit_pinning(ctx, command, &uses).await? else {
+        return Err(RequestError::internal("the restore was not given a number"));
+    };
+    let state = ctx.control.state();
+    let restore = state.restores.get(&id);
+    let restore = restore.ok_or_else(|| not_found("restore", id))?;
+    same(id, restore, &kept.request)
+}
