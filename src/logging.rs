@@ -49,13 +49,14 @@ fn colours() -> bool {
 }
 
 /// Crates of earlier releases, with those that have parts of them now.
-const FORMER_CRATES: [(&str, &[&str]); 3] = [
+const FORMER_CRATES: [(&str, &[&str]); 4] = [
     (
         "actors",
         &[
-            "api", "backup", "node", "peers", "restorer", "check", "copy", "recovery",
+            "api", "backup", "node", "peers", "restorer", "check", "copy", "recovery", "reader",
         ],
     ),
+    ("api", &["reader"]),
     ("backup", &["node", "peers", "restorer", "check", "copy", "recovery"]),
     ("restore", &["past"]),
 ];

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 33] = [
+const CRATES: [(&str, &[&str]); 34] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -56,6 +56,12 @@ const CRATES: [(&str, &[&str]); 33] = [
         ],
     ),
     (
+        "reader",
+        &[
+            "backup", "host", "model", "node", "oplog", "past", "protocol", "restore", "restorer", "store",
+        ],
+    ),
+    (
         "check",
         &[
             "backup", "cluster", "head", "model", "node", "oplog", "protocol", "restore", "restorer", "store",
@@ -81,8 +87,8 @@ const CRATES: [(&str, &[&str]); 33] = [
     (
         "api",
         &[
-            "actors", "backup", "cluster", "config", "copy", "host", "model", "mongo", "node", "oplog", "past",
-            "peers", "protocol", "restore", "restorer", "store",
+            "actors", "backup", "cluster", "config", "copy", "host", "model", "mongo", "node", "past", "peers",
+            "protocol", "reader", "restore", "restorer", "store",
         ],
     ),
     (

@@ -47,8 +47,7 @@ use headwater_actors::node::Node;
 use headwater_actors::node::local_restores::LocalRestores;
 use headwater_host::Serve;
 use headwater_node::context::NodeContext;
-
-use crate::past::answer::PastReads;
+use headwater_reader::answer::PastReads;
 
 pub use access::Access;
 pub use agents::Ingest;

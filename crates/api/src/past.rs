@@ -2,17 +2,7 @@
 //!
 //! Unlike restores they are not in the control state: the daemon that was asked answers from the stores, and the work ends with
 //! the connection.
-//!
-//! - [`mod@answer`]: runs a request within its limits, and streams its lines.
-//! - [`reading`]: opens a deployment at a point in time; [`recent`] caches it for a while.
-//! - [`search`]: searches the oplog; [`undo`] plans how changes in it are taken back.
-
-pub(crate) mod answer;
-mod changes;
-pub(crate) mod reading;
-mod recent;
-pub(crate) mod search;
-mod undo;
+//! The work itself is in `headwater_reader`.
 
 use std::sync::Arc;
 
@@ -30,12 +20,12 @@ use headwater_protocol::past::{
     ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, ReadOptions, ScanRequest, VersionsRequest,
 };
 use headwater_protocol::redact;
+use headwater_reader::answer::{PastReads, answer};
 use headwater_restore::naming::Namespaces;
 use headwater_restorer::pipe::ArchiveStream;
 use headwater_restorer::{Names, Subject};
 
 use crate::identity::SourceIdentity;
-use crate::past::answer::{PastReads, answer};
 use crate::present::Presence;
 use crate::restores::Restores;
 use crate::snapshots::Snapshots;

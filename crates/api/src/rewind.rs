@@ -13,14 +13,14 @@ use headwater_past::{Lines, namespace, rewind};
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{PastLine, ReadOptions, RewindRequest, RewindView};
+use headwater_reader::answer::answer;
+use headwater_reader::reading::Reading;
 use headwater_restore::naming::Namespaces;
 use headwater_restorer::Subject;
 use headwater_restorer::pipe::ArchiveStream;
 use tokio::time::{Instant, sleep};
 
 use crate::past::Past;
-use crate::past::answer::answer;
-use crate::past::reading::Reading;
 use crate::runs::Author;
 
 /// Pause between two looks at the backup: about the time that a write takes to reach it.

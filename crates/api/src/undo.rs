@@ -16,11 +16,11 @@ use headwater_past::writer::Session;
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::undo::{UndoRequest, UndoView};
+use headwater_reader::answer::answer;
+use headwater_reader::reading::Reading;
 use headwater_restorer::pipe::ArchiveStream;
 
 use crate::past::Past;
-use crate::past::answer::answer;
-use crate::past::reading::Reading;
 use crate::runs::Author;
 
 /// A run that has not written for this long has lost its daemon: it waits at most a minute for a majority.

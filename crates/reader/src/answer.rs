@@ -22,8 +22,8 @@ use headwater_restorer::pipe::{ArchiveStream, ArchiveWriter, ReaderClosed, pipe}
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::reading::Reading;
-use super::recent::Recent;
+use crate::reading::Reading;
+use crate::recent::Recent;
 
 /// Small documents that wait for the thread that sends them: about one chunk of usual ones, and 4 MiB at most.
 const WAITING_LINES: usize = 256;

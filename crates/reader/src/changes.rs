@@ -19,8 +19,8 @@ use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{ChangesRequest, PastLine};
 use headwater_restore::naming::Namespaces;
 
-use super::reading::{Reading, Uuids};
-use super::search::Window;
+use crate::reading::{Reading, Uuids};
+use crate::search::Window;
 
 /// How far back `changes` searches by default. Its cost grows with the oplog, and users look for a recent mistake.
 const RECENT_SECONDS: u32 = 3600;

@@ -24,13 +24,13 @@ use headwater_restorer::members::refused;
 use headwater_restorer::plan::plan_at;
 use headwater_store::oplog_store::Selection;
 
-use super::reading::{Reading, Uuids};
+use crate::reading::{Reading, Uuids};
 
 /// An idle server writes an empty entry at least this often.
 const IDLE_SECONDS: u32 = 20;
 
 /// The stretches of each replica set.
-pub(super) type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
+pub(crate) type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
 
 impl Reading {
     /// Sends the versions of one document.
@@ -111,7 +111,7 @@ impl Reading {
     }
 
     /// `None` for a snapshot without oplog after it.
-    pub(super) async fn start_replay<'a>(
+    pub(crate) async fn start_replay<'a>(
         &'a self,
         set: &Arc<ReplicaSetContext>,
         stretch: &Stretch,
@@ -154,7 +154,7 @@ impl Reading {
     }
 
     /// Chooses what is searched, and finds its gaps. Without `since` the search covers the last `seconds`.
-    pub(super) async fn window(
+    pub(crate) async fn window(
         &self,
         since: Option<&At>,
         until: Option<&At>,
@@ -208,7 +208,7 @@ impl Reading {
     }
 
     /// The position after which a search begins. The search includes the whole second of a time.
-    pub(super) async fn begin_at(&self, at: &At, newest: Ts, remarks: &mut Vec<String>) -> Result<Ts, RequestError> {
+    pub(crate) async fn begin_at(&self, at: &At, newest: Ts, remarks: &mut Vec<String>) -> Result<Ts, RequestError> {
         let At::WallClock(ms) = at else {
             return self.end_at(at, newest, remarks).await;
         };
@@ -224,7 +224,7 @@ impl Reading {
     }
 
     /// The position at which a search ends, which need not be restorable. A doubt about a time is added to `remarks`.
-    pub(super) async fn end_at(&self, at: &At, newest: Ts, remarks: &mut Vec<String>) -> Result<Ts, RequestError> {
+    pub(crate) async fn end_at(&self, at: &At, newest: Ts, remarks: &mut Vec<String>) -> Result<Ts, RequestError> {
         Ok(match at {
             At::Latest => newest,
             At::Position(position) => (*position).into(),
@@ -239,7 +239,7 @@ impl Reading {
 }
 
 /// Where a search begins and ends, and what it cannot see in between.
-pub(super) struct Coverage {
+pub(crate) struct Coverage {
     pub from: Ts,
     pub to: Ts,
     /// The description of each oplog that has gaps.

@@ -13,17 +13,17 @@ use headwater_restore::plan::Plan;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::reading::Uuids;
+use crate::reading::Uuids;
 
 /// How long an instant is kept after its last use: about as long as a user examines a mistake.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// Each request makes its own plan first, so an instant that can no longer be restored is never found here.
-pub(super) type Key = (ReplicaSetId, Plan, Namespaces, Uuids);
+pub(crate) type Key = (ReplicaSetId, Plan, Namespaces, Uuids);
 
 /// The instants, the last used first.
 #[derive(Default)]
-pub(super) struct Recent(Mutex<VecDeque<Kept>>);
+pub(crate) struct Recent(Mutex<VecDeque<Kept>>);
 
 struct Kept {
     key: Key,

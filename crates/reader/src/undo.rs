@@ -11,8 +11,8 @@ use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::naming::Namespaces;
 
-use super::reading::Reading;
-use super::search::Window;
+use crate::reading::Reading;
+use crate::search::Window;
 
 impl Reading {
     /// Plans an undo. The subject must have the source's last write.

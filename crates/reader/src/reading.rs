@@ -32,13 +32,13 @@ use headwater_restorer::subject::Subject;
 use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
-use super::recent::Recent;
+use crate::recent::Recent;
 
 /// The keys of the documents that a request reads.
 pub type Keys = BTreeSet<DocumentKey>;
 
 /// Collections that are read whatever their names.
-pub(super) type Uuids = BTreeSet<CollectionUuid>;
+pub(crate) type Uuids = BTreeSet<CollectionUuid>;
 
 /// What one request reads with.
 pub struct Reading {
@@ -53,7 +53,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    pub(super) fn new(subject: Subject, scratch: Arc<dyn Blocks>, meter: Arc<Meter>, recent: Arc<Recent>) -> Reading {
+    pub(crate) fn new(subject: Subject, scratch: Arc<dyn Blocks>, meter: Arc<Meter>, recent: Arc<Recent>) -> Reading {
         Reading {
             subject,
             meter,
@@ -219,7 +219,7 @@ impl Reading {
     }
 
     /// Replays the oplog for the collections with these names or UUIDs: once, or twice if one got its name by a rename.
-    pub(super) async fn materialize(
+    pub(crate) async fn materialize(
         &self,
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
@@ -244,7 +244,7 @@ impl Reading {
     }
 
     /// Replays only the slices that the key index names.
-    pub(super) async fn materialize_keys(
+    pub(crate) async fn materialize_keys(
         &self,
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
@@ -271,7 +271,7 @@ impl Reading {
     }
 
     /// Marks an error that may come from the stores, if an image has expired since it was opened.
-    pub(super) fn with_cause(&self, error: RequestError) -> RequestError {
+    pub(crate) fn with_cause(&self, error: RequestError) -> RequestError {
         let may_lack_object = matches!(
             error.kind,
             RequestErrorKind::Internal | RequestErrorKind::NotFound | RequestErrorKind::NotRestorable
