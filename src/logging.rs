@@ -58,7 +58,7 @@ const FORMER_CRATES: [(&str, &[&str]); 4] = [
     ),
     ("api", &["reader"]),
     ("backup", &["node", "peers", "restorer", "check", "copy", "recovery"]),
-    ("restore", &["past"]),
+    ("restore", &["past", "point"]),
 ];
 
 /// A directive for a crate also applies to those that were a part of it.
@@ -83,7 +83,7 @@ mod tests {
         assert!(all.ends_with(",info,headwater_actors=debug"));
         assert_eq!(
             super::with_parts("headwater_restore"),
-            "headwater_past,headwater_restore"
+            "headwater_past,headwater_point,headwater_restore"
         );
         assert_eq!(super::with_parts("headwater_restorer=info"), "headwater_restorer=info");
     }

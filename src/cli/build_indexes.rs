@@ -7,9 +7,9 @@ use clap::Args;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{PENDING_INDEXES, SEARCH_INDEXES};
+use headwater_point::search::SearchIndex;
 use headwater_restore::dbpath::pending_indexes;
 use headwater_restore::load::{LoadError, Target, build_indexes, create_search_index};
-use headwater_restore::search::SearchIndex;
 use serde_json::json;
 
 use crate::cli::past::printable;

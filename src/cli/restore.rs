@@ -23,10 +23,10 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::Written;
 use headwater_model::limits;
+use headwater_point::search::SEARCH_INDEX;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
 use headwater_protocol::admin::{RestoreRequest, RestoreRules, RestoreView};
 use headwater_protocol::redact;
-use headwater_restore::search::SEARCH_INDEX;
 use tokio::time::Instant;
 
 use crate::cli::deployment_name::Named;
@@ -265,7 +265,7 @@ impl Restore {
         let source = Named::or_only(client, self.source.clone()).await?;
         self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;
         let request = self.request(source.member.clone(), rules);
-        headwater_restore::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
+        headwater_point::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
         let mut plan = plan(client, &source, &request).await?;
         let misleading_name = sink.as_ref().and_then(Sink::misleading_name);
         plan.remarks.splice(..0, misleading_name.clone());

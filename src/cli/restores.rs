@@ -3,8 +3,8 @@
 use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
+use headwater_point::naming::ASIDE;
 use headwater_protocol::admin::{RestoreState, RestoreView};
-use headwater_restore::naming::ASIDE;
 
 use crate::cli::restore;
 use crate::output::{Format, bytes, pairs, table};

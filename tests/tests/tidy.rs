@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 34] = [
+const CRATES: [(&str, &[&str]); 35] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -22,27 +22,29 @@ const CRATES: [(&str, &[&str]); 34] = [
     ("store", &["model", "block", "host", "mongo", "protocol"]),
     ("head", &["model", "block", "oplog", "protocol", "store"]),
     (
+        "point",
+        &["head", "host", "model", "oplog", "protocol", "query", "store"],
+    ),
+    (
         "restore",
-        &[
-            "model", "dbpath", "head", "host", "mongo", "oplog", "protocol", "query", "store",
-        ],
+        &["dbpath", "host", "model", "mongo", "oplog", "point", "protocol"],
     ),
     ("cluster", &["model", "host"]),
     ("agent", &["model", "block", "host", "mongo", "oplog", "protocol"]),
     (
         "past",
         &[
-            "head", "model", "mongo", "oplog", "protocol", "query", "restore", "store",
+            "head", "model", "mongo", "oplog", "point", "protocol", "query", "restore", "store",
         ],
     ),
     (
         "node",
-        &["cluster", "head", "host", "model", "protocol", "restore", "store"],
+        &["cluster", "head", "host", "model", "point", "protocol", "store"],
     ),
     (
         "backup",
         &[
-            "block", "cluster", "head", "host", "model", "node", "oplog", "protocol", "restore", "store",
+            "block", "cluster", "head", "host", "model", "node", "oplog", "point", "protocol", "store",
         ],
     ),
     (
@@ -52,19 +54,20 @@ const CRATES: [(&str, &[&str]); 34] = [
     (
         "restorer",
         &[
-            "backup", "cluster", "head", "host", "model", "mongo", "node", "oplog", "protocol", "restore", "store",
+            "backup", "cluster", "head", "host", "model", "mongo", "node", "oplog", "point", "protocol", "restore",
+            "store",
         ],
     ),
     (
         "reader",
         &[
-            "backup", "host", "model", "node", "oplog", "past", "protocol", "restore", "restorer", "store",
+            "backup", "host", "model", "node", "oplog", "past", "point", "protocol", "restorer", "store",
         ],
     ),
     (
         "check",
         &[
-            "backup", "cluster", "head", "model", "node", "oplog", "protocol", "restore", "restorer", "store",
+            "backup", "cluster", "head", "model", "node", "oplog", "point", "protocol", "restorer", "store",
         ],
     ),
     (
@@ -74,7 +77,7 @@ const CRATES: [(&str, &[&str]); 34] = [
     (
         "copy",
         &[
-            "backup", "cluster", "head", "model", "node", "oplog", "peers", "recovery", "restore", "restorer", "store",
+            "backup", "cluster", "head", "model", "node", "oplog", "peers", "point", "recovery", "restorer", "store",
         ],
     ),
     (
@@ -88,7 +91,7 @@ const CRATES: [(&str, &[&str]); 34] = [
         "api",
         &[
             "actors", "backup", "cluster", "config", "copy", "host", "model", "mongo", "node", "past", "peers",
-            "protocol", "reader", "restore", "restorer", "store",
+            "point", "protocol", "reader", "restore", "restorer", "store",
         ],
     ),
     (
@@ -107,8 +110,8 @@ const CRATES: [(&str, &[&str]); 34] = [
     (
         "headwater",
         &[
-            "agent", "api", "backup", "client", "cluster", "config", "dbpath", "host", "model", "mongo", "node",
-            "notify", "protocol", "recovery", "restore", "service", "store", "wire",
+            "agent", "api", "client", "cluster", "config", "dbpath", "host", "model", "mongo", "node", "notify",
+            "point", "protocol", "recovery", "restore", "service", "store", "wire",
         ],
     ),
     ("testkit", &["model", "store", "xtask"]),

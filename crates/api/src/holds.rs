@@ -10,10 +10,10 @@ use headwater_model::{DeploymentName, KeyName, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::{submit, submit_by};
+use headwater_point::naming::Pattern;
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::retention::{HoldRequest, HoldView, HoldsView};
-use headwater_restore::naming::Pattern;
 
 use crate::present::Presence;
 use crate::restores::Restores;

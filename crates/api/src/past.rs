@@ -14,6 +14,7 @@ use headwater_past::query::Query;
 use headwater_past::scan::Scan;
 use headwater_past::selector::Selector;
 use headwater_past::{Resumable, namespace, source_diff, versions};
+use headwater_point::naming::Namespaces;
 use headwater_protocol::admin::{At, Behind};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{
@@ -21,7 +22,6 @@ use headwater_protocol::past::{
 };
 use headwater_protocol::redact;
 use headwater_reader::answer::{PastReads, answer};
-use headwater_restore::naming::Namespaces;
 use headwater_restorer::pipe::ArchiveStream;
 use headwater_restorer::{Names, Subject};
 

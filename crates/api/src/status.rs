@@ -14,12 +14,12 @@ use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::store_problems;
 use headwater_peers::sharding;
+use headwater_point::plan::{Base, ContiguousRange, Restorable};
 use headwater_protocol::admin::{
     DeploymentState, DeploymentView, MissingCollections, Position, Range, SnapshotView, Timeline, TimelineRange,
 };
 use headwater_protocol::error::RequestError;
 use headwater_protocol::redact;
-use headwater_restore::plan::{Base, ContiguousRange, Restorable};
 use headwater_restorer::{bases, eras, hidden, oplog_range, undamaged};
 
 use crate::keys::encryption_view;
@@ -197,7 +197,7 @@ fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[Conti
     let begins = |at| oplog_ranges.iter().any(|range| range.start <= at && at <= range.tip);
     let newest = bases.iter().map(|base| base.at).max();
     bases.retain(|base| begins(base.at) || Some(base.at) == newest);
-    let ranges = headwater_restore::plan::restorable(&bases, oplog_ranges).into_iter();
+    let ranges = headwater_point::plan::restorable(&bases, oplog_ranges).into_iter();
     ranges
         .map(|range| Range {
             from: range.from.into(),

@@ -18,12 +18,12 @@ use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, se
 use headwater_node::error::not_found;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::sharding;
+use headwater_point::plan::ContiguousRange;
 use headwater_protocol::admin::{
     AgentView, DeploymentStatus, Health, Phase, ProblemView, ReplicaSetStatus, Status, StoreView,
 };
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::locks::LocksView;
-use headwater_restore::plan::ContiguousRange;
 use headwater_restorer::oplog_range;
 use headwater_store::objects::StoreError;
 use tokio::time::{Instant, timeout};

@@ -13,11 +13,11 @@ use headwater_cluster::integrity::{DamageKind, VerificationBase, VerificationRes
 use headwater_head::{Digest, HeadError};
 use headwater_model::{CollectionUuid, Feature, Ts};
 use headwater_node::work::WorkError;
+use headwater_point::materialize::{Extent, PointInTimeData};
+use headwater_point::plan::Plan;
+use headwater_point::plan::verification::{self, VerificationPlans};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::ONLY_ONE_WAY;
-use headwater_restore::materialize::{Extent, PointInTimeData};
-use headwater_restore::plan::Plan;
-use headwater_restore::plan::verification::{self, VerificationPlans};
 use headwater_restorer::{inventory, materialize};
 use headwater_store::objects::StoreError;
 

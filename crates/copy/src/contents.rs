@@ -9,7 +9,7 @@ use headwater_cluster::copies::{Rank, rank};
 use headwater_cluster::trash::{Item, Remains, TrashEntry};
 use headwater_cluster::{ImageRef, ReplicaSet, Retention, Snapshot, State, checkpoints, holds, retention};
 use headwater_model::{DeploymentName, Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts, limits};
-use headwater_restore::plan::ContiguousRange;
+use headwater_point::plan::ContiguousRange;
 use headwater_restorer::undamaged;
 
 /// The backups in a store.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use headwater_model::{Incarnation, ReplicaSetId, Ts};
-use headwater_restore::routing::Shards;
+use headwater_point::routing::Shards;
 use parking_lot::Mutex;
 
 /// How many ranges are kept. A cluster has one with oplog, and one for each snapshot that is held outside it.

@@ -9,13 +9,13 @@ use headwater_head::difference::Lookup;
 use headwater_head::{Collection, Count, HeadError, Scan};
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
+use headwater_point::materialize::PointInTimeData;
+use headwater_point::routing::Table;
+use headwater_point::routing::catalog::Catalog;
+use headwater_point::source::views;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
-use headwater_restore::materialize::PointInTimeData;
-use headwater_restore::routing::Table;
-use headwater_restore::routing::catalog::Catalog;
-use headwater_restore::source::views;
 
 use super::{Lines, unreadable};
 

@@ -8,9 +8,9 @@ use headwater_head::difference::Candidates;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Canonical;
 use headwater_oplog::key::DocumentKey;
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{CollectionDiff, DocumentDiff, Operation, PastLine};
-use headwater_restore::naming::Namespaces;
 
 use super::dataset::{ByKey, Dataset, Part};
 use super::{Lines, json, unreadable};

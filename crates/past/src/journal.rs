@@ -10,9 +10,9 @@ use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
-use headwater_restore::naming::Namespaces;
 use headwater_store::blocks::Blocks;
 
 use super::check_memory;

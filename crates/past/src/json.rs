@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_oplog::raw::{self, Element, kind};
+use headwater_point::definitions;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::DocumentDiff;
-use headwater_restore::definitions;
 use headwater_restore::dump::json;
 
 use super::whole;

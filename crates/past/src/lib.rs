@@ -41,10 +41,10 @@ use headwater_head::HeadError;
 use headwater_model::{Namespace, limits, readable};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw::{Element, kind};
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{BsonBatch, PastLine};
 use headwater_query::Filter;
-use headwater_restore::naming::Namespaces;
 use tokio::sync::mpsc;
 
 use self::dataset::Dataset;

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use bson::{Uuid, doc};
 use headwater_head::Count;
 use headwater_oplog::key::DocumentKey;
+use headwater_point::definitions;
+use headwater_point::materialize::described;
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
-use headwater_restore::definitions;
-use headwater_restore::materialize::described;
-use headwater_restore::naming::Namespaces;
 
 use super::dataset::Dataset;
 use super::{Lines, Resumable, check_memory};

@@ -9,11 +9,11 @@ use futures::stream::BoxStream;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, DeploymentName, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
+use headwater_point::definitions;
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::definitions;
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::{LoadError, Server, Target};
-use headwater_restore::naming::Namespaces;
 
 use super::diff::Defined;
 use super::meter::Meter;

@@ -6,10 +6,10 @@ use bson::{RawDocument, RawDocumentBuf};
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{PastLine, QueryRequest};
 use headwater_query::{Collation, Context, Filter, Projection, QueryError, Sort, Sorted, parse_document};
-use headwater_restore::naming::Namespaces;
 
 use super::dataset::{Dataset, ScanPosition};
 use super::{Lines, Resumable, check_memory, json, named_keys, namespace};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use headwater_model::{Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
-use headwater_restore::routing::operations::Operation;
+use headwater_point::routing::operations::Operation;
 
 /// Follows the entries of one shard.
 #[derive(Default)]

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
+use headwater_point::naming::Namespaces;
+use headwater_point::source::Source;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{PastLine, ScanRequest};
 use headwater_query::Filter;
-use headwater_restore::naming::Namespaces;
-use headwater_restore::source::Source;
 
 use super::dataset::{Dataset, Part, ScanPosition};
 use super::{Lines, Resumable, named_keys, namespace};

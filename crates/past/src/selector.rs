@@ -9,11 +9,11 @@ use bytes::Bytes;
 use headwater_model::{Namespace, limits};
 use headwater_oplog::raw;
 use headwater_oplog::record::{ChangeBody, Record};
+use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 use headwater_query::{Collation, Filter};
-use headwater_restore::naming::Namespaces;
 
 use super::incidents::{IncidentId, hash};
 use super::query::parsed;

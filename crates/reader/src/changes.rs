@@ -13,11 +13,11 @@ use headwater_past::replay::Interest;
 use headwater_past::runs::Runs;
 use headwater_past::selector::Selector;
 use headwater_past::stretches::Stretch;
+use headwater_point::naming::Namespaces;
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{ChangesRequest, PastLine};
-use headwater_restore::naming::Namespaces;
 
 use crate::reading::{Reading, Uuids};
 use crate::search::Window;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use headwater_host::Host;
 use headwater_model::{ReplicaSetId, eviction, limits};
-use headwater_restore::materialize::Detached;
-use headwater_restore::naming::Namespaces;
-use headwater_restore::plan::Plan;
+use headwater_point::materialize::Detached;
+use headwater_point::naming::Namespaces;
+use headwater_point::plan::Plan;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 

@@ -7,9 +7,9 @@ use headwater_past::Lines;
 use headwater_past::journal::{Followed, Journal};
 use headwater_past::replay::Interest;
 use headwater_past::undo::{CatalogPlan, Intent, NEARBY_SECONDS, Survey, UndoPlan};
+use headwater_point::naming::Namespaces;
 use headwater_protocol::admin::At;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::naming::Namespaces;
 
 use crate::reading::Reading;
 use crate::search::Window;

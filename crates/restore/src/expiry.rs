@@ -1,9 +1,9 @@
 //! Finds collections that delete documents by their age. Pure.
 
 use bson::{Bson, Document};
+use headwater_point::naming::{Chosen, Item, Kind};
 
 use crate::load::create;
-use crate::naming::{Chosen, Item, Kind};
 
 const OPTION: &str = "expireAfterSeconds";
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     fn chosen(kind: Kind, options: Document, indexes: Vec<Document>) -> Chosen {
-        let item = Item::example("shop.c", kind, options, indexes);
+        let item = crate::examples::item("shop.c", kind, options, indexes);
         Chosen {
             items: vec![item],
             ..Chosen::default()

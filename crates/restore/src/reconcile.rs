@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use headwater_point::naming::{Chosen, Item, Kind};
+
 use crate::load::index_of;
-use crate::naming::{Chosen, Item, Kind};
 
 /// The namespaces, indexes and accounts that a target got, by the names that lists of omissions use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,7 +86,7 @@ mod tests {
     #[test]
     fn whatever_is_neither_written_nor_listed_is_named() {
         let item = |name: &str, kind, indexes: &[&str]| {
-            Item::example(
+            crate::examples::item(
                 name,
                 kind,
                 doc! {},

@@ -13,10 +13,10 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bson::{Bson, DateTime, Document, Timestamp, doc};
 use headwater_model::{CollectionUuid, Namespace};
+use headwater_point::naming::{Chosen, Selection, choose};
+use headwater_point::source::{self, InMemoryCollections, PointInTimeCollection, Source};
 use headwater_protocol::admin::Rename;
 use headwater_restore::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, load};
-use headwater_restore::naming::{Chosen, Selection, choose};
-use headwater_restore::source::{self, InMemoryCollections, PointInTimeCollection, Source};
 
 use mongod::{Mongod, held};
 
@@ -441,12 +441,12 @@ fn a_load_may_run_on_any_thread() {
     let _ = start;
 }
 
-/// Compares `crates/restore/src/routing/hash.rs` with the server, which returns the key of a hashed index with `returnKey`.
+/// Compares `crates/point/src/routing/hash.rs` with the server, which returns the key of a hashed index with `returnKey`.
 #[tokio::test]
 async fn hashed_shard_keys_are_those_of_the_server() {
     use bson::spec::BinarySubtype;
     use bson::{Binary, Decimal128, JavaScriptCodeWithScope, Regex};
-    use headwater_restore::routing::ShardKey;
+    use headwater_point::routing::ShardKey;
 
     let mongod = Mongod::start().await;
     let decimal = |text: &str| Bson::Decimal128(text.parse::<Decimal128>().unwrap());

@@ -11,11 +11,11 @@ use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_node::submit::submit;
+use headwater_point::skipping::Skipped;
 use headwater_protocol::admin::Destination;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::dump;
 use headwater_restore::reconcile::{Written, reconcile};
-use headwater_restore::skipping::Skipped;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

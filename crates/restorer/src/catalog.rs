@@ -1,5 +1,5 @@
 //! The catalog of a sharded cluster at one cluster time: [`resolve`] reads what the rules of
-//! [`headwater_restore::routing::catalog`] need. Restores and readers of the past differ only in their [`Opener`].
+//! [`headwater_point::routing::catalog`] need. Restores and readers of the past differ only in their [`Opener`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{CollectionUuid, ReplicaSetId, Ts, limits};
+use headwater_point::materialize::PointInTimeData;
+use headwater_point::plan::Plan;
+use headwater_point::routing::Routing;
+use headwater_point::routing::catalog::{Catalog, Part, Resolved, bindings, deleted_rows};
+use headwater_point::routing::history::Step;
+use headwater_point::routing::operations::Operation;
+use headwater_point::source::Source;
 use headwater_protocol::admin::At;
 use headwater_protocol::error::RequestError;
-use headwater_restore::materialize::PointInTimeData;
-use headwater_restore::plan::Plan;
-use headwater_restore::routing::Routing;
-use headwater_restore::routing::catalog::{Catalog, Part, Resolved, bindings, deleted_rows};
-use headwater_restore::routing::history::Step;
-use headwater_restore::routing::operations::Operation;
-use headwater_restore::source::Source;
 
 use super::history::{History, steps};
 use super::materialize::definitions_at;

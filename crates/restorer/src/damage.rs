@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_head::LostRange;
+use headwater_point::naming::{Chosen, Item};
+use headwater_point::skipping::Skipped;
+use headwater_point::source::Source;
 use headwater_protocol::admin::RestoreRequest;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::naming::{Chosen, Item};
-use headwater_restore::skipping::Skipped;
-use headwater_restore::source::Source;
 
 use super::request::selection;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use headwater_cluster::{Restore, State};
 use headwater_model::{DeploymentName, ReplicaSetId};
+use headwater_point::skipping::Skipped;
 use headwater_protocol::admin::Topology;
 use headwater_protocol::error::RequestError;
 pub(super) use headwater_restore::dbpath::with_pauses;
 use headwater_restore::dbpath::{Frames, Sender};
-use headwater_restore::skipping::Skipped;
 
 use super::open::{old_cluster, source_of};
 use crate::stored::StoredRequest;

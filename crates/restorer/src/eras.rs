@@ -8,11 +8,11 @@ use futures::FutureExt;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{Incarnation, Ts};
 use headwater_node::eras::Era;
+use headwater_point::plan::{Base, ContiguousRange, Plan, Restorable, Wanted, plan, restorable};
+use headwater_point::routing::Shards;
+use headwater_point::routing::history::Watched;
 use headwater_protocol::admin::{At, Range};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::plan::{Base, ContiguousRange, Plan, Restorable, Wanted, plan, restorable};
-use headwater_restore::routing::Shards;
-use headwater_restore::routing::history::Watched;
 
 use super::expiry::{has_expired, retry_if_expired};
 use super::history::steps;

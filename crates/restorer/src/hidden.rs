@@ -9,10 +9,10 @@ use std::sync::Arc;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{Ts, limits};
 use headwater_oplog::key::DocumentKey;
+use headwater_point::routing::history::{Change, Step, Watched};
+use headwater_point::routing::operations::Operation;
 use headwater_protocol::admin::{At, Range, TimelineRange};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::routing::history::{Change, Step, Watched};
-use headwater_restore::routing::operations::Operation;
 
 use super::history::steps;
 use super::materialize::definitions_at;

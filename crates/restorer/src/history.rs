@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{Ts, limits};
+use headwater_point::plan::{Base, Plan, restorable};
+use headwater_point::routing::history::{self, Change, Step, Watched};
+use headwater_point::routing::operations::Operation;
 use headwater_protocol::error::RequestError;
-use headwater_restore::plan::{Base, Plan, restorable};
-use headwater_restore::routing::history::{self, Change, Step, Watched};
-use headwater_restore::routing::operations::Operation;
 
 use super::inventory::inventory;
 use super::materialize::definitions_at;

@@ -3,8 +3,8 @@
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{ImageRef, ReplicaSet, Snapshot, State as ControlState, retention};
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
+use headwater_point::plan::{Base, ContiguousRange, Plan};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::plan::{Base, ContiguousRange, Plan};
 use headwater_store::objects::StoreError;
 
 /// The images that a restore may begin with, of all incarnations, oldest first. Those that lack some documents are

@@ -9,10 +9,10 @@ use headwater_backup::replica_set::scratch::scratch_in_memory;
 use headwater_cluster::{State, checkpoints, retention};
 use headwater_head::{HeadError, Image};
 use headwater_model::ReplicaSetId;
+use headwater_point::materialize::{Extent, MaterializeError, PointInTime, PointInTimeData, Prepared};
+use headwater_point::naming::Namespaces;
+use headwater_point::plan::{Base, Plan};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::materialize::{Extent, MaterializeError, PointInTime, PointInTimeData, Prepared};
-use headwater_restore::naming::Namespaces;
-use headwater_restore::plan::{Base, Plan};
 use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::OplogStore;
@@ -61,7 +61,7 @@ pub async fn materialize_from(
         prepared,
         extent,
     };
-    let made = headwater_restore::materialize::materialize(repository, scratch, instant);
+    let made = headwater_point::materialize::materialize(repository, scratch, instant);
     let made = made.await.map_err(materialize_refusal)?;
     // A snapshot of one member whose oplog is gone shows what is known. A requested instant must be exact, so undecided
     // transactions are refused.
@@ -87,7 +87,7 @@ pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Resu
         prepared: Prepared::AtEntry,
         extent: Extent::Named(Namespaces::Nothing, BTreeSet::new()),
     };
-    let made = headwater_restore::materialize::materialize(blocks(set), scratch_in_memory(set).await?, instant);
+    let made = headwater_point::materialize::materialize(blocks(set), scratch_in_memory(set).await?, instant);
     Box::pin(made).await.map_err(materialize_refusal)
 }
 

@@ -4,10 +4,10 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{ReplicaSet, State, sharding};
 use headwater_model::{Incarnation, ReplicaSetId, Ts};
+use headwater_point::materialize::Undecided;
+use headwater_point::plan::{Base, ContiguousRange, NotRestorable, Plan, Reason, Wanted};
 use headwater_protocol::admin::{At, UNDECIDED};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::materialize::Undecided;
-use headwater_restore::plan::{Base, ContiguousRange, NotRestorable, Plan, Reason, Wanted};
 
 use super::inventory::inventory;
 
@@ -28,7 +28,7 @@ pub(super) fn refuse_damaged(
         .and_then(|snapshot| snapshot.image.as_ref())
         .map_or(Ts::MAX, |image| image.at.ts);
     let (bases, ranges, current) = found;
-    let instead = match headwater_restore::plan::plan(bases, ranges, *current, &Wanted::Position(at)) {
+    let instead = match headwater_point::plan::plan(bases, ranges, *current, &Wanted::Position(at)) {
         Ok(_) => format!("the same point in time can be restored from elsewhere: --at {at}"),
         Err(refused) => nearest(refused.before, refused.after),
     };
@@ -53,7 +53,7 @@ pub(super) async fn refuse_undecided(
 /// The last restorable instant before the first undecided transaction was prepared.
 fn last_decided(bases: &[Base], ranges: &[ContiguousRange], current: Incarnation, undecided: Undecided) -> Option<Ts> {
     let before = Ts(undecided.from.0.saturating_sub(1));
-    match headwater_restore::plan::plan(bases, ranges, current, &Wanted::Position(before)) {
+    match headwater_point::plan::plan(bases, ranges, current, &Wanted::Position(before)) {
         Ok(_) => Some(before),
         Err(refused) => refused.before,
     }

@@ -13,11 +13,11 @@ use headwater_model::{DeploymentName, Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
+use headwater_point::rules;
 use headwater_protocol::admin::{Behind, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::needs::Request;
 use headwater_restore::load::Target;
-use headwater_restore::rules;
 
 use crate::expiry::retry_if_expired;
 use crate::plan_jobs::{PlanJobs, ShownPlans};

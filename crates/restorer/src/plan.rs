@@ -6,13 +6,13 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{ImageRef, Restore};
 use headwater_model::{Optime, Ts};
 use headwater_mongo::message::is_atlas;
+use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point::plan::{Plan, Wanted};
+use headwater_point::search::SearchIndex;
 use headwater_protocol::admin::{At, Destination, PlannedNamespace, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::redact;
 use headwater_restore::expiry::expiring;
-use headwater_restore::naming::{Chosen, Item, Kind};
-use headwater_restore::plan::{Plan, Wanted};
-use headwater_restore::search::SearchIndex;
 
 use super::inventory::{base_of_restore, inventory, shortened};
 use crate::not_restorable::{mention_damage, not_restorable, refuse_damaged};
@@ -31,7 +31,7 @@ pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestEr
     refuse_damaged(set, at, &found)?;
 
     let (bases, ranges, current) = found;
-    let plan = headwater_restore::plan::plan(&bases, &ranges, current, &wanted);
+    let plan = headwater_point::plan::plan(&bases, &ranges, current, &wanted);
     let plan = plan.map_err(|refused| mention_damage(set, not_restorable(refused)))?;
     Ok(shortened(&set.ctx.control.state(), &set.id, plan))
 }
@@ -192,7 +192,7 @@ fn planned_namespace(item: &Item) -> PlannedNamespace {
 #[cfg(test)]
 mod tests {
     use headwater_model::Incarnation;
-    use headwater_restore::plan::Base;
+    use headwater_point::plan::Base;
 
     use super::*;
 

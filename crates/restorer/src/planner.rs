@@ -13,16 +13,16 @@ use headwater_cluster::command::PinnedImage;
 use headwater_head::LostRange;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Feature, ReplicaSetId};
+use headwater_point::materialize::{Extent, PointInTimeData};
+use headwater_point::naming::Chosen;
+use headwater_point::plan::Plan;
+use headwater_point::routing::catalog::Catalog;
+use headwater_point::routing::{Merged, Repeats};
+use headwater_point::rules::{RuleSet, Ruled};
+use headwater_point::skipping::Skipped;
+use headwater_point::source::Source;
 use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::materialize::{Extent, PointInTimeData};
-use headwater_restore::naming::Chosen;
-use headwater_restore::plan::Plan;
-use headwater_restore::routing::catalog::Catalog;
-use headwater_restore::routing::{Merged, Repeats};
-use headwater_restore::rules::{RuleSet, Ruled};
-use headwater_restore::skipping::Skipped;
-use headwater_restore::source::Source;
 use parking_lot::Mutex;
 
 use super::catalog::{ClusterAtTime, Need, Opener, resolve};
@@ -346,7 +346,7 @@ async fn try_rules(
         let (source, _) = opening.source(Extent::Only(set.masked()), Repeats::Unnoticed).await?;
         Ruled::new(source, set).await?.try_masks(&mut shown).await?;
     }
-    view.remarks.splice(..0, headwater_restore::rules::warnings(request));
+    view.remarks.splice(..0, headwater_point::rules::warnings(request));
     view.rules = Some(shown);
     Ok(())
 }

@@ -2,14 +2,14 @@
 
 use headwater_cluster::Level;
 use headwater_model::Feature;
+use headwater_point::naming::{Accounts, Chosen, Selection, choose};
+use headwater_point::source::{Source, Views, views};
+use headwater_point::{accounts, rules, search};
 use headwater_protocol::admin::{Destination, RestoreRequest};
 use headwater_protocol::error::RequestError;
 use headwater_restore::dump::expressible;
 use headwater_restore::expiry::without_expiry;
 use headwater_restore::load::Settings;
-use headwater_restore::naming::{Accounts, Chosen, Selection, choose};
-use headwater_restore::source::{Source, Views, views};
-use headwater_restore::{accounts, rules, search};
 
 /// Checks a request, and returns its selection of names.
 pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {

@@ -29,7 +29,7 @@ pub struct StoredRequest {
 
 impl StoredRequest {
     pub(super) fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
-        let rules = request.rules.as_ref().map_or(0, headwater_restore::rules::size);
+        let rules = request.rules.as_ref().map_or(0, headwater_point::rules::size);
         let view = shortened(view, VIEW_KEPT_BYTES.saturating_sub(rules));
         StoredRequest {
             request,

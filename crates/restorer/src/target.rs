@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_cluster::Level;
+use headwater_point::naming::Chosen;
+use headwater_point::search::SearchIndex;
+use headwater_point::source::Source;
 use headwater_protocol::admin::{Destination, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::dbpath;
 use headwater_restore::load::{LoadError, Target, predict_errors, stray_database};
-use headwater_restore::naming::Chosen;
-use headwater_restore::search::SearchIndex;
-use headwater_restore::source::Source;
 
 use super::losses;
 use super::request::load_settings;

@@ -1,6 +1,6 @@
 //! Turns a time that a user has typed into a position. Restores, reads of the past and holds all ask here.
 //!
-//! This module reads the slices, and [`headwater_restore::plan::clock`] decides.
+//! This module reads the slices, and [`headwater_point::plan::clock`] decides.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use futures::future::BoxFuture;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_model::{ClockStep, Incarnation, Optime, Ts, limits};
 use headwater_oplog::{entry, write_time};
+use headwater_point::plan::clock::{self, Bisection, Boundary, Doubt, Stamp};
+use headwater_point::plan::{ContiguousRange, NotRestorable, Plan, Reason, Wanted, plan};
 use headwater_protocol::admin::At;
 use headwater_protocol::error::RequestError;
-use headwater_restore::plan::clock::{self, Bisection, Boundary, Doubt, Stamp};
-use headwater_restore::plan::{ContiguousRange, NotRestorable, Plan, Reason, Wanted, plan};
 use headwater_store::oplog_store::OplogStore;
 use tokio::time::{Instant, sleep};
 

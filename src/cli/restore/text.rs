@@ -175,7 +175,7 @@ fn backup_filter(plan: &RestorePlanView) -> Option<&str> {
     let mut remarked = plan
         .remarks
         .iter()
-        .filter_map(|remark| remark.strip_prefix(headwater_restore::naming::FILTERED));
+        .filter_map(|remark| remark.strip_prefix(headwater_point::naming::FILTERED));
     plan.backup_filter.as_deref().or(remarked.next().map(str::trim))
 }
 

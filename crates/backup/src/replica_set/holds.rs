@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use headwater_cluster::{Command, Hold, HoldCause, State};
 use headwater_model::{Namespace, Ts};
 use headwater_node::submit::submit;
+use headwater_point::naming::Pattern;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::naming::Pattern;
 
 use crate::replica_set::ReplicaSetContext;
 

@@ -12,8 +12,8 @@ use bson::Document;
 use headwater_head::Head;
 use headwater_model::limits;
 use headwater_node::work::WorkError;
-use headwater_restore::routing::Shards;
-use headwater_restore::routing::operations::{COORDINATORS, Operation};
+use headwater_point::routing::Shards;
+use headwater_point::routing::operations::{COORDINATORS, Operation};
 
 /// Describes what is in progress, read from a head at the checkpoint time. `members` names the checkpoint's replica sets.
 pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, WorkError> {

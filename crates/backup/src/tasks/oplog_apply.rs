@@ -18,9 +18,9 @@ use headwater_model::{Feature, Optime, SnapshotId, Ts};
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Work, WorkError};
 use headwater_oplog::entry::Entry;
+use headwater_point::materialize::{MaterializeError, look_ahead};
 use headwater_protocol::error::RequestErrorKind;
 use headwater_protocol::slices::documents;
-use headwater_restore::materialize::{MaterializeError, look_ahead};
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
 use tokio::time::Instant;
 

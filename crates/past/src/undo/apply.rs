@@ -6,13 +6,13 @@ use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
+use headwater_point::naming::{Item, Kind};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, UndoView};
 use headwater_restore::load::create::making;
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::majority;
-use headwater_restore::naming::{Item, Kind};
 
 use super::catalog::Action;
 use super::merge::{Conflict, merge};

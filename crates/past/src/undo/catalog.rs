@@ -14,13 +14,13 @@ use headwater_head::Count;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
+use headwater_point::definitions;
+use headwater_point::materialize::described;
+use headwater_point::naming::Namespaces;
+use headwater_point::routing::is_copy_of_resharding;
+use headwater_point::source::{PointInTimeCollection, PointInTimeView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::Operation;
-use headwater_restore::definitions;
-use headwater_restore::materialize::described;
-use headwater_restore::naming::Namespaces;
-use headwater_restore::routing::is_copy_of_resharding;
-use headwater_restore::source::{PointInTimeCollection, PointInTimeView};
 
 use super::expiry::Expiry;
 use super::{Survey, holds_views};

@@ -3,7 +3,7 @@
 use bson::{Bson, Document};
 use headwater_model::Ts;
 use headwater_oplog::raw::{self, kind};
-use headwater_restore::source::PointInTimeCollection;
+use headwater_point::source::PointInTimeCollection;
 
 use crate::whole;
 

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
+use headwater_point::definitions;
+use headwater_point::source::PointInTimeView;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
 use headwater_protocol::undo::{ConflictKind, UndoConflict, UndoView};
 use headwater_query::KeyRange;
-use headwater_restore::definitions;
-use headwater_restore::source::PointInTimeView;
 use headwater_store::blocks::Blocks;
 
 use super::catalog::{Action, CatalogPlan, Dropped, Fate};

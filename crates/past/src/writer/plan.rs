@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use headwater_model::{Namespace, limits};
+use headwater_point::routing::Table;
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::batch::{Verb, has_empty_timestamp};
-use headwater_restore::routing::Table;
 use headwater_store::blocks::Blocks;
 
 use super::graph::Graph;

@@ -6,6 +6,7 @@ use bson::{Bson, Timestamp, doc};
 use headwater_dbpath::{Seed, derived_id};
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Namespace, Ts};
+use headwater_point::source::SourceError;
 use headwater_protocol::admin::ClusterHosts;
 use headwater_protocol::error::RequestError;
 
@@ -17,7 +18,6 @@ use crate::rebuild::settle::{CARDINALITY, NO_PLACEMENT_HISTORY};
 use crate::rebuild::tables::{Change, TABLES};
 use crate::rebuild::{OldCluster, identity};
 use crate::reconcile::{Written, reconcile};
-use crate::source::SourceError;
 
 /// What all directories agree on, also if separate commands write them.
 struct Cluster<'a> {

@@ -6,15 +6,15 @@ use bson::{Document, RawDocumentBuf, doc};
 use headwater_dbpath::{Definition, Seed};
 use headwater_model::Namespace;
 use headwater_oplog::collection::{SeriesForm, converted};
+use headwater_point::definitions;
+use headwater_point::naming::{Chosen, Item, Kind, QUERY_SHAPES};
+use headwater_point::source::{PointInTimeCollection, Source, SourceError};
 
-use crate::definitions;
 use crate::load::features::{Features, Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN, INTERNAL, PARAMETERS, rows};
 use crate::load::{compatible, never_expiring};
-use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
 use crate::rebuild::tables::TableRows;
 use crate::reconcile::Written;
-use crate::source::{PointInTimeCollection, Source, SourceError};
 
 pub(super) fn versions() -> Namespace {
     Namespace::new("admin", "system.version")

@@ -5,14 +5,14 @@ use std::net::Ipv6Addr;
 
 use headwater_dbpath::{foreseen_doubt, servers_for};
 use headwater_model::limits::REPLICA_SET_MEMBERS_MAX;
+use headwater_point::definitions;
+use headwater_point::naming::Chosen;
+use headwater_point::routing::Routing;
+use headwater_point::source::{Source, SourceError};
 use headwater_protocol::admin::{ClusterHosts, RestorePlanView, Topology};
 
 use super::contents::Compatibility;
-use crate::definitions;
 use crate::load::index_of;
-use crate::naming::Chosen;
-use crate::routing::Routing;
-use crate::source::{Source, SourceError};
 
 /// Checks the names and addresses of the new servers, which no server checks before it has the data.
 pub fn check(topology: &Topology) -> Result<(), String> {

@@ -8,14 +8,14 @@ use futures::future::try_join_all;
 use futures::{SinkExt, Stream, StreamExt};
 use headwater_dbpath::stream::{self, Batcher, Directory};
 use headwater_dbpath::{Definition, Seed, term_after};
+use headwater_point::accounts::should_restore;
+use headwater_point::naming::{Chosen, Item};
+use headwater_point::source::{Row, Rows, Source, SourceError};
 use headwater_protocol::admin::{Position, Topology};
 use headwater_protocol::error::RequestError;
 
 use super::contents::{Compatibility, Contents, Documents};
-use crate::accounts::should_restore;
-use crate::naming::{Chosen, Item};
 use crate::reconcile::reconcile;
-use crate::source::{Row, Rows, Source, SourceError};
 
 /// Collections whose first documents are read at once, so that small ones do not each wait for a bucket. A capped one
 /// holds up to 64 MiB.

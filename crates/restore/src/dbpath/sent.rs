@@ -5,12 +5,12 @@ use headwater_dbpath::Error;
 use headwater_dbpath::stream::{Frame, Witness};
 use headwater_model::Namespace;
 use headwater_oplog::raw::{self, split_document};
+use headwater_point::definitions;
+use headwater_point::naming::BUCKETS;
 
-use crate::definitions;
 use crate::load::data_collection::DataCollection;
 use crate::load::target::is_unreadable;
 use crate::load::{LoadError, Target};
-use crate::naming::BUCKETS;
 use crate::read_back::{self, Digest};
 
 /// How a server warns of a table that was too busy to be checked.

@@ -3,11 +3,11 @@
 use bson::{RawDocumentBuf, doc};
 use headwater_dbpath::{Definition, Error};
 use headwater_oplog::raw::split_document;
+use headwater_point::definitions;
+use headwater_point::naming::{Chosen, Selection, choose};
+use headwater_point::source::PointInTimeCollection;
 
-use crate::definitions;
 use crate::load::{LoadError, Target};
-use crate::naming::{Chosen, Selection, choose};
-use crate::source::PointInTimeCollection;
 
 pub(super) fn collection_of(definition: Definition) -> Result<PointInTimeCollection, Error> {
     let decoded = |raw: &RawDocumentBuf| definitions::decode(raw.as_bytes()).map_err(Error::Bson);

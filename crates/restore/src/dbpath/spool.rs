@@ -11,11 +11,11 @@ use headwater_dbpath::stream::{Frame, Reader};
 use headwater_dbpath::{Error, Watch};
 use headwater_model::CollectionUuid;
 use headwater_oplog::raw::split_document;
+use headwater_point::naming::{Selection, choose};
+use headwater_point::source::{PointInTimeCollection, Row, Rows, Source, SourceError, views};
 
 use super::server::collection_of;
 use crate::load::{Cursor, LoadError, Observer, Settings, Step, Target, load};
-use crate::naming::{Selection, choose};
-use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError, views};
 
 /// The collections of a stream. The key of a row is where it ends in the file.
 pub struct Spool {

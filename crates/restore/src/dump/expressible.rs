@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bson::{Bson, Document};
+use headwater_point::definitions;
+use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point::timeseries::{automatic_index, seen_index};
 
-use crate::definitions;
 use crate::load::{index_of, never_expiring, widened};
-use crate::naming::{Chosen, Item, Kind};
-use crate::timeseries::{automatic_index, seen_index};
 
 /// Names that denote a type if they are the first of a document.
 const TYPES: [&str; 18] = [
@@ -157,12 +157,12 @@ fn is_beyond_json(value: &Bson) -> bool {
 mod tests {
     use bson::doc;
     use headwater_model::Namespace;
+    use headwater_point::source::PointInTimeView;
 
     use super::*;
-    use crate::source::PointInTimeView;
 
     fn item(name: &str, kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
-        Item::example(&format!("shop.{name}"), kind, options, indexes)
+        crate::examples::item(&format!("shop.{name}"), kind, options, indexes)
     }
 
     #[test]

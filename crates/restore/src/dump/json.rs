@@ -4,8 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bson::{Bson, Document, doc};
 use headwater_oplog::raw;
-
-use crate::definitions;
+use headwater_point::definitions;
 
 /// Writes a document.
 pub fn document(out: &mut String, document: &Document) {
@@ -101,8 +100,9 @@ fn raw_value(out: &mut String, kind: u8, bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use bson::{Binary, Timestamp, spec::BinarySubtype};
+
+    use super::*;
 
     #[test]
     fn every_type_is_written_canonically_and_in_order() {

@@ -1,10 +1,10 @@
 //! Writes the text of `<collection>.metadata.json`. Pure.
 
 use bson::{Bson, Document};
+use headwater_point::naming::{Item, Kind};
+use headwater_point::timeseries;
 
 use super::{EntryType, json};
-use crate::naming::{Item, Kind};
-use crate::timeseries;
 
 /// Options, indexes, UUID, name and type of an item under its new name, as canonical extended JSON in mongodump's order. Indexes
 /// on buckets that no user can have defined are left out.
@@ -50,13 +50,14 @@ fn index_of_series(buckets: &Document, index: &Document) -> Option<Document> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::source::PointInTimeView;
     use bson::doc;
     use headwater_model::{CollectionUuid, Namespace};
+    use headwater_point::source::PointInTimeView;
+
+    use super::*;
 
     fn item(kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
-        let mut item = Item::example("shop.old", kind, options, indexes);
+        let mut item = crate::examples::item("shop.old", kind, options, indexes);
         item.to = Namespace::new("shop", "new");
         if let Some(data) = &mut item.data {
             data.uuid = CollectionUuid([0xab; 16]);

@@ -34,7 +34,7 @@ pub use parser::{ArchiveError, ArchiveParser, Event};
 pub use to_directory::{ArchiveToDirectory, ExtractError, Extracted};
 pub use writer::archive;
 
-use crate::source::SourceError;
+use headwater_point::source::SourceError;
 
 /// Why an export failed. What was written of it is incomplete and cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]

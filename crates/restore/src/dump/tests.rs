@@ -6,14 +6,14 @@ use bson::{Document, doc};
 use bytes::Bytes;
 use futures::StreamExt;
 use headwater_model::Namespace;
+use headwater_point::naming::{Chosen, Selection, choose};
+use headwater_point::source::{InMemoryCollections, PointInTimeCollection, PointInTimeView, Source};
 use proptest::prelude::*;
 
 use super::*;
-use crate::naming::{Chosen, Selection, choose};
-use crate::source::{InMemoryCollections, PointInTimeCollection, PointInTimeView, Source};
 
 fn collection(name: &str, options: Document) -> PointInTimeCollection {
-    PointInTimeCollection::example(name, options)
+    crate::examples::collection(name, options)
 }
 
 fn raw(document: Document) -> Bytes {

@@ -12,15 +12,15 @@ use futures::channel::mpsc;
 use futures::stream::{self, FuturesUnordered, Stream};
 use futures::{FutureExt, SinkExt, StreamExt, future};
 use headwater_model::{Namespace, limits};
+use headwater_point::accounts::should_restore;
+use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point::source::{Rows, Source};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::archive::{CRC, EntryType, FORMAT, MAGIC, TERMINATOR};
 use super::{DumpError, metadata::metadata};
-use crate::accounts::should_restore;
-use crate::naming::{Chosen, Item, Kind};
 use crate::reconcile::Written;
-use crate::source::{Rows, Source};
 
 /// Collections that are interleaved.
 const CONCURRENT: usize = 4;

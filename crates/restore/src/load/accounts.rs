@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use bson::{Bson, Document, RawDocument, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_point::naming::{Item, Kind};
+use headwater_point::source::SourceError;
 
 use super::data_collection::DataCollection;
 use super::target::majority;
 use super::{Load, LoadError, Stage, batch};
-use crate::naming::{Item, Kind};
-use crate::source::SourceError;
 
 /// The database in which servers store users and roles.
 const DATABASE: &str = "admin";

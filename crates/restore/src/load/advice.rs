@@ -1,7 +1,8 @@
 //! What to do when a target turns a client away, by the cause. Pure.
 
+use headwater_point::naming::BUCKETS;
+
 use super::target::code;
-use crate::naming::BUCKETS;
 
 /// For a login that the target rejects.
 pub(super) const WRONG_LOGIN: &str = "check the user name, the password and authSource in the target's address";

@@ -4,11 +4,11 @@ use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_model::limits;
 use headwater_oplog::raw::{self, kind};
+use headwater_point::source::Row;
 
 use super::data_collection::DataCollection;
 use super::target::MAJORITY_WITHIN;
 use crate::read_back::Digest;
-use crate::source::Row;
 
 /// A batch is sent once it has this many bytes: a server works on it for much longer than a round trip takes. Each writer
 /// holds several copies of it: the rows, the command and those of the driver.
@@ -391,10 +391,11 @@ pub(super) fn replace(
 
 #[cfg(test)]
 mod tests {
-    use super::super::target::majority;
-    use super::*;
     use bson::{Document, Timestamp, doc};
     use headwater_model::Namespace;
+
+    use super::super::target::majority;
+    use super::*;
 
     fn ordinary() -> DataCollection {
         DataCollection::ordinary(Namespace::new("d", "c"))

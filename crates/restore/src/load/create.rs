@@ -2,12 +2,12 @@
 
 use bson::{Bson, Document, Uuid, doc};
 use headwater_model::Namespace;
+use headwater_point::naming::{Item, Kind};
+use headwater_point::source::PointInTimeCollection;
+use headwater_point::timeseries;
 
 use super::data_collection::DataCollection;
 use super::features::Features;
-use crate::naming::{Item, Kind};
-use crate::source::PointInTimeCollection;
-use crate::timeseries;
 
 /// How an item is created.
 #[derive(Clone, Debug, PartialEq)]
@@ -133,7 +133,10 @@ pub fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
 
 /// The name of an index in the list of what was left out.
 pub(crate) fn index_of(index: &Document, to: &Namespace) -> String {
-    let name = index.get("name").map(crate::definitions::shown).unwrap_or_default();
+    let name = index
+        .get("name")
+        .map(headwater_point::definitions::shown)
+        .unwrap_or_default();
     format!("index {name} of {to}")
 }
 
@@ -340,7 +343,7 @@ mod tests {
     fn item(kind: Kind, options: Document, indexes: Vec<Document>) -> Item {
         Item {
             to: Namespace::new("shop", "new"),
-            ..Item::example("shop.old", kind, options, indexes)
+            ..crate::examples::item("shop.old", kind, options, indexes)
         }
     }
 

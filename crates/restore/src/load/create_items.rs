@@ -8,11 +8,11 @@
 
 use bson::{Document, doc};
 use headwater_model::Namespace;
+use headwater_point::naming::{BUCKETS, Item, Kind};
 
 use super::create::{self, CreatePlan, without_collation_version};
 use super::target::{ExistingItem, code, error_code, majority};
 use super::{Load, LoadError, Stage};
-use crate::naming::{BUCKETS, Item, Kind};
 
 /// What a view reads just before it is dropped, in place of the buckets of a series.
 pub(super) const NO_COLLECTION: &str = "headwater-nothing";
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn the_documents_of_a_series_are_found_however_the_target_stores_it() {
-        let item = |kind| Item::example("shop.ts", kind, doc! {}, Vec::new());
+        let item = |kind| crate::examples::item("shop.ts", kind, doc! {}, Vec::new());
         let (series, plain) = (item(Kind::TimeSeries), item(Kind::Collection));
         for (item, name, kind, has_uuid, expected) in [
             (&series, "ts", "timeseries", false, false),

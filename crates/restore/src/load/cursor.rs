@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_point::search::SearchIndex;
 use headwater_protocol::read_back::CollectionReadBack;
 use serde::{Deserialize, Serialize};
 
 use crate::read_back::Findings;
-use crate::search::SearchIndex;
 
 /// How far one collection is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,9 +2,9 @@
 
 use bson::Document;
 use headwater_model::Namespace;
+use headwater_point::naming::{Item, Kind};
 
 use super::features::Features;
-use crate::naming::{Item, Kind};
 
 /// A collection that gets documents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ mod tests {
             ),
             (Kind::Collection, constraint, (9, 0), &series, false, false),
         ] {
-            let item = Item::example("shop.ts", kind, options.clone(), Vec::new());
+            let item = crate::examples::item("shop.ts", kind, options.clone(), Vec::new());
             let expected = DataCollection {
                 name: name.clone(),
                 raw_data,

@@ -6,6 +6,8 @@ use bson::{Bson, Document, RawDocument, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::{StreamExt, future, stream};
 use headwater_model::Namespace;
+use headwater_point::naming::{Item, Kind};
+use headwater_point::source::{PointInTimeCollection, Row, Rows, SourceError};
 use headwater_protocol::comparison::ContentDigest;
 use tokio::time::Instant;
 
@@ -15,9 +17,7 @@ use super::cursor::{Arrived, ReadBack, Watermark};
 use super::data_collection::DataCollection;
 use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
 use super::{Load, LoadError, Stage, advice};
-use crate::naming::{Item, Kind};
 use crate::read_back::{self, Digest};
-use crate::source::{PointInTimeCollection, Row, Rows, SourceError};
 
 impl Load<'_> {
     pub(super) async fn documents(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {

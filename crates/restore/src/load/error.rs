@@ -1,8 +1,7 @@
 //! Why a load ended early, in messages for people.
 
 use headwater_model::Namespace;
-
-use crate::source::SourceError;
+use headwater_point::source::SourceError;
 
 /// Why a load ended. With its cursor it can be resumed.
 #[derive(Clone, Debug, thiserror::Error)]

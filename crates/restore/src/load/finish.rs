@@ -3,15 +3,15 @@
 use bson::{Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_point::accounts::should_restore;
+use headwater_point::naming::{Item, Kind};
+use headwater_point::source::all_documents;
+use headwater_point::timeseries;
 
 use super::compare::{Differences, differences};
 use super::create::{CreatePlan, compatible, index_of, never_expiring};
 use super::target::{code, error_code, majority};
 use super::{Load, LoadError};
-use crate::accounts::should_restore;
-use crate::naming::{Item, Kind};
-use crate::source::all_documents;
-use crate::timeseries;
 
 /// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
 pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
@@ -107,7 +107,7 @@ impl Load<'_> {
                     self.report(&name, &[changed, added].concat());
                 }
                 None if self.ledger.is_left_out(&name) => {}
-                None => missing.extend(stored.get("name").map(crate::definitions::shown)),
+                None => missing.extend(stored.get("name").map(headwater_point::definitions::shown)),
             }
         }
         if !missing.is_empty() {

@@ -52,12 +52,12 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use headwater_model::Namespace;
+use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point::source::Source;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::naming::{Chosen, Item, Kind};
 use crate::reconcile::{Written, reconcile};
-use crate::source::Source;
 
 pub use address::stray_database;
 pub use cursor::{Cursor, Stage};

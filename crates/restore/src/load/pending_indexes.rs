@@ -2,13 +2,13 @@
 
 use bson::doc;
 use headwater_dbpath::Definition;
+use headwater_point::naming::Chosen;
+use headwater_point::routing::Shards;
 
 use super::create::making;
 use super::features::Features;
 use super::target::majority;
 use super::{LoadError, Target};
-use crate::naming::Chosen;
-use crate::routing::Shards;
 
 /// Builds the indexes of these collections, which must exist with the UUIDs of the backup. `begins` hears the name of each
 /// collection. Returns what the server has rejected. The server waits for a build that is running, and repeats one that has failed.

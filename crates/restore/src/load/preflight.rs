@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use bson::{Document, doc};
 use headwater_model::Namespace;
+use headwater_point::naming::{Chosen, Item};
+use headwater_point::search::SearchIndex;
+use headwater_point::source::Source;
 
 use super::prepare::{Survey, databases, needs_a_name};
 use super::schedule::schedule;
 use super::search_indexes::{Endangered, wanted};
 use super::{Cursor, LoadError, Settings, Target, rights, server_settings};
-use crate::naming::{Chosen, Item};
-use crate::search::SearchIndex;
-use crate::source::Source;
 
 /// What a plan shows about the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

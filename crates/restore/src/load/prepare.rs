@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use bson::{RawDocument, doc};
 use headwater_model::Namespace;
+use headwater_point::naming::{ASIDE, Chosen, Item, Kind};
+use headwater_point::source::{Source, SourceError, rows_by_name};
 
 use super::create::number;
 use super::features::{Features, Release, release};
@@ -11,8 +13,6 @@ use super::rights::Rights;
 use super::target::TargetInfo;
 use super::{Cursor, LoadError, Settings, Target};
 use crate::load::error::cite;
-use crate::naming::{ASIDE, Chosen, Item, Kind};
-use crate::source::{Source, SourceError, rows_by_name};
 
 /// What a target has and allows.
 pub(super) struct Survey {
@@ -372,7 +372,7 @@ mod tests {
     #[test]
     fn an_older_target_is_allowed_on_request_for_all_but_time_series_and_clusters() {
         let chosen = |kind| {
-            let item = Item::example("shop.ts", kind, doc! {}, Vec::new());
+            let item = crate::examples::item("shop.ts", kind, doc! {}, Vec::new());
             Chosen {
                 items: vec![item],
                 ..Chosen::default()

@@ -5,13 +5,13 @@
 
 use bson::{Document, doc};
 use headwater_model::Namespace;
+use headwater_point::naming::{Item, Kind};
 
 use super::create::{self, CreatePlan};
 use super::create_items::{NO_COLLECTION, already_exists};
 use super::schedule::aside;
 use super::target::{ExistingItem, majority};
 use super::{Load, LoadError, Stage, Step, rights};
-use crate::naming::{Item, Kind};
 
 impl Load<'_> {
     /// Gives a complete collection its own name, if it has a temporary one.

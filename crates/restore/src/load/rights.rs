@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document};
 use headwater_model::Namespace;
+use headwater_point::naming::{BUCKETS, Item, Kind};
 
 use super::create::CreatePlan;
 use super::{LoadError, advice};
-use crate::naming::{BUCKETS, Item, Kind};
 
 /// Actions that a load needs in each database to restore users and roles.
 const FOR_ACCOUNTS: [&str; 4] = ["viewUser", "viewRole", "createUser", "createRole"];

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::owner::Role;
 use headwater_model::{Namespace, readable};
+use headwater_point::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 use super::create::{CreatePlan, making};
 use super::prepare::Survey;
 use super::{Cursor, Settings, Stage, is_own};
 use crate::load::error::cite;
-use crate::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 /// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.
 const READABLE_BYTES: usize = 200;
@@ -211,7 +211,7 @@ mod tests {
     /// The rounds and warnings for collections of 100 bytes each, which all exist at the target.
     fn planned(names: &[&str], free_bytes: u64) -> (Vec<Round>, String) {
         let item = |name: &&str| {
-            let mut item = Item::example(&format!("shop.{name}"), Kind::Collection, doc! {}, Vec::new());
+            let mut item = crate::examples::item(&format!("shop.{name}"), Kind::Collection, doc! {}, Vec::new());
             item.data.as_mut().unwrap().bytes = 100;
             item
         };
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn a_temporary_name_fits_whatever_the_length_of_its_own() {
         let name = |length| aside(&Namespace::new("d".repeat(63), "c".repeat(length)));
-        assert!((1..=191).all(|length| name(length).to_string().len() + crate::naming::BUCKETS.len() <= 255));
+        assert!((1..=191).all(|length| name(length).to_string().len() + headwater_point::naming::BUCKETS.len() <= 255));
         assert_ne!(name(190), name(191));
     }
 }

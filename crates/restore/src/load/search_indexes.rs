@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use headwater_model::{Namespace, limits};
+use headwater_point::naming::Chosen;
+use headwater_point::search::SearchIndex;
 use tokio::time::Instant;
 
 use super::prepare::Survey;
 use super::target::{code, error_code};
 use super::{Load, LoadError, Settings, Stage, Target, is_own};
 use crate::load::error::cite;
-use crate::naming::Chosen;
-use crate::search::SearchIndex;
 
 /// The states of a listed index from which it does not become queryable.
 const DEAD: [&str; 3] = ["DOES_NOT_EXIST", "DELETING", "FAILED"];

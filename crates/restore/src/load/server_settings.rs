@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
+use headwater_point::definitions;
+use headwater_point::naming::{Chosen, Item, Kind, QUERY_SHAPES};
+use headwater_point::source::{Source, SourceError, all_documents};
 
 use super::create::number;
 use super::documents::first_write_error;
 use super::rights::Resource;
 use super::target::majority;
 use super::{Load, LoadError, Stage, Target};
-use crate::definitions;
-use crate::naming::{Chosen, Item, Kind, QUERY_SHAPES};
-use crate::source::{Source, SourceError, all_documents};
 
 pub(crate) const PARAMETERS: &str = "clusterParameters";
 /// The name of the setting `ReadWriteConcernDefaults`, for people.

@@ -8,6 +8,7 @@ use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
 use headwater_model::DeploymentName;
 use headwater_mongo::{message, shard_identity};
+use headwater_point::definitions;
 use headwater_protocol::redact;
 use mongodb::error::{Error, ErrorKind};
 use mongodb::{Client, Cursor};
@@ -15,7 +16,6 @@ use mongodb::{Client, Cursor};
 use super::address::LazyConnection;
 use super::data_collection::DataCollection;
 use super::{address, advice};
-use crate::definitions;
 use crate::load::error::LoadError;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.

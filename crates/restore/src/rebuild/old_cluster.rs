@@ -1,11 +1,10 @@
 //! Divides the plan of a cluster among its members, for running servers and for data directories alike. Pure.
 
 use headwater_model::ids::CONFIG_SHARD;
-
-use crate::naming::{Chosen, Item, Kind};
-use crate::routing::Owned;
-use crate::routing::catalog::Catalog;
-use crate::source::Source;
+use headwater_point::naming::{Chosen, Item, Kind};
+use headwater_point::routing::Owned;
+use headwater_point::routing::catalog::Catalog;
+use headwater_point::source::Source;
 
 /// The backup of the old cluster.
 pub struct OldCluster {

@@ -6,17 +6,17 @@ use async_trait::async_trait;
 use bson::Document;
 use bytes::Bytes;
 use headwater_model::{CollectionUuid, Namespace};
+use headwater_point::definitions;
+use headwater_point::routing::catalog::Catalog;
+use headwater_point::routing::{is_copy_of_resharding, uuid_in};
+use headwater_point::source::{Row, Rows, Source, SourceError, rows_by_name};
 use parking_lot::Mutex;
 
 use super::Members;
-use crate::definitions;
 use crate::load::data_collection::DataCollection;
 use crate::load::features::{Release, release};
 use crate::load::server_settings::{Acknowledgers, DEFAULT_CONCERN};
 use crate::load::{LoadError, Loaded, Target, batch, documents::duplicates};
-use crate::routing::catalog::Catalog;
-use crate::routing::{is_copy_of_resharding, uuid_in};
-use crate::source::{Row, Rows, Source, SourceError, rows_by_name};
 
 /// The tables in the order of writing. Shards come last, because only then the tables are complete. Servers create everything
 /// else in `config` themselves.

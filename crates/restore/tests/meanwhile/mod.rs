@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use bson::{Document, doc};
 use headwater_model::Namespace;
+use headwater_point::source::InMemoryCollections;
 use headwater_restore::load::{Cursor, LoadError, Observer, Step, Target, load};
-use headwater_restore::source::InMemoryCollections;
 
 use crate::mongod::{Mongod, held};
 use crate::{Kept, chosen, collection, loaded, numbered, settings};

@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use bson::{Bson, Document, doc};
 use headwater_model::Namespace;
+use headwater_point::source::InMemoryCollections;
 use headwater_restore::load::{Cursor, LoadError, Target, load, predict_errors};
-use headwater_restore::source::InMemoryCollections;
 use mongodb::Client;
 
 use crate::mongod::{Mongod, held};

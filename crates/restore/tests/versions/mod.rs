@@ -5,8 +5,8 @@ use bson::oid::ObjectId;
 use bson::{DateTime, Document, doc};
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_point::source::InMemoryCollections;
 use headwater_restore::load::{LoadError, Settings, Target, predict_errors};
-use headwater_restore::source::InMemoryCollections;
 
 use crate::mongod::Mongod;
 use crate::{chosen, collection, loaded, numbered, settings};

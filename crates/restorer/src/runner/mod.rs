@@ -18,12 +18,12 @@ use headwater_cluster::{Command, Restore, RestoreState, State};
 use headwater_host::Backoff;
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
+use headwater_point::routing::Routing;
+use headwater_point::source::SourceError;
 use headwater_protocol::admin::Destination;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restore::load::{LoadError, Loaded, Target, load};
 use headwater_restore::rebuild::{NewCluster, rebuild};
-use headwater_restore::routing::Routing;
-use headwater_restore::source::SourceError;
 use headwater_store::objects::tidied;
 use tokio::time::Instant;
 

@@ -10,10 +10,10 @@ use headwater_cluster::restores::{end_time, stored_warnings};
 use headwater_cluster::{Command, Restore, RestoreState};
 use headwater_model::Epoch;
 use headwater_node::submit::submit;
+use headwater_point::skipping::Skipped;
 use headwater_protocol::error::RequestError;
 use headwater_restore::load::{Cursor, Loaded, Observer, Step};
 use headwater_restore::read_back::Findings;
-use headwater_restore::skipping::Skipped;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 

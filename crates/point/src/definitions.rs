@@ -32,7 +32,7 @@ pub fn encode(document: &Document) -> Result<RawDocumentBuf, String> {
 }
 
 /// The type byte and the bytes of a sealed value.
-pub(crate) fn sealed(value: &Bson) -> Option<(u8, &[u8])> {
+pub fn sealed(value: &Bson) -> Option<(u8, &[u8])> {
     match value {
         Bson::Binary(Binary { subtype, bytes }) if *subtype == SEALED => {
             bytes.split_first().map(|(kind, value)| (*kind, value))
@@ -54,7 +54,7 @@ pub fn shown(name: &Bson) -> String {
 }
 
 /// Whether a definition contains text that is not UTF-8, which JSON cannot express.
-pub(crate) fn has_other_text(value: &Bson) -> bool {
+pub fn has_other_text(value: &Bson) -> bool {
     match value {
         Bson::Document(document) => document.values().any(has_other_text),
         Bson::Array(values) => values.iter().any(has_other_text),

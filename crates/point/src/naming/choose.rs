@@ -18,7 +18,7 @@ const DB_MAX: usize = 63;
 const NAMESPACE_MAX: usize = 255;
 /// The collection in which servers from 8.3 on keep an example of each query that has settings. Patterns may name it, but the
 /// target fills its own when it gets those settings.
-pub(crate) const QUERY_SHAPES: &str = "queryShapeRepresentativeQueries";
+pub const QUERY_SHAPES: &str = "queryShapeRepresentativeQueries";
 /// Why a collection is missing although the filter of the backup includes it.
 pub const UNCOPIED: &str =
     "it had entered the backup, but was not copied yet at that time; choose a later point in time";
@@ -91,7 +91,7 @@ impl Item {
     }
 
     /// The same, if the item had another name.
-    pub(crate) fn data_of(&self, name: &Namespace) -> Namespace {
+    pub fn data_of(&self, name: &Namespace) -> Namespace {
         match self.kind {
             Kind::TimeSeries => Role::Buckets.of(name),
             _ => name.clone(),
@@ -99,7 +99,7 @@ impl Item {
     }
 
     /// Whether it is a user's view on the buckets of a time series. A server lists no such view.
-    pub(crate) fn is_view_on_buckets(&self) -> bool {
+    pub fn is_view_on_buckets(&self) -> bool {
         matches!(&self.kind, Kind::View(view) if view.view_on.starts_with(BUCKETS))
     }
 
@@ -109,19 +109,19 @@ impl Item {
     }
 
     /// Whether the server checks each document that is written into it, other than the buckets of a series.
-    pub(crate) fn is_validated(&self) -> bool {
+    pub fn is_validated(&self) -> bool {
         // A validator that is no plain document has names that are not UTF-8, and is not empty either.
         let has_rules = |validator: &Bson| validator.as_document().is_none_or(|rules| !rules.is_empty());
         self.kind == Kind::Collection && self.option("validator").is_some_and(has_rules) || self.is_encrypted()
     }
 
     /// Whether it is a collection with Queryable Encryption.
-    pub(crate) fn is_encrypted(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.option(state::ENCRYPTED).is_some()
     }
 
     /// The state collections that it may have at the target.
-    pub(crate) fn state_collections(&self) -> impl Iterator<Item = Namespace> + use<> {
+    pub fn state_collections(&self) -> impl Iterator<Item = Namespace> + use<> {
         state::collections(self).into_values()
     }
 
@@ -359,7 +359,7 @@ fn role(collection: &PointInTimeCollection) -> Option<Kind> {
 
 /// Whether a collection of `config` has settings of the user, as on a plain replica set. Everything else there is the
 /// server's own, and every release adds to it.
-pub(crate) fn is_setting(name: &str) -> bool {
+pub fn is_setting(name: &str) -> bool {
     matches!(name, "settings" | "clusterParameters" | QUERY_SHAPES)
 }
 
@@ -475,17 +475,6 @@ fn check_clashes(items: &[Item]) -> Result<(), NamingError> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-impl Item {
-    /// An item without documents that keeps its name.
-    pub(crate) fn example(name: &str, kind: Kind, options: bson::Document, indexes: Vec<bson::Document>) -> Item {
-        let name = Namespace::parse(name).unwrap();
-        let data = PointInTimeCollection::empty(name.clone(), CollectionUuid([1; 16]), options, indexes);
-        let data = (!matches!(kind, Kind::View(_))).then_some(data);
-        Item::new(name, kind, data)
-    }
 }
 
 #[cfg(test)]

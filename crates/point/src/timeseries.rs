@@ -43,7 +43,7 @@ pub fn seen_index(buckets: &Document, index: &Document) -> Option<Document> {
 }
 
 /// The index on the buckets that servers from 6.3 on create together with a series; `None` if it has no meta field.
-pub(crate) fn automatic_index(buckets: &Document) -> Option<Document> {
+pub fn automatic_index(buckets: &Document) -> Option<Document> {
     let series = buckets.get_document("timeseries").ok()?;
     let (meta, time) = (series.get_str("metaField").ok()?, series.get_str("timeField").ok()?);
     let key = doc! { "meta": 1, format!("control.min.{time}"): 1, format!("control.max.{time}"): 1 };

@@ -218,7 +218,7 @@ impl Routing {
     }
 
     /// Whether a shard is the primary shard of a collection's database.
-    pub(crate) fn is_primary(&self, shard: &str, name: &Namespace) -> bool {
+    pub fn is_primary(&self, shard: &str, name: &Namespace) -> bool {
         !is_of_each_member(&name.db) && self.databases.get(&name.db).is_some_and(|primary| primary == shard)
     }
 
@@ -229,7 +229,7 @@ impl Routing {
 }
 
 /// The field `uuid` of a row or a chunk.
-pub(crate) fn uuid_in(document: &Document) -> Option<CollectionUuid> {
+pub fn uuid_in(document: &Document) -> Option<CollectionUuid> {
     let bytes = match document.get("uuid")? {
         Bson::Binary(binary) => &binary.bytes[..],
         _ => return None,

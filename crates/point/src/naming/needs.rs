@@ -42,7 +42,7 @@ fn needs(item: &Item) -> Vec<(Tie, Namespace)> {
 }
 
 /// The collections at the target whose documents must be of the same instant as those of an item.
-pub(crate) fn parts(item: &Item) -> Vec<Namespace> {
+pub fn parts(item: &Item) -> Vec<Namespace> {
     let parts = needs(item).into_iter().filter(|(tie, _)| *tie != Tie::Read);
     parts.map(|(_, name)| name).collect()
 }

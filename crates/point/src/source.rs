@@ -37,7 +37,7 @@ pub struct PointInTimeCollection {
 
 impl PointInTimeCollection {
     /// A collection without documents.
-    pub(crate) fn empty(namespace: Namespace, uuid: CollectionUuid, options: Document, indexes: Vec<Document>) -> Self {
+    pub fn empty(namespace: Namespace, uuid: CollectionUuid, options: Document, indexes: Vec<Document>) -> Self {
         PointInTimeCollection {
             namespace,
             uuid,
@@ -124,7 +124,7 @@ impl PointInTimeView {
     }
 
     /// Its definition, as `create` takes it and `system.views` stores it.
-    pub(crate) fn options(&self) -> Document {
+    pub fn options(&self) -> Document {
         let mut options = doc! { "viewOn": &self.view_on, "pipeline": &self.pipeline };
         if let Some(collation) = &self.collation {
             options.insert("collation", collation.clone());
@@ -181,7 +181,8 @@ pub enum SourceError {
 }
 
 impl SourceError {
-    pub(crate) fn malformed(namespace: &Namespace, detail: impl ToString) -> SourceError {
+    /// A collection has a document that cannot be read.
+    pub fn malformed(namespace: &Namespace, detail: impl ToString) -> SourceError {
         SourceError::Document {
             namespace: namespace.clone(),
             detail: detail.to_string(),
@@ -228,7 +229,7 @@ pub trait Source: Send + Sync {
 }
 
 /// All documents of the collection with a name; `None` if there is none.
-pub(crate) async fn rows_by_name<'a>(
+pub async fn rows_by_name<'a>(
     source: &'a (impl Source + ?Sized),
     name: &Namespace,
 ) -> Result<Option<Box<dyn Rows + 'a>>, SourceError> {
@@ -239,7 +240,7 @@ pub(crate) async fn rows_by_name<'a>(
 }
 
 /// All documents of a collection that is known to be small, such as accounts or settings.
-pub(crate) async fn all_documents(source: &dyn Source, uuid: CollectionUuid) -> Result<Vec<Bytes>, SourceError> {
+pub async fn all_documents(source: &dyn Source, uuid: CollectionUuid) -> Result<Vec<Bytes>, SourceError> {
     let (mut rows, mut all) = (source.rows(uuid, None).await?, Vec::new());
     loop {
         let batch = rows.next_batch().await?;

@@ -76,13 +76,13 @@ impl SearchIndex {
     }
 
     /// Reads a result of `$listSearchIndexes`.
-    pub(crate) fn listed(on: &Namespace, row: &Document) -> Option<SearchIndex> {
+    pub fn listed(on: &Namespace, row: &Document) -> Option<SearchIndex> {
         let (name, definition) = (row.get_str("name").ok()?, row.get_document("latestDefinition").ok()?);
         Some(SearchIndex::new(on.clone(), name, row.get_str("type").ok(), definition))
     }
 
     /// Whether both have one name on one collection.
-    pub(crate) fn has_name_of(&self, other: &SearchIndex) -> bool {
+    pub fn has_name_of(&self, other: &SearchIndex) -> bool {
         (&self.on, &self.name) == (&other.on, &other.name)
     }
 
@@ -92,7 +92,7 @@ impl SearchIndex {
     }
 
     /// The command that creates it.
-    pub(crate) fn command(&self) -> Result<Document, String> {
+    pub fn command(&self) -> Result<Document, String> {
         match Bson::try_from(self.request()) {
             Ok(Bson::Document(command)) => Ok(command),
             _ => Err("its definition cannot be read".to_owned()),
@@ -196,8 +196,11 @@ mod tests {
     #[test]
     fn an_index_follows_its_collection_or_view_and_one_of_a_dropped_collection_is_ignored() {
         let uuid = |n: u8| bson::Uuid::from_bytes([n; 16]);
-        let mut items =
-            ["shop.books", "shop.cheap"].map(|name| Item::example(name, Kind::Collection, doc! {}, Vec::new()));
+        let mut items = ["shop.books", "shop.cheap"].map(|name| {
+            let mut data = crate::source::PointInTimeCollection::example(name, doc! {});
+            data.uuid = CollectionUuid([1; 16]);
+            Item::new(data.namespace.clone(), Kind::Collection, Some(data))
+        });
         items[0].to = Namespace::new("copy", "b\"ooks");
         let mut chosen = Chosen {
             items: items.into(),

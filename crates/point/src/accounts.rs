@@ -10,7 +10,7 @@ use crate::source::{Source, SourceError, all_documents};
 
 /// Whether a document of an item is restored. Of the version documents, only the schema version of users is. Of users and roles,
 /// those in its scope are.
-pub(crate) fn should_restore(item: &Item, document: &[u8]) -> bool {
+pub fn should_restore(item: &Item, document: &[u8]) -> bool {
     let field = |name: &str| text(document, name);
     match (&item.kind, &item.scope) {
         (Kind::AuthSchema, _) => field("_id") == "authSchema",

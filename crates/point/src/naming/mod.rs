@@ -16,15 +16,12 @@ use headwater_model::pattern::InvalidPattern;
 use headwater_model::{Namespace, NamespaceFilter};
 use headwater_protocol::admin::Rename;
 
-pub use choose::{AccountScope, Chosen, FILTERED, Item, Kind, UNCOPIED, choose};
+pub use choose::{AccountScope, Chosen, FILTERED, Item, Kind, QUERY_SHAPES, UNCOPIED, choose, is_setting};
 pub use headwater_model::owner::BUCKETS;
 pub use headwater_model::pattern::Pattern;
 pub use names::Namespaces;
+pub use needs::parts;
 pub use pattern::Renaming;
-pub(crate) use {
-    choose::{QUERY_SHAPES, is_setting},
-    needs::parts,
-};
 
 /// Prefix of the name under which a restore builds the replacement of a collection.
 pub const ASIDE: &str = "headwater-restore.";
@@ -204,7 +201,7 @@ impl Selection {
     }
 
     /// Whether a restore would write this name, if the backup had a collection for it.
-    pub(crate) fn leads_to(&self, name: &Namespace) -> bool {
+    pub fn leads_to(&self, name: &Namespace) -> bool {
         if self.skips_collections {
             return false;
         }

@@ -1,0 +1,26 @@
+//! Reads a point in time of a backup. Backing up, restoring and reading the past all build on this crate, which connects to no
+//! server and writes to no target. Begin with [`source::Source`].
+//!
+//! * [`plan`]: which image and which part of the oplog give the requested instant (pure).
+//! * [`source`]: the interface through which everything below reads collections at that instant.
+//! * [`materialize`]: builds such a source from an image and the oplog after it.
+//! * [`naming`]: what is restored and under which name (pure).
+//! * [`accounts`]: which users and roles are restored.
+//! * [`rules`]: filters and masks, as a source around a source.
+//! * [`search`]: search and vector indexes.
+//! * [`timeseries`]: time-series collections as their users see them (pure).
+//! * [`routing`]: which shard of a cluster owns what, and a whole cluster as one source.
+//! * [`skipping`]: a source that goes on behind lost ranges.
+//! * [`definitions`]: options and indexes, also with text that is not UTF-8 (pure).
+
+pub mod accounts;
+pub mod definitions;
+pub mod materialize;
+pub mod naming;
+pub mod plan;
+pub mod routing;
+pub mod rules;
+pub mod search;
+pub mod skipping;
+pub mod source;
+pub mod timeseries;
