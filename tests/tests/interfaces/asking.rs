@@ -1,6 +1,6 @@
 //! Every HTTP route of every release: which roles may use it, and what it returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -22,8 +22,15 @@ pub async fn every_route_admits_the_same_roles(live: &Live) -> Result<()> {
         };
         keys.insert(role, live.key(&format!("of-{role}"), what).await?);
     }
+
+    let mut checked = BTreeSet::new();
     for (version, routes) in released::all("routes")? {
         for route in routes.names() {
+            // Most routes are the same in all releases.
+            if !checked.insert((route.to_owned(), routes.facts(route).cloned())) {
+                continue;
+            }
+
             // Nothing has such a name, and an empty body requests nothing.
             let asked = route.replace("{deployment}", "none").replace(['{', '}'], "");
             if routes.facts(route).is_some_and(|facts| facts.contains("without a key")) {
@@ -68,6 +75,7 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
     let schedule = json!({
         "interval_seconds": 5400, "reference": "01:00", "zone": "+02:00", "snapshot_retention_days": 4,
         "daily_snapshot_retention_days": 9, "weekly_snapshot_retention_weeks": 6, "monthly_snapshot_retention_months": 15,
+        "yearly_snapshot_retention_years": 8,
         "point_in_time_window_hours": 30, "stop_balancer": true,
     });
     vec![

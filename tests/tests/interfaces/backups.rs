@@ -136,6 +136,7 @@ pub async fn schedule_and_space(live: &Live) -> Result<()> {
         ("--daily", "8", "daily_snapshot_retention_days", Value::from(8)),
         ("--weekly", "5", "weekly_snapshot_retention_weeks", Value::from(5)),
         ("--monthly", "14", "monthly_snapshot_retention_months", Value::from(14)),
+        ("--yearly", "7", "yearly_snapshot_retention_years", Value::from(7)),
         ("--window", "48", "point_in_time_window_hours", Value::from(48)),
         ("--stop-balancer", "no", "stop_balancer", Value::from(false)),
     ];

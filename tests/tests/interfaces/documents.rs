@@ -8,9 +8,9 @@ use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::access::{AuditView, CallerView, CreateKey, CreatedKey, KeyView};
 use headwater_protocol::actors::NodeActors;
 use headwater_protocol::admin::{
-    AddDeployment, AgentView, ChangeSource, ClusterView, DeploymentView, EncryptionView, NodeView, Position, Range,
-    ReplicaSetStatus, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView, Rewrapped, SnapshotView,
-    SourceChanged, Status, Timeline,
+    AddDeployment, AgentView, ChangeSource, ClusterView, DeploymentView, EncryptionView, NodeView, OplogAmount,
+    Position, Range, ReplicaSetStatus, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView, Rewrapped,
+    SnapshotView, SourceChanged, Status, Timeline,
 };
 use headwater_protocol::agent::{
     BalancerCommand, BalancerOutcome, BalancerReport, DeploymentProblem, OpenReply, OpenRequest, OplogAck, OrdersReply,
@@ -21,6 +21,7 @@ use headwater_protocol::comparison::{CompareOrder, CompareOutcome, ContentDigest
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::error::RequestError;
+use headwater_protocol::incidents::Incident;
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
@@ -229,6 +230,7 @@ pub fn all() -> Result<Vec<Document>> {
         answer("SourceChanged", &changed_sources()?),
         answer("PastLine", &past_lines()?),
         read::<TrashView>("Trash")?,
+        read::<OplogAmount>("OplogAmount")?,
         read::<Reclaimed>("Reclaimed")?,
         answer(
             "PollReplies",
@@ -338,6 +340,7 @@ fn past_lines() -> Result<Vec<Value>> {
     for (kind, forms) in [
         ("batch", values::<BsonBatch>()?),
         ("burst", values::<Burst>()?),
+        ("incident", values::<Incident>()?),
         ("version", values::<DocumentVersion>()?),
         ("difference", values::<DocumentDiff>()?),
         ("collection", values::<CollectionDiff>()?),
@@ -433,6 +436,8 @@ fn poll_requests() -> Result<Vec<Value>> {
         whole["source_ahead_ms"] = json!(7);
         whole["looked"] = values::<ProbeResult>()?.swap_remove(0);
         whole["members"] = json!(["a"]);
+        whole["sessions"] = json!({});
+        whole["source_id"] = json!("a");
         whole["only_secondary"] = json!("a");
         whole["filter"] = filter()?;
         whole["compared"] = json!({ "number": 7, "outcome": compared });
@@ -457,6 +462,7 @@ fn poll_replies() -> Result<Vec<Value>> {
         let mut whole = bare.clone();
         whole["fetch"] = json!([values::<headwater_protocol::agent::FetchRequest>()?.swap_remove(0)]);
         whole["note"] = values::<headwater_protocol::agent::NoopOrder>()?.swap_remove(0);
+        whole["sessions"] = json!(["a"]);
         whole["look"] = values::<ProbeOrder>()?.swap_remove(0);
         whole["balancer"] = json!({ "step": 7, "wish": command });
         found.push(again::<PollReply>(whole)?);

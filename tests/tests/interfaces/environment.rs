@@ -76,12 +76,20 @@ pub async fn stores_are_found(place: &Place) -> Result<()> {
     );
 
     let missing = place.folder.join("missing.json").display().to_string();
-    let google = [("GOOGLE_APPLICATION_CREDENTIALS", missing.as_str())];
-    let (ended, asked) = heard(&listener, look(&format!("gs://bucket/prefix?endpoint={here}"), &google)).await?;
-    ensure!(
-        ended.code != 0 && ended.stderr.contains("missing.json"),
-        "{ended:?}\n{asked}"
-    );
+    let host = listener.local_addr()?.to_string();
+    for variable in ["GOOGLE_APPLICATION_CREDENTIALS", "SERVICE_ACCOUNT"] {
+        // A program that ignored the variable would ask the metadata service, so that is this test too.
+        let google = [
+            (variable, missing.as_str()),
+            ("GCE_METADATA_HOST", &host),
+            ("GCE_METADATA_IP", &host),
+        ];
+        let (ended, asked) = heard(&listener, look(&format!("gs://bucket/prefix?endpoint={here}"), &google)).await?;
+        ensure!(
+            ended.code != 0 && ended.stderr.contains("missing.json"),
+            "{variable}: {ended:?}\n{asked}"
+        );
+    }
     Ok(())
 }
 

@@ -113,5 +113,18 @@ async fn an_agent_follows(live: &Live, filter: &Value) -> Result<()> {
             .contains("last-seen:27017"),
         "{orders}"
     );
+
+    // The first report with an id records it. Another id means that the source was restored.
+    ask("subset/rs9/poll", &with(&following, &json!({ "source_id": "first" }))).await?;
+    let open_with = |source_id: &str| with(&open, &json!({ "can_filter": true, "source_id": source_id }));
+    let same = ask("subset/rs9/open", &open_with("first")).await?;
+    ensure!(same["incarnation"] == opened["incarnation"], "{same}");
+    let other = ask("subset/rs9/open", &open_with("second")).await;
+    ensure!(
+        other
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("the source was replaced")),
+        "{other:?}"
+    );
     Ok(())
 }

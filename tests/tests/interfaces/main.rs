@@ -9,10 +9,12 @@ mod agents;
 mod alone;
 mod asking;
 mod backups;
+mod credentials;
 mod data_directories;
 mod documents;
 mod environment;
 mod filters;
+mod incidents;
 mod live;
 mod made;
 mod metrics;
@@ -117,6 +119,13 @@ async fn a_daemon_is_configured_as_in_every_release() -> Result<()> {
         environment::a_log_follows_its_variables(&environment),
     )
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_and_logins_are_taken_as_in_every_release() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let headwater = step("supplied_keys", credentials::supplied_keys(&env)).await?;
+    step("logins", credentials::logins(&env, &headwater)).await
 }
 
 /// Prints how long each part takes. Together they should take less than a minute.
@@ -231,7 +240,13 @@ async fn a_daemon_with_a_bucket_does_what_it_did_in_every_release() -> Result<()
     let mistakes = undoing::make_mistakes(&live).await?;
     step("selections", undoing::selections(&live, &mistakes)).await?;
     step("options_by_http", undoing::options_by_http(&live, &mistakes)).await?;
+    step("on_another_server", undoing::on_another_server(&live, &mistakes)).await?;
     step("undone", undoing::undone(&live, &mistakes)).await?;
+    step("incidents", incidents::found(&live)).await?;
+    step("subdirectories", data_directories::subdirectories(&live)).await?;
+    step("rules_by_http", restoring::rules_by_http(&live)).await?;
+    step("oplog_amounts", operating::oplog_amounts(&live)).await?;
+    step("new_keys", people::new_keys(&live)).await?;
     step("written", data_directories::written(&live)).await?;
     step("settings_by_http", restoring::settings_by_http(&live)).await?;
     step("without_a_daemon", protection::without_a_daemon(&live, &store)).await?;
@@ -242,6 +257,7 @@ async fn a_daemon_with_a_bucket_does_what_it_did_in_every_release() -> Result<()
         "Further metrics of a daemon with a locked bucket and a second copy",
         &metrics,
     )?;
+    step("a_copy_is_named", protection::a_copy_is_named(&live)).await?;
     step("trash", protection::trash(&live)).await?;
     let printed = live.printed(|printed| printed.clone());
     released::require(

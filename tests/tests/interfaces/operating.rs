@@ -334,3 +334,14 @@ pub async fn actors(live: &Live) -> Result<()> {
     );
     Ok(())
 }
+
+/// The amounts of stored oplog over time.
+pub async fn oplog_amounts(live: &Live) -> Result<()> {
+    let route = "GET /api/v1/deployments/shop/oplog";
+    let amounts = live.answer(route, None).await?;
+    live.require(route, "list of OplogAmount", &amounts)?;
+
+    let mut spans = amounts.as_array().into_iter().flatten();
+    ensure!(spans.any(|span| span["bytes"].as_u64() > Some(0)), "{amounts}");
+    Ok(())
+}

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use headwater_tests::released;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::documents;
 use crate::live::Live;
@@ -43,6 +43,21 @@ pub async fn keys(live: &Live) -> Result<()> {
     live.ends_with(6, &["status"], &as_viewer).await?;
     let entries = live.shows("access log", &[], "list of Deed").await?;
     ensure!(entries[0]["what"] == "access revoke", "{entries}");
+    Ok(())
+}
+
+/// What commands print about a new key, and an agent key for all deployments by HTTP.
+pub async fn new_keys(live: &Live) -> Result<()> {
+    live.prints("key new", "--kind api", "").await?;
+    live.prints("key new --to", &live.new_path("master.keys")?, "").await?;
+    let arguments = format!("{} bob --role viewer", live.new_path("bob.key")?);
+    live.prints("access create --to", &arguments, "").await?;
+
+    for all_deployments in [false, true] {
+        let request = json!({ "name": "agents", "role": "agent", "all_deployments": all_deployments });
+        let created = live.answer("POST /api/v1/access/keys", Some(&request)).await;
+        ensure!(created.is_ok() == all_deployments, "{request}: {created:?}");
+    }
     Ok(())
 }
 

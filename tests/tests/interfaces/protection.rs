@@ -144,6 +144,30 @@ pub async fn copies_and_locks(live: &Live) -> Result<List> {
     Ok(own)
 }
 
+/// Checking and reclaiming a second copy, which is intact and belongs to this cluster.
+pub async fn a_copy_is_named(live: &Live) -> Result<()> {
+    let check = live.prints("check", "shop --copy vault", "Check").await?;
+    ensure!(check["copy"] == "vault", "{check}");
+
+    let route = "POST /api/v1/deployments/shop/check";
+    let check = live.answer(route, Some(&json!({ "copy": "vault" }))).await?;
+    live.require(route, "Check", &check)?;
+    ensure!(check["copy"] == "vault", "{check}");
+
+    let reclaimed = live.prints("store reclaim", "--copy vault", "Reclaimed").await?;
+    ensure!(reclaimed["changed"] == false, "{reclaimed}");
+
+    let route = "POST /api/v1/store/reclaim";
+    let reclaimed = live.answer(route, Some(&json!({ "copy": "vault" }))).await?;
+    live.require(route, "Reclaimed", &reclaimed)?;
+    let unknown = live.answer(route, Some(&json!({ "copy": "attic" }))).await;
+    ensure!(
+        unknown.as_ref().is_err_and(|error| error.to_string().contains("attic")),
+        "{unknown:?}"
+    );
+    Ok(())
+}
+
 /// `trash`, and its routes. It purges the deployment `shop`, so it comes last.
 pub async fn trash(live: &Live) -> Result<()> {
     let remove = async |name: &str| {

@@ -317,3 +317,39 @@ pub async fn settings_by_http(live: &Live) -> Result<()> {
     }
     Ok(())
 }
+
+/// A restore with rules replaces a collection of the source only on request, and keeps only what matches.
+pub async fn rules_by_http(live: &Live) -> Result<()> {
+    let guests = live.source.client().database("club").collection("guests");
+    guests.insert_many((0..5).map(|id| doc! { "_id": id })).await?;
+    live.until_stored("with guests").await?;
+
+    let mut request = json!({
+        "at": "latest", "to": { "uri": live.source.uri() }, "include": ["club.guests"], "drop": true,
+        "rules": { "rules": [{ "ns": "club.guests", "filter": "{_id: 3}" }] },
+    });
+    let start = "POST /api/v1/deployments/shop/restores";
+    let plan = format!("{start}/plan");
+    for route in [&plan, start] {
+        let rejected = live.answer(route, Some(&request)).await;
+        ensure!(
+            rejected
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains("--replace-in-source")),
+            "{route}: {rejected:?}"
+        );
+    }
+
+    request["replace_in_source"] = json!(true);
+    let planned = live.answer(&plan, Some(&request)).await?;
+    live.require(&plan, "RestorePlan", &planned)?;
+    ensure!(planned["rules"]["is_filtered"] == true, "{planned}");
+
+    let id = live.answer(start, Some(&request)).await?["id"].to_string();
+    let is_done = |restore: &Value| (restore["state"] == "finished").then_some(());
+    live.headwater
+        .until("the restore", &["restores", "show", &id], is_done)
+        .await?;
+    ensure!(guests.count_documents(doc! {}).await? == 1);
+    Ok(())
+}

@@ -2,7 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use bson::{Document, doc};
-use headwater_tests::Headwater;
+use futures::TryStreamExt;
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec};
 use serde_json::{Value, json};
 
 use crate::documents;
@@ -144,6 +145,60 @@ pub async fn options_by_http(live: &Live, mistakes: &Mistakes) -> Result<()> {
         ensure!(each(&plan.all("conflict"), "id") == wanted, "{more}: {plan:?}");
     }
     require_options(live, "undo", &request).await
+}
+
+/// Starts a server whose `club.members` has the UUID and the documents of the source's, like a clone of its disk.
+async fn copy_of_members(live: &Live) -> Result<ReplicaSet> {
+    let source = live.source.client();
+    let oplog = source.database("local").collection::<Document>("oplog.rs");
+    let created = oplog
+        .find_one(doc! { "o.create": "members" })
+        .projection(doc! { "op": 1, "ns": 1, "ui": 1, "o": 1 });
+    let created = created.await?.context("the oplog lacks the creation")?;
+    let members: Vec<Document> = source
+        .database("club")
+        .collection("members")
+        .find(doc! {})
+        .await?
+        .try_collect()
+        .await?;
+
+    let copy = live.env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    copy.client()
+        .database("admin")
+        .run_command(doc! { "applyOps": [created] })
+        .await?;
+    copy.client()
+        .database("club")
+        .collection::<Document>("members")
+        .insert_many(members)
+        .await?;
+    Ok(copy)
+}
+
+/// An undo and a rewind accept a server that is not the source only on request. The daemon recognises it by the `sessions` in
+/// the reports of the real agent.
+pub async fn on_another_server(live: &Live, mistakes: &Mistakes) -> Result<()> {
+    let copy = copy_of_members(live).await?;
+    let uri = copy.uri();
+
+    let before = position(&mistakes.before)?;
+    let undo = json!({ "selection": { "namespaces": ["club.members"], "since": before } });
+    let rewind = json!({ "namespace": "club.members", "to": before });
+    for (route, request) in [("undo", undo), ("rewind", rewind)] {
+        let request = with(&request, &json!({ "uri": uri, "dry_run": true }));
+        let rejected = answer(live, route, &request).await;
+        ensure!(
+            rejected
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains("is not the source of shop")),
+            "{route}: {rejected:?}"
+        );
+
+        let plan = answer(live, route, &with(&request, &json!({ "allow_other_server": true }))).await?;
+        ensure!(plan.all(route)[0]["server"].is_object(), "{route}: {plan:?}");
+    }
+    Ok(())
 }
 
 /// `undo`. It changes the source, so it comes last.

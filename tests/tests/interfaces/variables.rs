@@ -9,7 +9,7 @@ use crate::routes::root;
 
 const NOTHING: [&str; 0] = [];
 /// Crates that read the environment.
-const CRATES: [&str; 3] = ["src", "crates/host/src", "crates/store/src"];
+const CRATES: [&str; 4] = ["src", "crates/host/src", "crates/mongo/src", "crates/store/src"];
 /// Pages that name variables of libraries, such as credentials of stores and authorities.
 const GUIDES: [&str; 3] = [
     "docs/guides/access.md",
@@ -57,6 +57,11 @@ fn in_sources(folder: &Path, list: &mut List) -> Result<()> {
 }
 
 fn is_variable(text: &str) -> bool {
+    // A property of connection strings and a prefix such as `AWS_` only look like variables.
+    if text == "TOKEN_RESOURCE" || text.ends_with('_') {
+        return false;
+    }
+
     let is_name = text
         .chars()
         .all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_');

@@ -135,7 +135,9 @@ async fn only_listed_servers_get_the_token() {
         ("localhost", "&proxyHost=proxy.example", "", false),
     ] {
         let mut options = options(&format!("mongodb://{hosts}/?{OIDC}:k8s{more}")).await;
-        let prepared = prepare(&mut options, |name| (name == HOSTS).then(|| listed.to_owned()));
+        let prepared = prepare(&mut options, |name| {
+            (name == "HEADWATER_OIDC_HOSTS").then(|| listed.to_owned())
+        });
         assert_eq!(prepared.is_ok(), is_allowed, "{hosts}{more}: {prepared:?}");
     }
 }
@@ -151,5 +153,21 @@ fn a_wrong_login_is_named_with_the_fix() {
     ] {
         let fault = crate::check(&uri).unwrap_err();
         assert!(fault.contains(cause) && !fault.contains("hush"), "{uri}: {fault}");
+    }
+}
+
+/// Nothing connects here.
+#[test]
+fn each_variable_names_the_issuer_of_its_environment() {
+    for (environment, variable) in [
+        ("k8s", "AZURE_FEDERATED_TOKEN_FILE"),
+        ("k8s", "AWS_WEB_IDENTITY_TOKEN_FILE"),
+        ("azure", "AZURE_POD_IDENTITY_AUTHORITY_HOST"),
+        ("gcp", "GCE_METADATA_HOST"),
+    ] {
+        let issuer = Issuer::of(environment, "", None, |name| {
+            (name == variable).then(|| "chosen".to_owned())
+        });
+        assert!(format!("{issuer:?}").contains("chosen"), "{variable}: {issuer:?}");
     }
 }
