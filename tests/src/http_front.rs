@@ -1,5 +1,6 @@
 //! A proxy before an HTTP server. Some requests fail as with real networks and overloaded services.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -91,6 +92,25 @@ impl HttpFront {
             mishaps,
             task,
         })
+    }
+
+    /// Starts a proxy before a bucket that gives this answer to every replacement and deletion.
+    pub async fn immutable(port: u16, status: u16, code: &'static str) -> Result<HttpFront> {
+        let mut written = BTreeSet::new();
+        HttpFront::before(port, move |request| {
+            let is_conditional = request.head.contains("if-none-match") || request.head.contains("if-generation-match");
+            let is_forbidden = match request.method.as_str() {
+                "PUT" => !written.insert(request.target.clone()) && !is_conditional,
+                // Azure's deletions come in a batch.
+                method => method == "DELETE" || request.target.contains("comp=batch"),
+            };
+            if is_forbidden {
+                Mishap::Answered(status, code)
+            } else {
+                Mishap::None
+            }
+        })
+        .await
     }
 
     /// The port that it listens on.

@@ -89,6 +89,28 @@ impl S3 {
         exchange(self.port, &format!("{method} {target}"), &signed(method, &target), body).await
     }
 
+    /// The keys of the objects below `prefix`, without it. They must fit one page of a listing.
+    pub async fn keys(&self, prefix: &str) -> Result<Vec<String>> {
+        let (_, listing) = self
+            .request("GET", &format!("?list-type=2&prefix={prefix}%2F"), "")
+            .await?;
+        ensure!(elements(&listing, "IsTruncated") == ["false"], "{listing}");
+
+        let keys = elements(&listing, "Key").into_iter();
+        Ok(keys.map(|key| key[prefix.len() + 1..].to_owned()).collect())
+    }
+
+    /// Writes the objects below `prefix` as files into a directory.
+    pub async fn download(&self, prefix: &str, directory: &Path) -> Result<()> {
+        for key in self.keys(prefix).await? {
+            let bytes = transfer(self.port, "GET", &format!("{prefix}/{key}"), &[]).await?;
+            let file = directory.join(key);
+            std::fs::create_dir_all(file.parent().context("a file lies in a directory")?)?;
+            std::fs::write(file, bytes)?;
+        }
+        Ok(())
+    }
+
     /// Sets the mode and the days for which a versioned bucket locks new objects, or removes that rule.
     pub async fn set_default_retention(&self, rule: Option<(&str, u32)>) -> Result<()> {
         let rule = rule.map(|(mode, days)| {
@@ -214,16 +236,46 @@ async fn create_bucket(port: u16, headers: &str) -> Result<bool> {
 }
 
 async fn exchange(port: u16, line: &str, headers: &str, body: &str) -> Result<(u16, String)> {
+    let (status, body) = exchange_bytes(port, line, headers, body.as_bytes()).await?;
+    Ok((status, String::from_utf8(body)?))
+}
+
+async fn exchange_bytes(port: u16, line: &str, headers: &str, body: &[u8]) -> Result<(u16, Vec<u8>)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    let request = format!(
-        "{line} HTTP/1.1\r\n{headers}Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+    let head = format!(
+        "{line} HTTP/1.1\r\n{headers}Content-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()
     );
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no response")?;
-    Ok((head.split(' ').nth(1).context("no status")?.parse()?, body.to_owned()))
+    stream.write_all(&[head.as_bytes(), body].concat()).await?;
+
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).await?;
+    let end_of_head = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+    let body = answer.split_off(end_of_head.context("no response")? + 4);
+    let head = String::from_utf8(answer)?;
+    Ok((head.split(' ').nth(1).context("no status")?.parse()?, body))
+}
+
+/// Sends a request for one object, which must succeed, and returns the body of the answer.
+async fn transfer(port: u16, method: &str, key: &str, body: &[u8]) -> Result<Vec<u8>> {
+    let target = format!("/{BUCKET}/{key}");
+    let (status, body) = exchange_bytes(port, &format!("{method} {target}"), &signed(method, &target), body).await?;
+    ensure!(status == 200, "{method} {key}: {}", String::from_utf8_lossy(&body));
+    Ok(body)
+}
+
+/// Stores the files of a directory, at any depth, as objects below `prefix`.
+pub async fn upload(port: u16, directory: &Path, prefix: &str) -> Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let key = format!("{prefix}/{}", entry.file_name().to_string_lossy());
+        if entry.file_type()?.is_dir() {
+            Box::pin(upload(port, &entry.path(), &key)).await?;
+        } else {
+            transfer(port, "PUT", &key, &std::fs::read(entry.path())?).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The headers that [`signed`] returns.

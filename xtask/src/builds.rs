@@ -23,8 +23,8 @@ pub struct Release {
     pub mongodb: &'static str,
 }
 
-/// 0.1.0, 0.2.0 and 0.3.0.
-pub const RELEASES: [Release; 3] = [
+/// 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
+pub const RELEASES: [Release; 4] = [
     Release {
         commit: "1ebb938c63ff3b3887251348d9d4bf8a193681a9",
         format: 1,
@@ -38,6 +38,11 @@ pub const RELEASES: [Release; 3] = [
     Release {
         commit: "0aeb9d7f7c40cfd3cbdddc79fe4c365da5fcdf41",
         format: 3,
+        mongodb: "8.0",
+    },
+    Release {
+        commit: "a457edbb498d831185fd4e2208d854cf072dc4d3",
+        format: 4,
         mongodb: "8.0",
     },
 ];

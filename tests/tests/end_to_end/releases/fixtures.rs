@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
-use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open};
-use headwater_tests::{TestEnvironment, until};
+use headwater_tests::fixtures::{Facts, Fixture, Site, answers, open, sums};
+use headwater_tests::{Headwater, S3, TestEnvironment, s3, until};
 
 /// Unpacks a fixture without starting its daemons.
 async fn unpacked(fixture: &Fixture) -> Result<(TestEnvironment, Facts, Site)> {
@@ -161,6 +161,80 @@ async fn a_new_cluster_begins_with_the_store_alone() -> Result<()> {
         open::comes_back(site.commands(), &facts.known, env.path())
             .await
             .with_context(|| site.logs())?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kit_a_window_image_and_a_former_filter_open() -> Result<()> {
+    for fixture in Fixture::of_every_release("retention") {
+        let (env, facts, mut site) = unpacked(&fixture).await?;
+        let last = facts.known.last().context("the fixture has no point in time")?;
+        let dump = env.path().join("dump");
+        let restore = [
+            "restore",
+            "default",
+            "--at",
+            &last.at,
+            "--to-dir",
+            &dump.to_string_lossy(),
+        ];
+
+        // The kit names the place where the store was written.
+        let mut with_kit = site.commands().command(restore);
+        with_kit.args([
+            "--config",
+            "recovery.yaml",
+            "--store",
+            &format!("file:{}/store", env.path().display()),
+        ]);
+        with_kit.current_dir(env.path().join("kit"));
+        let ended = Headwater::end(with_kit).await?;
+        ensure!(ended.code == 0, "{ended:?}");
+        let differences = sums::differences(&last.collections, &sums::of_directory(&dump)?);
+        ensure!(differences.is_empty(), "{differences:?}");
+        std::fs::remove_dir_all(&dump)?;
+
+        site.start_all().await?;
+        holds(&site, &facts).await?;
+        let commands = site.commands();
+
+        let plan = commands.json(&[&restore[..], &["--dry-run"]].concat()).await?;
+        let snapshots = facts.answers["snapshot list default"]
+            .as_array()
+            .context("no snapshots")?;
+        let newest = snapshots
+            .iter()
+            .filter_map(|snapshot| snapshot["at"]["t"].as_u64())
+            .max();
+        ensure!(
+            newest.is_some() && plan["base_at"]["t"].as_u64() > newest,
+            "no window image is used: {plan}"
+        );
+
+        let entry = facts.answers["trash list"]["entries"][0]["id"].to_string();
+        commands.json(&["trash", "restore", &entry]).await?;
+        let deployment = commands.json(&["deployment", "show", "default"]).await?;
+        ensure!(deployment["filter"].is_null(), "{deployment}");
+    }
+    Ok(())
+}
+
+/// Only a bucket reads the saved listings and the floor of the catalogs.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_objects_of_a_bucket_open() -> Result<()> {
+    for fixture in Fixture::of_every_release("bucket") {
+        let (env, facts, _) = unpacked(&fixture).await?;
+        let service = S3::start().await?;
+        s3::upload(service.port(), &env.path().join("store"), "prod").await?;
+
+        let store = service.uri("prod");
+        let start = facts.starts[0].clone().with("HEADWATER_STORE_URI", &store);
+        let mut site = Site::new(env.path().to_owned(), &[start])?;
+        open::comes_back_with(site.commands(), &facts.known, env.path(), &["--store", &store]).await?;
+
+        site.start_all().await?;
+        holds(&site, &facts).await?;
     }
     Ok(())
 }

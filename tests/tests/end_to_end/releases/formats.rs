@@ -9,7 +9,12 @@ use headwater_host::{Host, Kv};
 use headwater_tests::fixtures::Fixture;
 
 /// The releases that wrote the fixtures.
-const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+/// Only an upgrade and a long restore in an immutable bucket write these. The fixtures have their layouts under the plain names.
+const WITHOUT_FIXTURE: [&str; 2] = [
+    "release.<revision>",
+    "rs/<deployment>/<set>/restores/<restore>/cursor.json.<token>",
+];
 
 /// A row of the page, which describes something with a name.
 #[derive(Clone, Debug)]
@@ -88,6 +93,7 @@ fn layout(bytes: &[u8]) -> String {
         _ if closing == Some(b"HWTNES") => "segment".to_owned(),
         [b'H', b'W', b'F', b'1', _, kind, ..] => format!("frame {kind}"),
         [b'{', ..] => "JSON".to_owned(),
+        [.., b'\n'] if bytes.is_ascii() => "text".to_owned(),
         _ => "unknown".to_owned(),
     }
 }
@@ -152,7 +158,8 @@ fn held(fixture: &Fixture, host: &Host) -> Result<BTreeSet<Found>> {
 
 /// Whether a row describes an item. The layout of an encrypted item is unknown.
 fn describes(row: &Row, found: &Found) -> bool {
-    let as_described = |layout: &String| layout == "sealed" || row.layout.starts_with(layout.as_str());
+    let takes_any = row.layout.starts_with("any bytes");
+    let as_described = |layout: &String| takes_any || layout == "sealed" || row.layout.starts_with(layout.as_str());
     fits(&row.name, &found.name, found.section == KEYS) && found.layout.as_ref().is_none_or(as_described)
 }
 
@@ -186,6 +193,10 @@ async fn the_page_of_formats_lists_what_the_release_stored_and_nothing_else() ->
     }
     for (section, rows) in &page {
         for row in rows.iter().filter(|row| RELEASES.contains(&row.since.as_str())) {
+            if WITHOUT_FIXTURE.contains(&row.name.as_str()) {
+                continue;
+            }
+
             // An unencrypted item, so that its layout is checked as well.
             let shown = |found: &&Found| found.layout.as_deref() != Some("sealed");
             let mut of_section = all.iter().filter(|found| found.section == section);

@@ -1,7 +1,6 @@
 //! Buckets that forbid replacing and deleting, are full, throttle, archive, or demand encryption. A proxy answers as the
 //! documentation of each service says.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
@@ -16,25 +15,6 @@ use rand::rngs::StdRng;
 use crate::copies::{copying, until_copied};
 use crate::setup::shop::{self, ask, change, ends, held, is_restored, protect, recovered, text};
 use headwater_tests::filler_data::noise;
-
-/// A way to a service that gives this answer to every replacement and deletion.
-async fn immutable(port: u16, status: u16, code: &'static str) -> Result<HttpFront> {
-    let mut written = BTreeSet::new();
-    HttpFront::before(port, move |request| {
-        let is_conditional = request.head.contains("if-none-match") || request.head.contains("if-generation-match");
-        let is_forbidden = match request.method.as_str() {
-            "PUT" => !written.insert(request.target.clone()) && !is_conditional,
-            // Azure's deletions come in a batch.
-            method => method == "DELETE" || request.target.contains("comp=batch"),
-        };
-        if is_forbidden {
-            Mishap::Answered(status, code)
-        } else {
-            Mishap::None
-        }
-    })
-    .await
-}
 
 fn google_uri(env: &TestEnvironment, front: &HttpFront, prefix: &str) -> Result<String> {
     let key = env.path().join("key.json");
@@ -83,8 +63,8 @@ async fn works_without_replacing(env: &TestEnvironment, store: &str, copy: &str)
 #[tokio::test(flavor = "multi_thread")]
 async fn an_immutable_bucket_of_google_is_the_store_and_one_of_s3_its_copy() -> Result<()> {
     let (env, service) = (TestEnvironment::new().await?, S3::start().await?);
-    let google = immutable(service.port(), 403, "RetentionPolicyNotMet").await?;
-    let amazon = immutable(service.port(), 403, "AccessDenied").await?;
+    let google = HttpFront::immutable(service.port(), 403, "RetentionPolicyNotMet").await?;
+    let amazon = HttpFront::immutable(service.port(), 403, "AccessDenied").await?;
     works_without_replacing(&env, &google_uri(&env, &google, "a")?, &s3::uri(amazon.port(), "b")).await
 }
 
@@ -92,9 +72,9 @@ async fn an_immutable_bucket_of_google_is_the_store_and_one_of_s3_its_copy() -> 
 #[ignore = "installs Azurite"]
 async fn every_service_is_an_immutable_store_and_an_immutable_copy() -> Result<()> {
     let (env, service, emulator) = (TestEnvironment::new().await?, S3::start().await?, Azure::start().await?);
-    let google = immutable(service.port(), 403, "RetentionPolicyNotMet").await?;
-    let amazon = immutable(service.port(), 403, "AccessDenied").await?;
-    let microsoft = immutable(emulator.port(), 409, "BlobImmutableDueToPolicy").await?;
+    let google = HttpFront::immutable(service.port(), 403, "RetentionPolicyNotMet").await?;
+    let amazon = HttpFront::immutable(service.port(), 403, "AccessDenied").await?;
+    let microsoft = HttpFront::immutable(emulator.port(), 409, "BlobImmutableDueToPolicy").await?;
     let key = env.path().join("key");
     std::fs::write(&key, xtask::azure_double::KEY)?;
     let container = |prefix| azure::uri(microsoft.port(), prefix, &key);
