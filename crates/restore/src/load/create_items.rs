@@ -11,6 +11,7 @@ use headwater_model::Namespace;
 use headwater_point::naming::{BUCKETS, Item, Kind};
 
 use super::create::{self, CreatePlan, without_collation_version};
+use super::schedule::aside;
 use super::target::{ExistingItem, code, error_code, majority};
 use super::{Load, LoadError, Stage};
 
@@ -192,8 +193,23 @@ impl Load<'_> {
     }
 
     pub(super) async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadError> {
-        let command = doc! { "drop": &name.coll, "writeConcern": majority() };
-        match self.target.try_run(&name.db, &command).await {
+        let drop_of = |name: &Namespace| doc! { "drop": &name.coll, "writeConcern": majority() };
+        let mut dropped = self.target.try_run(&name.db, &drop_of(name)).await;
+
+        // MongoDB 6.0 cannot drop the stored functions, but it can rename them.
+        let is_illegal = dropped
+            .as_ref()
+            .is_err_and(|error| error_code(error) == Some(code::ILLEGAL_OPERATION));
+        if is_illegal && name.coll == "system.js" {
+            let aside = aside(name);
+            let rename = doc! {
+                "renameCollection": name.to_string(), "to": aside.to_string(), "dropTarget": true, "writeConcern": majority(),
+            };
+            self.target.run("admin", &rename).await?;
+            dropped = self.target.try_run(&name.db, &drop_of(&aside)).await;
+        }
+
+        match dropped {
             Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
                 Err(self.target.error(&format!("drop of {name}"), &e))
             }

@@ -47,6 +47,7 @@ pub mod code {
     pub const BAD_VALUE: i32 = 2;
     pub const NO_SUCH_KEY: i32 = 4;
     pub const STALE_CONFIG: i32 = 13388;
+    pub const ILLEGAL_OPERATION: i32 = 20;
     pub const NAMESPACE_NOT_FOUND: i32 = 26;
     pub const NAMESPACE_EXISTS: i32 = 48;
     pub const UNAUTHORIZED: i32 = 13;

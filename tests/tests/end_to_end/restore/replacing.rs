@@ -260,3 +260,24 @@ async fn a_restore_that_is_interrupted_at_random_steps_leaves_each_collection_ol
     ensure!(!still_old(&target, &old, &new).await?.is_empty());
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_functions_are_replaced_on_a_server_that_cannot_drop_them() -> Result<()> {
+    let case = Case::on("6.0").await?;
+    let function = |name: &str| doc! { "insert": "system.js", "documents": [{ "_id": name }] };
+    case.run("shop", function("earlier")).await?;
+    case.protect().await?;
+    let at = case.stored().await?;
+    case.run("shop", function("later")).await?;
+
+    says(
+        &case
+            .restore_at(&at, &["--to-uri", &case.source.uri(), "--drop"])
+            .await?,
+        0,
+        &[],
+    )?;
+    assert_eq!(count(case.source.client(), "shop", "system.js").await?, 1);
+    assert_eq!(names(case.source.client(), "shop").await?, ["system.js"]);
+    Ok(())
+}
