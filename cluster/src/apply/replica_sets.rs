@@ -224,12 +224,16 @@ pub(crate) fn record_clock_step(state: &mut State, set: &ReplicaSetId, step: &Cl
     // A new owner applies some entries again, and finds their steps again.
     let steps = &mut known.clock_steps;
     let is_later = |last: &ClockStep| (last.incarnation, last.at) < (step.incarnation, step.at);
-    if steps.last().is_none_or(is_later) {
+    // While positions stand still, each new owner also sees a step back from their second.
+    let is_same_correction = |known: &ClockStep| known.is_back() && step.is_back() && known.from_s == step.from_s;
+    if steps.last().is_none_or(is_later) && !steps.iter().any(is_same_correction) {
         steps.push(*step);
     }
 
     if steps.len() > limits::CLOCK_STEPS_KEPT {
-        steps.remove(0);
+        // Most steps are outages, which no search needs. They must not push out a step back, or the jump before it.
+        let outage = steps.windows(2).position(|pair| !pair.iter().any(ClockStep::is_back));
+        steps.remove(outage.unwrap_or(0));
     }
     Ok(Response::Done)
 }

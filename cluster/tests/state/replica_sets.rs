@@ -1,7 +1,7 @@
 //! Replica sets: which commands are accepted, and when.
 
 use headwater_cluster::{Command, NodeId, RejectionKind, Response, apply};
-use headwater_model::{Epoch, Incarnation, Phase, limits};
+use headwater_model::{ClockStep, Epoch, Incarnation, Phase, Ts, limits};
 
 use crate::samples::*;
 
@@ -292,4 +292,26 @@ fn a_long_problem_is_shortened() {
         state.replica_sets[&set()].problem.as_ref().unwrap().len(),
         limits::PROBLEM_MAX_BYTES
     );
+}
+
+#[test]
+fn neither_restarts_nor_outages_push_out_the_steps_of_a_wrong_clock() {
+    let mut state = routine();
+    let wrong_clock = [(1000, 8200), (8260, 1060)];
+    let restarts = (2000..2100).map(|second| (8260, second));
+    let outages = (100..200).map(|hour| (hour * 3600, hour * 3600 + 60));
+
+    for (at, (from_s, to_s)) in (1..).zip(wrong_clock.into_iter().chain(restarts).chain(outages)) {
+        let step = ClockStep {
+            incarnation: Incarnation(1),
+            at: Ts(at),
+            from_s,
+            to_s,
+        };
+        done(&mut state, &Command::RecordClockStep { set: set(), step });
+    }
+
+    let steps = &state.replica_sets[&set()].clock_steps;
+    assert_eq!(steps.len(), limits::CLOCK_STEPS_KEPT);
+    assert_eq!([steps[0], steps[1]].map(|step| (step.from_s, step.to_s)), wrong_clock);
 }

@@ -118,7 +118,13 @@ impl Holds {
             At::Position(position) => *position,
             At::WallClock(ms) => {
                 let subject = self.restores.subject(name, None).await?;
-                subject.end_of_second(*ms).await?.at.into()
+                let resolved = subject.end_of_second(*ms).await?;
+                // A hold has no plan that could warn, and a wrong one would show only when the data are gone.
+                if let Some(doubt) = resolved.doubt {
+                    let message = format!("{doubt}. To hold {0} all the same, pass --at {0}", resolved.at);
+                    return Err(RequestError::new(RequestErrorKind::NotRestorable, message));
+                }
+                resolved.at.into()
             }
             At::Snapshot(id) => {
                 let snapshot = self.snapshots.snapshot(name, id).await?;

@@ -529,7 +529,7 @@ pub const MISSED_ALERT_NEWS_MS: i64 = 86_400_000;
 pub const HOLDS_KEPT: usize = 100;
 /// The losses before its point in time that the record of a restore names, at up to [`FINDING_MAX_BYTES`] each.
 pub const RESTORE_LOSSES_KEPT: usize = 3;
-/// The newest steps of a source's clock that are kept. Each outage of the whole source is one, and a wrong clock makes two.
+/// The steps of a source's clock that are kept. Each outage of the whole source is one, and a wrong clock makes two.
 pub const CLOCK_STEPS_KEPT: usize = 32;
 /// A longer pause between two oplog entries counts as a step of the clock: an idle server writes one within 20 seconds.
 pub const CLOCK_STEP_FORWARD_S: u32 = 30;

@@ -21,7 +21,11 @@ pub fn second(entry: &[u8], position: Ts) -> Option<u32> {
     }
 
     let is_noop = field("op").is_some_and(|op| op.str() == Some("n"));
-    let is_moved_session = is_noop && field("lsid").is_some();
+    // The backup's filter turns the writes that it leaves out into no-ops, and these have their true time.
+    let body = field("o").and_then(|body| body.document());
+    let is_omitted_write = body.is_some_and(|body| matches!(raw::find(body, "omitted"), Ok(Some(_))));
+
+    let is_moved_session = is_noop && !is_omitted_write && field("lsid").is_some();
     if is_moved_session { None } else { Some(wall) }
 }
 
@@ -49,6 +53,9 @@ mod tests {
 
         let moved = rawdoc! { "lsid": {}, "op": "n", "wall": wall };
         assert_eq!(second(moved.as_bytes(), Ts::new(7300, 1)), None);
+
+        let omitted = rawdoc! { "lsid": {}, "op": "n", "o": { "omitted": true }, "wall": wall };
+        assert_eq!(second(omitted.as_bytes(), Ts::new(7300, 1)), Some(100));
         assert_eq!(second(rawdoc! { "op": "i" }.as_bytes(), Ts::new(7, 1)), Some(7));
     }
 }

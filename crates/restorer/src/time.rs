@@ -46,21 +46,24 @@ pub(crate) struct Located {
 }
 
 impl Subject {
-    /// Replaces a time by its position, which must be restorable. Other points in time stay as they are.
+    /// Returns the doubt about a time, which must be restorable, and the point in time to plan with. For a cluster, that is its
+    /// cluster time. A replica set keeps the time, since a position does not say which incarnation has it.
     pub fn resolve_time<'a>(&'a self, at: &'a At) -> BoxFuture<'a, Result<(At, Option<Doubt>), RequestError>> {
         Box::pin(async move {
             let At::WallClock(ms) = at else {
                 return Ok((at.clone(), None));
             };
 
-            let resolved = match self {
-                Subject::Cluster(members) => of_cluster(members, *ms).await?,
+            match self {
                 Subject::Set(set) => {
                     let (_, located) = plan_at_time(set, *ms).await?;
-                    combined(&[located])
+                    Ok((at.clone(), located.doubt))
                 }
-            };
-            Ok((At::Position(resolved.at.into()), resolved.doubt))
+                Subject::Cluster(members) => {
+                    let resolved = of_cluster(members, *ms).await?;
+                    Ok((At::Position(resolved.at.into()), resolved.doubt))
+                }
+            }
         })
     }
 
@@ -232,9 +235,9 @@ impl Stretch {
         self.steps.iter().filter(move |step| step.is_back() && step.at <= tip)
     }
 
-    /// Searches from `start` up to where the clock is next set back.
+    /// Searches from `start` up to where the clock is next set back to that second, or before it.
     async fn bisect(&self, second: u32, start: Ts) -> Result<Boundary, RequestError> {
-        let next_back = self.steps_back().find(|step| step.at > start);
+        let next_back = self.steps_back().find(|step| step.at > start && step.to_s <= second);
         let end = next_back.map_or(self.range.tip.ts, |step| Ts(step.at.0 - 1));
 
         let mut search = Bisection::new(second, start, end);
@@ -255,22 +258,32 @@ impl Stretch {
 
         let (_, newest) = self.slice_after(Ts(tip.0 - 1)).await?;
         let entries = boundary.next.iter().chain(newest.last());
-        let latest_s = entries.filter_map(|entry| entry.written_s).max();
+        let latest_s = entries.map(|entry| entry.written_s).max();
         Ok(latest_s.unwrap_or_default().saturating_sub(now_s))
     }
 
-    /// Reads the slice that has the entry after a position. Returns the position before that slice, and its entries.
+    /// Reads the slice that has the entry after a position, and further ones while the last entry does not tell its time. Returns
+    /// the position before them, and their entries.
     async fn slice_after(&self, after: Ts) -> Result<(Ts, Vec<Stamp>), RequestError> {
-        let slice = self.oplog.read(Optime::new(after, i64::MAX)).next().await?;
-        let slice =
-            slice.ok_or_else(|| RequestError::internal(format!("the oplog ends at {after}, before its tip")))?;
+        let mut reader = self.oplog.read(Optime::new(after, i64::MAX));
+        let mut previous = None;
+        let mut entries = Vec::new();
 
-        let mut stamps = Vec::new();
-        for bytes in slice.entries(Ts::ZERO, Ts::MAX)? {
-            let at = entry::position(&bytes).map_err(RequestError::internal)?.ts;
-            let written_s = write_time::second(&bytes, at);
-            stamps.push(Stamp { at, written_s });
+        while let Some(slice) = reader.next().await? {
+            previous = previous.or(Some(slice.header.previous.ts));
+            for bytes in slice.entries(Ts::ZERO, Ts::MAX)? {
+                let at = entry::position(&bytes).map_err(RequestError::internal)?.ts;
+                entries.push((at, write_time::second(&bytes, at)));
+            }
+
+            let ends_with_a_time = entries.last().is_some_and(|(_, second)| second.is_some());
+            if ends_with_a_time || slice.header.last >= self.range.tip {
+                break;
+            }
         }
-        Ok((slice.header.previous.ts, stamps))
+
+        let previous =
+            previous.ok_or_else(|| RequestError::internal(format!("the oplog ends at {after}, before its tip")))?;
+        Ok((previous, clock::stamps(&entries)))
     }
 }

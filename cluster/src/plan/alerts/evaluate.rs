@@ -170,7 +170,10 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
                 });
                 found.extend(seen.map(|problem| problem.about(set)));
                 found.extend(head_behind(set, sight, limits));
-                found.extend(clocks_differ(set, sight).or_else(|| positions_ahead(set, sight, now_ms)));
+                let wrong_clock = clocks_differ(set, sight)
+                    .or_else(|| positions_ahead(set, sight, now_ms))
+                    .or_else(|| clock_set_back(state, set, now_ms));
+                found.extend(wrong_clock);
                 found.extend(sight.unknown_options.iter().map(|name| unknown_option(set, name)));
             }
             found.extend(snapshot_late(
@@ -295,6 +298,25 @@ fn positions_ahead(set: &ReplicaSetId, sight: &ReplicaSetHealth, now_ms: i64) ->
          synchronize the clocks with NTP. Until the time has caught up, points in time are shown with a later time than their \
          writes had. `--at` goes by the time of the writes",
         headwater_model::readable::seconds(ahead_s)
+    );
+    Some(Problem::of(AlertKind::ClocksDiffer, set.to_string(), &text))
+}
+
+/// How long a step back stays an alert: long enough to reach the channels, also if the positions catch up within seconds.
+const SET_BACK_REPORTED_S: i64 = 3600;
+
+fn clock_set_back(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<Problem> {
+    let steps = &state.replica_sets.get(set)?.clock_steps;
+    let step = steps.iter().rfind(|step| step.is_back())?;
+    if now_ms / 1000 - i64::from(step.to_s) > SET_BACK_REPORTED_S {
+        return None;
+    }
+
+    let text = format!(
+        "the source's clock was set back by {} at the position {}, so a time near it may mean two points in time: synchronize \
+         the clocks with NTP",
+        headwater_model::readable::seconds(step.seconds().into()),
+        step.at
     );
     Some(Problem::of(AlertKind::ClocksDiffer, set.to_string(), &text))
 }

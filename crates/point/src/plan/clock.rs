@@ -11,8 +11,23 @@ use headwater_model::{ClockStep, Ts, limits, readable};
 pub struct Stamp {
     /// Its position.
     pub at: Ts,
-    /// The second in which it was written; `None` if it does not tell.
-    pub written_s: Option<u32>,
+    /// The second in which it was written.
+    pub written_s: u32,
+}
+
+/// Dates consecutive entries. One that does not tell its time gets that of the next one that does, so that the times still rise.
+/// At the end of the oplog, its position counts.
+pub fn stamps(entries: &[(Ts, Option<u32>)]) -> Vec<Stamp> {
+    let mut stamps = Vec::new();
+    let mut next_s = u32::MAX;
+    for &(at, told_s) in entries.iter().rev() {
+        let written_s = told_s.unwrap_or(next_s.min(at.seconds()));
+        stamps.push(Stamp { at, written_s });
+        next_s = written_s;
+    }
+
+    stamps.reverse();
+    stamps
 }
 
 /// Where a second ends in one oplog.
@@ -120,12 +135,7 @@ impl Bisection {
         let mut is_previous_in_time = previous <= self.low;
 
         for entry in entries {
-            let is_later = match entry.written_s {
-                Some(written_s) => written_s > self.second,
-                // Its position counts, unless other entries have shown that positions are ahead.
-                None => previous <= self.start,
-            };
-            if is_later && entry.at > self.low {
+            if entry.written_s > self.second && entry.at > self.low {
                 self.high = previous;
                 self.next = Some(*entry);
                 if is_previous_in_time {
@@ -235,7 +245,7 @@ mod tests {
     fn between(last: Ts, next: Ts) -> Boundary {
         let next = Some(Stamp {
             at: next,
-            written_s: None,
+            written_s: u32::MAX,
         });
         Boundary { last, next }
     }
@@ -257,7 +267,7 @@ mod tests {
                 let shown = if index == jump_at { now + ahead_s } else { now };
                 let previous = oplog.last().map_or(origin, |last| last.at);
                 let at = Ts::new(shown, 1).max(Ts(previous.0 + 1));
-                oplog.push(Stamp { at, written_s: Some(now) });
+                oplog.push(Stamp { at, written_s: now });
             }
             let before = |index: usize| index.checked_sub(1).map_or(origin, |index| oplog[index].at);
 
@@ -269,12 +279,21 @@ mod tests {
                 reads += 1;
             }
 
-            let in_time = oplog.partition_point(|entry| entry.written_s <= Some(second));
+            let in_time = oplog.partition_point(|entry| entry.written_s <= second);
             let scanned = Boundary { last: before(in_time), next: oplog.get(in_time).copied() };
             prop_assert_eq!(search.boundary(), scanned);
             let most_reads = if ahead_s == 0 { 1 } else { 24 };
             prop_assert!(reads <= most_reads);
         }
+    }
+
+    #[test]
+    fn an_entry_without_a_time_is_as_late_as_the_next_one() {
+        let times = [Some(100), None, None, Some(300), None];
+        let entries = Vec::from_iter((1..).map(|ordinal| Ts::new(7300, ordinal)).zip(times));
+
+        let dated = Vec::from_iter(stamps(&entries).iter().map(|stamp| stamp.written_s));
+        assert_eq!(dated, [100, 300, 300, 300, 7300]);
     }
 
     #[test]

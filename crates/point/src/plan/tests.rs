@@ -161,7 +161,7 @@ fn a_second_of_the_clock_means_its_last_entry_once_it_is_over() {
             let is_tip = backup().1.iter().any(|range| range.tip == last);
             let next = clock::Stamp {
                 at: Ts::MAX,
-                written_s: None,
+                written_s: u32::MAX,
             };
             Boundary {
                 last: last.ts,

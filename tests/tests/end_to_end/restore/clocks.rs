@@ -99,6 +99,8 @@ async fn a_time_finds_its_writes_after_the_clock_was_two_hours_ahead() -> Result
     let from_store = plan(&case, &after_the_payments, &["--store", &store]).await?;
     ensure!(from_store["namespaces"][0]["documents"] == 220, "{from_store}");
 
+    let hold_in_doubt = ["hold", "add", "default", "--at", &while_ahead];
+    says(&case.headwater.run(hold_in_doubt).await?, 8, &["ahead at this time"])?;
     let held = case
         .headwater
         .json(&["hold", "add", "default", "--at", &after_the_payments])
