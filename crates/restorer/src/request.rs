@@ -43,8 +43,8 @@ fn check_skipping(request: &RestoreRequest) -> Result<(), RequestError> {
         "--skip-collections alone would restore nothing; add --with-users or --with-settings"
     } else if matches!(request.to, Destination::Cluster(_) | Destination::Dbpath(_)) {
         "--skip-collections adds to a running server, or writes a dump; pass --to-uri or --to-archive"
-    } else if request.rules.is_some() {
-        "--filter and --rules apply only to collections; omit them with --skip-collections"
+    } else if request.rules.is_some() || request.verify {
+        "--filter, --rules and --verify apply only to collections; omit them with --skip-collections"
     } else {
         return Ok(());
     };

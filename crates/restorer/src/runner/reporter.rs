@@ -103,7 +103,7 @@ impl ProgressReporter {
         epoch: Epoch,
         end: &RestoreProgress,
     ) -> Result<(), RequestError> {
-        let findings = self.lock().findings.clone();
+        let mut findings = self.lock().findings.clone();
         if end.state != RestoreState::Finished && findings.differing() == 0 {
             return Ok(());
         }
@@ -111,6 +111,11 @@ impl ProgressReporter {
         let stored = stored_request(self.id, restore)?;
         if !stored.request.verify {
             return Ok(());
+        }
+
+        if !stored.view.accounts.is_empty() || stored.request.with_settings {
+            let unread = "the contents of accounts and settings, which a server takes by commands";
+            findings.unchecked.push(unread.to_owned());
         }
         read_back::record(
             &self.set.ctx,
