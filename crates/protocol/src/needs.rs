@@ -59,20 +59,33 @@ impl ClusterView {
     /// cluster's level while an upgrade waits for a daemon that is down.
     pub fn running_level(&self) -> Level {
         let running = self.nodes.iter().filter(|node| node.answers);
-        let levels = running.filter_map(|node| Level::of_release(node.version.as_deref()?));
-        levels.min().unwrap_or_default().max(Level(self.level))
+        let levels = running.map(|node| {
+            let reported = node.version.as_deref().and_then(Level::of_release);
+            reported.unwrap_or(Level(self.level))
+        });
+        levels.min().unwrap_or(Level(self.level)).max(Level::FIRST)
     }
 
-    /// The level that a request can rely on. Daemons wait for the cluster's level before they store anything new, but those of
-    /// 0.4.0 store a yearly retention at once, which an older daemon could not read when it returns.
+    /// The level that a request can rely on.
     pub fn level_for(&self, needs: &Needs) -> Level {
-        if needs.0.iter().any(|(_, feature)| *feature == Feature::YearlySnapshots) {
-            Level(self.level)
+        let running = self.running_level();
+        if needs.0.iter().any(|(_, feature)| HARMFUL_IF_UNKNOWN.contains(feature)) {
+            Level(self.level).clamp(Level::FIRST, running)
         } else {
-            self.running_level()
+            running
         }
     }
 }
+
+/// For these, a daemon that seems to be down counts too. It may still get the request, and then restore raw or unchecked data, or
+/// replace collections. And daemons of 0.4.0 store a yearly retention at once, which an older one could not read when it returns.
+const HARMFUL_IF_UNKNOWN: [Feature; 5] = [
+    Feature::NoExpiry,
+    Feature::RestoreRules,
+    Feature::ReadBack,
+    Feature::SkippedCollections,
+    Feature::YearlySnapshots,
+];
 
 /// Requests that have not changed since their route exists. A daemon without the route rejects them by itself.
 macro_rules! unchanged {
@@ -192,8 +205,8 @@ impl Request for RestoreRequest {
             include,
             exclude: _,
             rename: _,
-            with_users: _,
-            all_users: _,
+            with_users,
+            all_users,
             with_settings,
             skip_collections,
             no_expiry,
@@ -208,10 +221,16 @@ impl Request for RestoreRequest {
         let renames_sets = matches!(to, Destination::Dbpath(Topology::Cluster(hosts)) if !hosts.sets.is_empty());
         // Daemons of 0.2.0 restore the settings whenever the patterns match them.
         let adds_settings = *with_settings && !include.is_empty();
+        let selects_accounts = *with_users && !all_users && !include.is_empty();
 
         // A daemon that does not know `all_users` always restores all accounts, and `replace_in_source` needs `rules`.
         Needs::default()
             .when(*no_expiry, "--no-expiry", Feature::NoExpiry)
+            .when(
+                selects_accounts,
+                "--with-users with --ns-include",
+                Feature::AccountsByDatabase,
+            )
             .when(*allow_older_target, "--allow-older-target", Feature::OlderTarget)
             .when(
                 matches!(to, Destination::Dbpath(_)),
@@ -360,6 +379,7 @@ mod tests {
             &json!({ "at": "latest", "to": "archive", "include": ["a.*"], "drop": true }),
             &[
                 ("no_expiry", json!(true), 2),
+                ("with_users", json!(true), 2),
                 ("allow_older_target", json!(true), 2),
                 ("with_settings", json!(true), 3),
                 ("skip_damaged", json!(true), 3),

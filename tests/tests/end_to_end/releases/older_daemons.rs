@@ -13,7 +13,7 @@ use crate::setup::case::{fill, says, server};
 const RESTORE: &str = "restore default/rs0 --at latest --to-archive -";
 
 /// Commands with an option, and the level from which on daemons know it.
-const NEWER: [(&str, &str, u32); 7] = [
+const NEWER: [(&str, &str, u32); 9] = [
     (RESTORE, "--no-expiry", 2),
     ("verify", "source default/rs0", 2),
     (RESTORE, "--skip-damaged", 3),
@@ -25,6 +25,12 @@ const NEWER: [(&str, &str, u32); 7] = [
     (RESTORE, "--filter {n:1}", 4),
     ("schedule set default", "--yearly 7", 4),
     ("verify data default/rs0", "--copy vault", 4),
+    (RESTORE, "--with-users --skip-collections", 5),
+    (
+        "restore default/rs0 --at latest --to-uri mongodb://127.0.0.1:1",
+        "--verify",
+        5,
+    ),
 ];
 
 async fn newer_options_are_rejected(headwater: &Headwater, level: u32) -> Result<()> {
