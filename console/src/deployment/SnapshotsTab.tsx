@@ -27,11 +27,24 @@ const PROTECTIONS: Partial<Record<KeepReason, string>> = {
   keep: "Delete it although it is marked to be kept",
 };
 
+/** A daemon before 0.5.0 sends only these sentences. It may answer during an upgrade, behind a load balancer. */
+const FORMER_SENTENCES: Record<string, KeepReason> = {
+  "a restore reads it": "in_use",
+  "marked to be kept": "keep",
+  "a hold keeps it": "hold",
+};
+
+function keepReasons({ keep_reasons, kept_because }: SnapshotView): KeepReason[] {
+  return keep_reasons ?? kept_because.map((sentence) => FORMER_SENTENCES[sentence] ?? "other");
+}
+
 /** Names the tier of a snapshot that has not expired yet. The daemon's “last good one” sounds as if others were bad. */
-function retentionText(reason: KeepReason, { tiers, keep_reasons, kept_because }: SnapshotView) {
+function retentionText(index: number, snapshot: SnapshotView) {
+  const { tiers, kept_because } = snapshot;
+  const reason = keepReasons(snapshot)[index];
   if (reason === "last_good") return "it is the newest usable one";
   const tier = tiers.at(-1)?.replace("base", "standard");
-  return tier && reason === "not_expired" ? `${tier} retention` : kept_because[keep_reasons.indexOf(reason)];
+  return tier && reason === "not_expired" ? `${tier} retention` : kept_because[index];
 }
 
 /** What a snapshot leaves out on purpose. */
@@ -94,7 +107,9 @@ export function SnapshotsTab() {
                   <Detailed detail={scopeText(row, showsAll(row))}>{REASONS[row.reason] ?? row.reason}</Detailed>
                 ),
                 Expires: (row) => (
-                  <Detailed detail={row.keep_reasons.map((reason) => <p key={reason}>{retentionText(reason, row)}</p>)}>
+                  <Detailed
+                    detail={row.kept_because.map((text, index) => <p key={text}>{retentionText(index, row)}</p>)}
+                  >
                     {row.keep ? "never (kept)" : <Time of={row.expires} />}
                   </Detailed>
                 ),
@@ -118,7 +133,8 @@ export function SnapshotsTab() {
 
 function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Timeline }) {
   const { api, name, showsAll } = useDeployment();
-  const { id, keep, expires, logical_bytes, keep_reasons } = snapshot;
+  const { id, keep, expires, logical_bytes } = snapshot;
+  const reasons = keepReasons(snapshot);
   function setExpiry(values: FormValues) {
     const expires_ms = parseTime(values.text("expires"), timeZone.value);
     if (expires_ms <= Date.now()) throw new Error("This time is in the past. To remove the snapshot now, delete it.");
@@ -151,14 +167,11 @@ function Actions({ snapshot, timeline }: { snapshot: SnapshotView; timeline: Tim
           Snapshot {id} ({formatBytes(logical_bytes)} of data) will be deleted.
         </p>
         <Notice tone="bad">
-          {keep_reasons.includes("hold") &&
-            "A hold keeps it, so the deletion will be rejected. Release the hold first."}
+          {reasons.includes("hold") && "A hold keeps it, so the deletion will be rejected. Release the hold first."}
         </Notice>
         <DeletionOutlook />
         <Losses timeline={timeline} going={[id]} />
-        {keep_reasons.map(
-          (reason) => PROTECTIONS[reason] && <Choice key={reason} required label={PROTECTIONS[reason]} />,
-        )}
+        {reasons.map((reason) => PROTECTIONS[reason] && <Choice key={reason} required label={PROTECTIONS[reason]} />)}
         {isLastSound(timeline.snapshots, id) && (
           <Choice name="force" required label="Delete the last restorable point of this deployment" />
         )}
