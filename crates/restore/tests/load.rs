@@ -16,6 +16,7 @@ use headwater_model::{CollectionUuid, Namespace};
 use headwater_point::naming::{Chosen, Selection, choose};
 use headwater_point::source::{self, InMemoryCollections, PointInTimeCollection, Source};
 use headwater_protocol::admin::Rename;
+use headwater_protocol::comparison::{ContentDigest, Layout};
 use headwater_restore::load::{Cursor, LoadError, Loaded, Observer, Settings, Step, Target, load};
 
 use mongod::{Mongod, held};
@@ -313,7 +314,11 @@ async fn a_load_that_was_interrupted_goes_on_at_its_cursor() {
         .await;
     let mut json = serde_json::to_value(&cursor).unwrap();
     let bytes: usize = numbered(5000).iter().map(|d| d.len()).sum();
-    json["stages"]["shop.orders"] = serde_json::json!({ "documents": { "after": hex::encode(4999_u64.to_be_bytes()), "documents": 5000, "bytes": bytes } });
+    let mut digest = ContentDigest::default();
+    for document in numbered(5000) {
+        digest.add(Layout::Indexed.fingerprint(&document));
+    }
+    json["stages"]["shop.orders"] = serde_json::json!({ "documents": { "after": hex::encode(4999_u64.to_be_bytes()), "documents": 5000, "bytes": bytes, "sum": digest.sum } });
     let cursor: Cursor = serde_json::from_value(json).unwrap();
     let kept = Kept::default();
     let done = load(&source, &chosen, &target, &settings(), cursor, &kept)
