@@ -3,6 +3,7 @@
 //! A file or directory gets its name only when the stream arrived completely *and* the service reports the restore as
 //! finished. Until then it has a temporary name beside the final one, and it is removed if the command fails.
 
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ impl Sink {
         let mut stream = client
             .stream(&format!("/api/v1/restores/{}/archive", started.id))
             .await?;
-        let mut writing = Writing::begin(self, !started.plan.accounts.is_empty()).await?;
+        let mut writing = Writing::begin(self, !started.plan.accounts.is_empty())?;
         let mut received = 0;
         while let Some(piece) = next_piece(&mut stream).await.transpose() {
             let Ok(piece) = piece else {
@@ -140,27 +141,25 @@ enum Writing {
 }
 
 impl Writing {
-    async fn begin(sink: &Sink, has_accounts: bool) -> Outcome<Self> {
+    /// Creates the file or directory together with what removes it. An interruption could part the two at any `await`.
+    fn begin(sink: &Sink, has_accounts: bool) -> Outcome<Self> {
         match sink {
             Sink::Stdout => Ok(Writing::Stdout(tokio::io::stdout())),
             Sink::File(path) => {
                 let aside = TempFile::of(path);
-                let made = tokio::fs::OpenOptions::new()
+                let made = std::fs::OpenOptions::new()
                     .write(true)
                     .create_new(true)
                     .mode(file_mode(has_accounts))
-                    .open(&aside.path)
-                    .await;
+                    .open(&aside.path);
                 let file = made.map_err(|e| file_error("make", &aside.path, &e))?;
                 Ok(Writing::File {
-                    file: tokio::io::BufWriter::with_capacity(1 << 20, file),
+                    file: tokio::io::BufWriter::with_capacity(1 << 20, tokio::fs::File::from_std(file)),
                     aside,
                 })
             }
             Sink::Directory(path) => {
-                let extraction = ArchiveToDirectory::create(path)
-                    .await
-                    .map_err(|e| extraction_error(path, &e))?;
+                let extraction = ArchiveToDirectory::create(path).map_err(|e| extraction_error(path, &e))?;
                 Ok(Writing::Directory {
                     extraction: Box::new(extraction),
                     path: path.clone(),
@@ -297,11 +296,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("a.archive");
         let names = || std::fs::read_dir(dir.path()).unwrap().count();
-        let mut writing = Writing::begin(&Sink::File(target.clone()), false).await.unwrap();
+        let mut writing = Writing::begin(&Sink::File(target.clone()), false).unwrap();
         writing.write(b"half").await.unwrap();
         drop(writing);
         assert_eq!(names(), 0);
-        let mut writing = Writing::begin(&Sink::File(target.clone()), false).await.unwrap();
+        let mut writing = Writing::begin(&Sink::File(target.clone()), false).unwrap();
         writing.write(b"whole").await.unwrap();
         writing.durable().await.unwrap();
         writing.keep().await.unwrap();

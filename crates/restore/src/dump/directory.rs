@@ -1,14 +1,17 @@
 //! Writes a dump directory. All files are first written to `<root>.partial`, which is renamed to `<root>` once they are durable:
 //! a directory with that name is always complete. A volume cannot be renamed, so its files are moved up from
 //! `dump.partial` within it, which stays until the last one has arrived.
+//!
+//! Files and directories are created and renamed by blocking calls. A call of `tokio::fs` goes on after its future is dropped, so it could
+//! create a name after an interrupted command has removed the partial directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use futures::future::try_join_all;
 use headwater_model::Namespace;
-use tokio::fs::{self, File, OpenOptions};
+use tokio::fs::{self, File};
 use tokio::io::{AsyncWriteExt, BufWriter};
 
 use super::file_name::file_name;
@@ -130,13 +133,11 @@ pub struct DirectoryWriter {
 
 impl DirectoryWriter {
     /// Creates the partial directory, if [`check_root`] allows it.
-    pub async fn create(root: &Path) -> Result<Self, DirectoryError> {
+    pub fn create(root: &Path) -> Result<Self, DirectoryError> {
         check_root(root)?;
         let partial = partial_of(root);
-        fs::create_dir_all(parent(&partial))
-            .await
-            .map_err(io(parent(&partial)))?;
-        match fs::create_dir(&partial).await {
+        std::fs::create_dir_all(parent(&partial)).map_err(io(parent(&partial)))?;
+        match std::fs::create_dir(&partial) {
             Ok(()) => Ok(DirectoryWriter {
                 root: root.to_owned(),
                 partial,
@@ -194,16 +195,17 @@ impl DirectoryWriter {
         }
         sync_directory(&self.partial).await?;
         if self.partial.starts_with(&self.root) {
-            let mut entries = fs::read_dir(&self.partial).await.map_err(io(&self.partial))?;
-            while let Some(entry) = entries.next_entry().await.map_err(io(&self.partial))? {
+            // No interruption can come between these moves, after which a part of the dump would look like the whole.
+            for entry in std::fs::read_dir(&self.partial).map_err(io(&self.partial))? {
+                let entry = entry.map_err(io(&self.partial))?;
                 let to = self.root.join(entry.file_name());
-                fs::rename(entry.path(), &to).await.map_err(io(&to))?;
+                std::fs::rename(entry.path(), &to).map_err(io(&to))?;
             }
             sync_directory(&self.root).await?;
             fs::remove_dir(&self.partial).await.map_err(io(&self.partial))?;
             return sync_directory(&self.root).await;
         }
-        fs::rename(&self.partial, &self.root).await.map_err(io(&self.root))?;
+        std::fs::rename(&self.partial, &self.root).map_err(io(&self.root))?;
         sync_directory(parent(&self.root)).await
     }
 
@@ -227,18 +229,16 @@ impl DirectoryWriter {
                 self.close_file(other).await?;
             }
             if let Some(folder) = path.parent() {
-                fs::create_dir_all(folder).await.map_err(io(folder))?;
+                std::fs::create_dir_all(folder).map_err(io(folder))?;
             }
             let is_new = self.begun.insert(path.clone());
             let has_accounts =
                 namespace.db == "admin" && matches!(namespace.coll.as_str(), "system.users" | "system.roles");
-            let mut options = OpenOptions::new();
-            let opened = options
+            let opened = std::fs::OpenOptions::new()
                 .append(true)
                 .create_new(is_new)
                 .mode(file_mode(has_accounts))
-                .open(&path)
-                .await;
+                .open(&path);
             let file = opened.map_err(|e| match e.kind() {
                 std::io::ErrorKind::AlreadyExists => DirectoryError::Shared {
                     namespace: namespace.clone(),
@@ -246,7 +246,8 @@ impl DirectoryWriter {
                 },
                 _ => io(&path)(e),
             })?;
-            self.open.insert(path.clone(), BufWriter::with_capacity(BUFFER, file));
+            self.open
+                .insert(path.clone(), BufWriter::with_capacity(BUFFER, File::from_std(file)));
         }
         match self.open.get_mut(&path) {
             Some(file) => file.write_all(bytes).await.map_err(io(&path)),

@@ -253,7 +253,7 @@ fn an_archive_becomes_a_dump_directory() {
     let chosen = choose_all(&held, views);
     let bytes = written(held, chosen).unwrap();
     let extract = async |bytes: &[u8]| {
-        let mut extraction = ArchiveToDirectory::create(&root).await?;
+        let mut extraction = ArchiveToDirectory::create(&root)?;
         for chunk in bytes.chunks(50) {
             extraction.write(chunk).await?;
         }
@@ -320,7 +320,7 @@ fn a_database_name_that_leads_out_of_the_directory_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     for db in ["..", ".", "", "a/b", "/etc"] {
         let refused = run(async {
-            let mut writer = DirectoryWriter::create(&folder.path().join("dump")).await?;
+            let mut writer = DirectoryWriter::create(&folder.path().join("dump"))?;
             writer.documents(&Namespace::new(db, "c"), &[]).await
         });
         assert!(matches!(refused, Err(DirectoryError::Database(_))), "{db:?}");
@@ -358,7 +358,7 @@ fn two_collections_never_have_the_same_file() {
     run(async {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().join("dump");
-        let mut writer = DirectoryWriter::create(&root).await.unwrap();
+        let mut writer = DirectoryWriter::create(&root).unwrap();
         let orders = Namespace::new("shop", "orders");
         writer.documents(&orders, b"one").await.unwrap();
         writer.end(&orders).await.unwrap();
@@ -380,7 +380,7 @@ fn a_new_volume_takes_a_dump() {
     let chosen = choose_all(&held, Vec::new());
     let bytes = written(held, chosen).unwrap();
     let extract = async {
-        let mut extraction = ArchiveToDirectory::create(volume.path()).await?;
+        let mut extraction = ArchiveToDirectory::create(volume.path())?;
         extraction.write(&bytes).await?;
         assert!(!volume.path().join("d").exists(), "it must not look complete");
         extraction.finish().await

@@ -38,10 +38,10 @@ pub struct ArchiveToDirectory {
 
 impl ArchiveToDirectory {
     /// Creates the partial directory, if [`check_root`](super::check_root) allows it.
-    pub async fn create(root: &Path) -> Result<Self, ExtractError> {
+    pub fn create(root: &Path) -> Result<Self, ExtractError> {
         Ok(ArchiveToDirectory {
             parser: ArchiveParser::default(),
-            writer: DirectoryWriter::create(root).await?,
+            writer: DirectoryWriter::create(root)?,
             entries: Vec::new(),
             run: (0, Vec::new()),
             done: Extracted::default(),
