@@ -92,7 +92,8 @@ impl Rolling<'_> {
         self.trio.start_agent(0)
     }
 
-    /// Kills leaders until one of this build leads.
+    /// Replaces leaders until one of this build leads. Each is frozen before it is killed: when a leader's port closes, only the
+    /// last of the other daemons stands for election, so the first one would never lead.
     pub async fn let_lead(&mut self, build: Build) -> Result<()> {
         // The next leader is random; in the worst case, each of two is equally likely. So 16 failures in a row have a chance
         // of 1 in 65,536.
@@ -102,11 +103,13 @@ impl Rolling<'_> {
                 return Ok(());
             }
             let old = self.trio.node_at(leader).await?;
-            self.trio.daemon(leader)?.kill()?;
+            self.trio.daemon(leader)?.freeze()?;
             let another = |view: &Value| (view.get("leader")?.as_u64()? != old).then_some(());
             self.trio
                 .until("another leader", &["cluster", "status"], another)
                 .await?;
+
+            self.trio.daemon(leader)?.kill()?;
             self.trio.start_daemon(leader).await?;
             self.trio.until_whole().await?;
         }
