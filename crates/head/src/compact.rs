@@ -3,7 +3,8 @@
 //! A *full* compaction makes one plain layer of the whole stack. Key ranges without changes keep their blocks, which
 //! are not read. It is done if the bytes that it must rewrite are at most a few times the bytes of change. A *survey*
 //! finds that out by comparing the keys of the changes with the interior nodes of the bottom layer. If it would cost
-//! too much, only the newest layers are merged with each other, by size tiers (`tiers.rs`).
+//! too much, only the newest layers are merged with each other, by size tiers (`tiers.rs`). Such a merge only appends the
+//! updates of a document, so it looks a busy document up in the layers below, and writes it whole.
 //!
 //! Layers are immutable, so entries can be applied, images be written and newer layers be merged during a compaction. If
 //! the collection was cleared, dropped or compacted otherwise in the meantime, the result is dropped.
@@ -24,7 +25,7 @@ use crate::merge::{Merge, Run, Step, Value};
 use crate::stack;
 use crate::tiers;
 use crate::touched;
-use crate::tree::{self, Expected, TreeWriter};
+use crate::tree::{self, Cursor, Expected, TreeWriter};
 use crate::yield_budget::YieldBudget;
 
 /// A compaction to run.
@@ -67,12 +68,25 @@ pub struct CompactionResult {
     pub(crate) before: Vec<Layer>,
     /// Whether they begin with the bottom.
     pub(crate) has_bottom: bool,
+    /// The layers below them, if the result has documents from those, and so is valid only on top of them.
+    pub(crate) rests_on: Option<Vec<Layer>>,
     /// The layers that replace them; `None` if they stay for now.
     pub(crate) after: Option<Vec<Layer>>,
     /// See [`Surveyed::costly_bytes`]; `None` if a full compaction was not considered.
     pub(crate) costly_bytes: Option<u64>,
     /// Documents that the oplog changes but that were never read. The compaction drops their changes.
     pub missing: Vec<MissingDocument>,
+}
+
+/// The outcome of merging the layers of a stack from one of them up.
+struct Merged {
+    /// The index of the lowest layer that was merged.
+    from: usize,
+    /// What replaces the merged layers.
+    layers: Vec<Layer>,
+    /// Whether a busy document was taken from the layers below.
+    has_read_below: bool,
+    missing: Vec<MissingDocument>,
 }
 
 /// A missing document, to be fetched from the source.
@@ -155,60 +169,58 @@ impl CompactionJob {
     /// Runs the compaction. After an error the head is unchanged.
     pub fn run(self, blocks: Arc<dyn Blocks>) -> BoxFuture<'static, Result<CompactionResult, HeadError>> {
         Box::pin(async move {
-            let mut missing = Vec::new();
-            let merged = match self.compacted(&blocks, &mut missing).await {
+            let merged = match self.compacted(&blocks).await {
                 // A lost block must not stop the head. The layers stay until its range was read from the source again.
-                Err(error) if error.is_loss() && self.scope != Scope::Forced => {
-                    missing.clear();
-                    None
-                }
+                Err(error) if error.is_loss() && self.scope != Scope::Forced => None,
                 merged => merged?,
             };
             let from = match (&merged, self.scope) {
-                (&Some((from, _)), _) | (None, Scope::Tier { from }) => from,
+                (&Some(Merged { from, .. }), _) | (None, Scope::Tier { from }) => from,
                 (None, _) => 0,
             };
             let costly_bytes = match self.scope {
                 Scope::Tier { .. } => None,
-                _ if matches!(merged, Some((0, _))) => Some(0),
+                _ if merged.is_some() && from == 0 => Some(0),
                 Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
                 _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
             };
-            Ok(CompactionResult {
+
+            let mut result = CompactionResult {
                 collection: self.collection,
                 generation: self.generation,
                 before: self.layers[from..].to_vec(),
                 has_bottom: from == 0,
-                after: merged.map(|(_, after)| after),
+                rests_on: None,
+                after: None,
                 costly_bytes,
-                missing,
-            })
+                missing: Vec::new(),
+            };
+            if let Some(merged) = merged {
+                result.rests_on = merged.has_read_below.then(|| self.layers[..from].to_vec());
+                result.after = Some(merged.layers);
+                result.missing = merged.missing;
+            }
+            Ok(result)
         })
     }
 
-    /// The first layer that was merged, and what replaces the layers from there on.
-    async fn compacted(
-        &self,
-        blocks: &Arc<dyn Blocks>,
-        missing: &mut Vec<MissingDocument>,
-    ) -> Result<Option<(usize, Vec<Layer>)>, HeadError> {
+    /// Chooses the layers and merges them; `None` if all stay as they are.
+    async fn compacted(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Merged>, HeadError> {
         let from = match self.scope {
             Scope::Tier { from } => Some(from),
             _ => match self.survey(blocks).await? {
-                Some(expected) => return Ok(Some((0, self.merged(blocks, 0, expected, missing).await?))),
+                Some(expected) => return self.merged(blocks, 0, expected).await.map(Some),
                 None => tier(&self.layers, 0),
             },
         };
         let Some(from) = from else {
             return Ok(None);
         };
-        match self.merged(blocks, from, Expected::Some, missing).await {
-            // The changes of one document no longer fit into a block. Only the document itself takes them up.
-            Err(HeadError::TooLarge(_)) if self.may_be_full() && self.must_shrink() => {
-                Ok(Some((0, self.merged(blocks, 0, Expected::Some, missing).await?)))
-            }
+        match self.merged(blocks, from, Expected::Some).await {
+            // The updates of a document that no layer has fill a block. Only a full compaction reports it as missing.
+            Err(HeadError::TooLarge(_)) if self.may_be_full() => self.merged(blocks, 0, Expected::Some).await.map(Some),
             Err(HeadError::TooLarge(_)) => Ok(None),
-            after => Ok(Some((from, after?))),
+            merged => merged.map(Some),
         }
     }
 
@@ -243,19 +255,16 @@ impl CompactionJob {
     }
 
     /// The layers from `from` on, merged into one. If that includes the bottom, the result has whole documents only.
-    async fn merged(
-        &self,
-        blocks: &Arc<dyn Blocks>,
-        from: usize,
-        expected: Expected,
-        missing: &mut Vec<MissingDocument>,
-    ) -> Result<Vec<Layer>, HeadError> {
+    async fn merged(&self, blocks: &Arc<dyn Blocks>, from: usize, expected: Expected) -> Result<Merged, HeadError> {
         let settle = from == 0;
         let layers = &self.layers[from..];
         let mut writer = TreeWriter::new(blocks.clone());
         let mut merge = merge(blocks, layers, expected);
         let mut pace = YieldBudget::default();
         let mut value = Vec::new();
+        let mut missing = Vec::new();
+        let mut has_read_below = false;
+
         loop {
             let take =
                 |run: usize, level, entry: &_| (!settle || layers[run].plain) && writer.could_reuse(level, entry);
@@ -286,6 +295,12 @@ impl CompactionJob {
                                 continue;
                             }
                         }
+                    } else if is_busy(&record)
+                        && let Some(whole) = self.as_whole(blocks, from, &key, &record).await?
+                    {
+                        tracing::trace!(target: "mark", "head: a busy document was written whole");
+                        record = whole;
+                        has_read_below = true;
                     }
                     value.clear();
                     record.encode(&mut value);
@@ -294,13 +309,43 @@ impl CompactionJob {
             }
             pace.step().await;
         }
+
         let plain = settle || layers.iter().all(|layer| layer.plain);
-        Ok(writer
-            .finish()
-            .await?
-            .map(|root| Layer { root, plain })
-            .into_iter()
-            .collect())
+        let root = writer.finish().await?;
+        Ok(Merged {
+            from,
+            layers: Vec::from_iter(root.map(|root| Layer { root, plain })),
+            has_read_below,
+            missing,
+        })
+    }
+
+    /// Applies updates to their document in the layers below `from`. Returns `None` if the updates are smaller than the result,
+    /// or if the document is missing, lost or does not fit them: a full compaction or a check reports that.
+    async fn as_whole(
+        &self,
+        blocks: &Arc<dyn Blocks>,
+        from: usize,
+        key: &Bytes,
+        updates: &Record,
+    ) -> Result<Option<Record>, HeadError> {
+        let mut record = updates.clone();
+        for layer in self.layers[..from].iter().rev() {
+            let mut cursor = Cursor::new(blocks.clone(), Some(&layer.root), Some(key.clone()));
+            let older = match cursor.find(key).await {
+                Ok(Some(stored)) => stack::decoded(self.collection, &stored)?,
+                Ok(None) => continue,
+                Err(error) if error.is_loss() => return Ok(None),
+                Err(error) => return Err(error),
+            };
+
+            match Record::compose(older, record) {
+                Ok(longer @ Record::Changes(_)) => record = longer,
+                Ok(whole) if whole.weight() < updates.weight() => return Ok(Some(whole)),
+                Ok(_) | Err(_) => return Ok(None),
+            }
+        }
+        Ok(None)
     }
 
     fn missing(&self, key: Bytes) -> MissingDocument {
@@ -311,6 +356,10 @@ impl CompactionJob {
             key,
         }
     }
+}
+
+fn is_busy(record: &Record) -> bool {
+    matches!(record, Record::Changes(_)) && record.weight() >= limits::BUSY_DOCUMENT_BYTES
 }
 
 fn tier(layers: &[Layer], fixed: usize) -> Option<usize> {

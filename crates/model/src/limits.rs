@@ -140,6 +140,9 @@ pub const BLOCK_CACHE_BYTES: usize = 64 * MIB;
 pub const READERS_KEPT: usize = 16;
 /// Layers of similar size that are merged into one. More would write less, and make every read slower.
 pub const TIER_LAYERS: usize = 4;
+/// The pending updates of one document from which a merge writes the document instead. Its lookup reads a leaf of each layer, so
+/// it pays only for more than a leaf.
+pub const BUSY_DOCUMENT_BYTES: usize = LEAF_MAX_BYTES;
 /// The most layers of a collection before it must be compacted. Tiers need 29 for a year of one flush a minute.
 pub const STACK_MAX_LAYERS: usize = 32;
 /// Compactions of one head that run at once. While one takes hours, the second merges the layers that pile up above it, and the

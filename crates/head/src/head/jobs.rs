@@ -91,6 +91,7 @@ impl Head {
             generation,
             before,
             has_bottom,
+            rests_on,
             after,
             costly_bytes,
             missing,
@@ -102,10 +103,15 @@ impl Head {
         else {
             return Vec::new();
         };
-        // Another job may have merged layers below these. Where equal layers repeat, either place gives the same documents.
         let found = if has_bottom {
             collection.layers.starts_with(&before).then_some(0)
+        } else if let Some(below) = rests_on {
+            let above = collection.layers.strip_prefix(below.as_slice());
+            above
+                .is_some_and(|above| above.starts_with(&before))
+                .then_some(below.len())
         } else {
+            // Another job may have merged layers below these. Where equal layers repeat, either place gives the same documents.
             collection
                 .layers
                 .windows(before.len())

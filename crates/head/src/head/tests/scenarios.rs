@@ -16,6 +16,8 @@ use crate::head::{Begin, Head};
 use crate::image::Image;
 use crate::test_support::{at, block_on, bson_uuid, entry, image_of, key_of, raw, uuid};
 
+mod costs;
+
 struct Fixture {
     blocks: Arc<MemoryBlocks>,
     head: Head,
@@ -489,56 +491,6 @@ fn a_replay_merges_none_of_the_layers_of_its_image() {
     }
     let layers = fixture.head.collection(uuid(1)).unwrap().layers();
     assert!(layers.starts_with(&of_image) && layers.len() == of_image.len() + 1);
-}
-
-/// Flushes and compacts `updates` scattered updates of 100 bytes so many times, on a base of 60 MB. Returns for each time the
-/// bytes that were written for each changed one, and the blocks that were read.
-fn costs_of_scattered_updates(flushes: usize, updates: usize) -> Vec<(f64, f64)> {
-    let (mut fixture, mut rng) = (Fixture::new(), StdRng::seed_from_u64(1));
-    (0..100_000).for_each(|id| fixture.insert(id, &"x".repeat(600)));
-    fixture.compact_fully();
-    let flush = |number| {
-        let before = fixture.blocks.traffic();
-        (0..updates).for_each(|_| fixture.update(rng.gen_range(0..100_000), "u", &format!("{number:0100}")));
-        fixture.flush();
-        fixture.compact();
-        assert!(fixture.layers() <= limits::STACK_MAX_LAYERS);
-        let after = fixture.blocks.traffic();
-        let written = (after.new_bytes - before.new_bytes) as f64;
-        (written / (100 * updates) as f64, (after.reads - before.reads) as f64)
-    };
-    (0..flushes).map(flush).collect()
-}
-
-fn mean(costs: &[(f64, f64)]) -> (f64, f64) {
-    let of = |part: fn(&(f64, f64)) -> f64| costs.iter().map(part).sum::<f64>() / costs.len() as f64;
-    (of(|cost| cost.0), of(|cost| cost.1))
-}
-
-#[test]
-fn the_cost_of_scattered_updates_hardly_grows_with_their_number() {
-    let costs = costs_of_scattered_updates(2000, 40);
-    let (all, second, last) = (mean(&costs), mean(&costs[200..400]), mean(&costs[1800..]));
-    println!("written and read: {all:.1?}; in the second tenth {second:.1?}; in the last {last:.1?}");
-    assert!(all.0 <= 12.0 && last.0 <= 2.0 * second.0 && last.1 <= 2.0 * second.1);
-}
-
-#[test]
-fn five_megabytes_of_scattered_updates_in_140_images_write_at_most_seven_times_as_much() {
-    let written = mean(&costs_of_scattered_updates(5 * 28, 10_000 / 28)).0;
-    println!("written: {written:.1}");
-    assert!(written <= 7.0);
-}
-
-#[test]
-fn an_image_after_a_change_of_one_per_cent_costs_at_most_thrice_the_change() {
-    let mut fixture = large_base();
-    fixture.image();
-    let before = fixture.blocks.traffic();
-    (0..200).for_each(|n| fixture.insert(n * 97 % 20_000 * 2, &"y".repeat(600)));
-    fixture.image();
-    let written = fixture.blocks.traffic().new_bytes - before.new_bytes;
-    assert!(written < 3 * 200 * 600, "{written}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Scattered updates of a collection that is 50 times the default memtable, until they have changed a quarter of its documents.
+//! Updates of a collection that is 50 times the default memtable, until they have changed a quarter of its documents. Half of
+//! them are scattered, and half go to a few busy documents.
 
 use anyhow::{Context, Result, ensure};
 use headwater_model::Ts;
@@ -14,6 +15,8 @@ use super::report::{gb, now, row, timed, ts, until_status};
 const CUSTOMERS: f64 = 17_000_000.0;
 /// One second of updates.
 const SLICE_ENTRIES: usize = 2000;
+/// The documents that get every second update, as counters and popular products do.
+const BUSY_CUSTOMERS: i64 = 3;
 
 /// Reports each tenth of the updates.
 pub async fn measure(scale: f64) -> Result<()> {
@@ -21,7 +24,7 @@ pub async fn measure(scale: f64) -> Result<()> {
     let mut headwater = env.headwater()?.with_env("HEADWATER_ALERTS_AGENT_DOWN", "1d");
     headwater.start_daemon().await?;
     let count = (CUSTOMERS * scale).ceil() as u64;
-    let slices = (count / 40).div_ceil(SLICE_ENTRIES as u64) as u32;
+    let slices = (count / 20).div_ceil(SLICE_ENTRIES as u64) as u32;
     let mut second = u32::try_from(jiff::Timestamp::now().as_second())? - 10 * slices;
     let mut agent = GeneratedAgent::sync(&headwater, second, 1, count).await?;
     let (snapshot, _) = timed(&headwater, "snapshot take bench").await?;
@@ -31,7 +34,14 @@ pub async fn measure(scale: f64) -> Result<()> {
     for tenth in 1..=10 {
         let (before, mut last) = (written(&headwater).await?, (Ts::ZERO, (0, 0)));
         for _ in 0..slices {
-            let customer = |()| (0, random.gen_range(0..count as i64));
+            let customer = |()| {
+                let among = if random.gen_bool(0.5) {
+                    BUSY_CUSTOMERS
+                } else {
+                    count as i64
+                };
+                (0, random.gen_range(0..among))
+            };
             let customers = [(); SLICE_ENTRIES].map(customer);
             second += 1;
             last = (agent.update(&headwater, second, &customers).await?, customers[0]);

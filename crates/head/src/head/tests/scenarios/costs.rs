@@ -1,0 +1,117 @@
+//! What flushes and compactions write, with scattered updates and with busy documents.
+
+use super::*;
+
+/// Flushes and compacts `updates` scattered updates of 100 bytes so many times, on a base of 60 MB. Returns for each time the
+/// bytes that were written for each changed one, and the blocks that were read. Three documents share `busy` further updates.
+fn costs_of_scattered_updates(flushes: usize, updates: usize, busy: usize) -> Vec<(f64, f64)> {
+    let (mut fixture, mut rng) = (Fixture::new(), StdRng::seed_from_u64(1));
+    (0..100_000).for_each(|id| fixture.insert(id, &"x".repeat(600)));
+    fixture.compact_fully();
+    let flush = |number| {
+        let before = fixture.blocks.traffic();
+        (0..updates).for_each(|_| fixture.update(rng.gen_range(0..100_000), "u", &format!("{number:0100}")));
+        (0..busy).for_each(|n| fixture.update(n as i32 % 3 * 40_000, "u", &format!("{n:0100}")));
+        fixture.flush();
+        fixture.compact();
+        assert!(fixture.layers() <= limits::STACK_MAX_LAYERS);
+        let after = fixture.blocks.traffic();
+        let written = (after.new_bytes - before.new_bytes) as f64;
+        (
+            written / (100 * (updates + busy)) as f64,
+            (after.reads - before.reads) as f64,
+        )
+    };
+    (0..flushes).map(flush).collect()
+}
+
+fn mean(costs: &[(f64, f64)]) -> (f64, f64) {
+    let of = |part: fn(&(f64, f64)) -> f64| costs.iter().map(part).sum::<f64>() / costs.len() as f64;
+    (of(|cost| cost.0), of(|cost| cost.1))
+}
+
+#[test]
+fn the_cost_of_scattered_updates_hardly_grows_with_their_number() {
+    let costs = costs_of_scattered_updates(2000, 40, 0);
+    let (all, second, last) = (mean(&costs), mean(&costs[200..400]), mean(&costs[1800..]));
+    println!("written and read: {all:.1?}; in the second tenth {second:.1?}; in the last {last:.1?}");
+    assert!(all.0 <= 12.0 && last.0 <= 2.0 * second.0 && last.1 <= 2.0 * second.1);
+}
+
+#[test]
+fn five_megabytes_of_scattered_updates_in_140_images_write_at_most_seven_times_as_much() {
+    let written = mean(&costs_of_scattered_updates(5 * 28, 10_000 / 28, 0)).0;
+    println!("written: {written:.1}");
+    assert!(written <= 7.0);
+}
+
+#[test]
+fn an_image_after_a_change_of_one_per_cent_costs_at_most_thrice_the_change() {
+    let mut fixture = large_base();
+    fixture.image();
+    let before = fixture.blocks.traffic();
+    (0..200).for_each(|n| fixture.insert(n * 97 % 20_000 * 2, &"y".repeat(600)));
+    fixture.image();
+    let written = fixture.blocks.traffic().new_bytes - before.new_bytes;
+    assert!(written < 3 * 200 * 600, "{written}");
+}
+
+#[test]
+fn skewed_updates_write_at_most_twelve_bytes_for_each_changed_one() {
+    let written = mean(&costs_of_scattered_updates(300, 40, 400)).0;
+    println!("written: {written:.1}");
+    assert!(written <= 12.0);
+}
+
+/// Flushes four layers, in each of which a document gets a third of the updates that make it busy.
+fn keep_busy(fixture: &mut Fixture, id: i32) {
+    for round in 0..4 {
+        for _ in 0..limits::BUSY_DOCUMENT_BYTES / 3000 {
+            fixture.update(id, "b", &format!("{round:01000}"));
+        }
+        scatter(fixture, round..round + 1);
+    }
+}
+
+#[test]
+fn a_busy_document_never_has_its_collection_rewritten() {
+    let mut fixture = large_base();
+    let bottom = |fixture: &Fixture| fixture.head.collection(uuid(1)).unwrap().layers()[0].clone();
+    let first_bottom = bottom(&fixture);
+
+    for _ in 0..20 {
+        keep_busy(&mut fixture, 2);
+        fixture.compact();
+    }
+
+    assert_eq!(bottom(&fixture), first_bottom);
+    let expected = doc! { "_id": 2, "v": "x".repeat(600), "b": format!("{:01000}", 3) };
+    assert_eq!(fixture.get(2), Some(raw(&expected)));
+}
+
+#[test]
+fn a_busy_document_replaces_its_own_layers_and_not_later_equal_ones() {
+    let mut fixture = large_base();
+    keep_busy(&mut fixture, 2);
+    let job = fixture.head.plan_compaction().remove(0);
+    fixture.update(2, "v", "between");
+    fixture.flush();
+    keep_busy(&mut fixture, 2);
+    let expected = fixture.get(2);
+
+    let done = block_on(job.run(fixture.blocks())).unwrap();
+    fixture.head.finish_compaction(done);
+
+    assert_eq!(fixture.layers(), 7);
+    assert_eq!(fixture.get(2), expected);
+}
+
+#[test]
+fn a_busy_document_that_no_layer_has_is_still_reported_as_missing() {
+    let mut fixture = large_base();
+    keep_busy(&mut fixture, 3);
+    fixture.compact();
+
+    assert_eq!(fixture.layers(), 2);
+    assert_eq!(fixture.compact_fully()[0].key, key_of(3));
+}
