@@ -3,6 +3,7 @@
 //! Write order of a purge: command, objects, wrapped data key, command that they are gone. Another leader continues where
 //! this one was interrupted.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +61,8 @@ pub(crate) struct TrashKeeper {
     ctx: NodeContext,
     /// The span that is being measured, and its start.
     measuring: Option<(Span, Instant)>,
-    eraser: Option<Eraser>,
+    /// One for each purged deployment. One that fails goes to the back, so that it holds up no other.
+    erasers: VecDeque<Eraser>,
 }
 
 impl TrashKeeper {
@@ -69,7 +71,7 @@ impl TrashKeeper {
         TrashKeeper {
             ctx,
             measuring: None,
-            eraser: None,
+            erasers: VecDeque::new(),
         }
     }
 
@@ -92,18 +94,33 @@ impl TrashKeeper {
             // The next span starts now, and not a pause later.
             self.span(&self.ctx.control.state());
         }
-        let Some((directory, remains)) = state.deletions.erasing.first_key_value() else {
+        self.erase(&state).await
+    }
+
+    /// Deletes some objects of a purged deployment, and returns the pause before the next step.
+    async fn erase(&mut self, state: &State) -> Result<Duration, RequestError> {
+        let erasing = &state.deletions.erasing;
+        self.erasers.retain(|eraser| erasing.contains_key(&eraser.directory));
+        for (directory, remains) in erasing {
+            if !self.erasers.iter().any(|eraser| eraser.directory == *directory) {
+                self.erasers.push_back(Eraser::new(directory.clone(), remains.clone()));
+            }
+        }
+
+        let Some(eraser) = self.erasers.front_mut() else {
             return Ok(CHECK_EVERY);
         };
         if !history::agrees(&self.ctx, history::RECENT).await? {
             return Ok(RETRY_AFTER);
         }
-        let eraser = self
-            .eraser
-            .get_or_insert_with(|| Eraser::new(directory.clone(), remains.clone()));
-        if eraser.step(self.ctx.objects.as_ref()).await? {
-            let directory = eraser.directory.clone();
-            self.eraser = None;
+
+        let directory = eraser.directory.clone();
+        let is_erased = eraser.step(self.ctx.objects.as_ref()).await;
+        if is_erased.is_err() {
+            self.erasers.rotate_left(1);
+        }
+        if is_erased? {
+            self.erasers.pop_front();
             tracing::info!(%directory, "the objects of a removed deployment are deleted");
             submit(&self.ctx.control, Command::Trash(TrashCommand::Erased { directory })).await?;
         }

@@ -11,6 +11,7 @@ mod catalog;
 mod checks;
 mod claim;
 mod contents;
+mod deletions;
 mod jobs;
 mod oplog;
 mod writer;

@@ -13,7 +13,6 @@ use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, Optime, Repli
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::encryption::Location;
-use headwater_node::eraser::Eraser;
 use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::{StoreError, tidied};
 use headwater_store::sealed::record;
@@ -23,6 +22,7 @@ use super::catalog::CopyCatalog;
 use super::checks::{self, AskedCheck};
 use super::claim::claim;
 use super::contents::{Contents, Group};
+use super::deletions::Deletions;
 use super::jobs::{DAY_MS, Done, Job, unfenced};
 use super::oplog::{Oplogs, Transfer};
 use super::{failing, record_all};
@@ -95,8 +95,7 @@ pub struct Writer {
     keys: BTreeMap<DeploymentName, WrappedKey>,
     /// What the requests to the copy have shown.
     health: Arc<StoreHealth>,
-    /// When something is deleted next. Deletions rest after the copy has rejected one.
-    next_deletion: Instant,
+    deletions: Deletions,
 }
 
 /// Takes an epoch that nobody has had. Only the leader gets one.
@@ -144,7 +143,7 @@ impl Writer {
             arrived: Vec::new(),
             keys: BTreeMap::new(),
             health,
-            next_deletion: Instant::now(),
+            deletions: Deletions::default(),
         })
     }
 
@@ -198,13 +197,11 @@ impl Writer {
         self.end_removed(&first);
         self.catalog.publish(&self.ctx, &first).await?;
         self.report(&first).await?;
-        if self.next_deletion <= Instant::now() {
-            let deleted = self.delete().await;
-            if matches!(deleted, Err(StoreError::Immutable { .. })) {
-                self.next_deletion = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
-            }
-            tidied("what a copy no longer needs", deleted);
-        }
+        let catalog = &mut self.catalog;
+        let deleted = self
+            .deletions
+            .turn(catalog.objects.as_ref(), &mut catalog.contents.state);
+        tidied("what a copy no longer needs", deleted.await);
         if is_free { self.next_job(&first).await } else { Ok(None) }
     }
 
@@ -405,35 +402,6 @@ impl Writer {
             reach,
         });
         record_all(&self.ctx, commands.collect()).await
-    }
-
-    /// Deletes some of the packs and deployments that the published catalog has given up.
-    async fn delete(&mut self) -> Result<(), StoreError> {
-        let (objects, state) = (self.catalog.objects.as_ref(), &mut self.catalog.contents.state);
-        let (grooms, mut outcome) = (state.grooms.clone(), Ok(()));
-        let condemned = grooms
-            .iter()
-            .flat_map(|(set, grooming)| grooming.condemned.iter().map(move |pack| (set, pack)));
-        for (set, pack) in condemned.take(limits::COPY_DELETIONS_PER_TURN) {
-            match objects.delete(pack).await {
-                Err(error @ StoreError::Immutable { .. }) => {
-                    outcome = Err(error);
-                    continue;
-                }
-                deleted => deleted?,
-            }
-            state.grooms.get_or_default(set).condemned.remove(pack);
-            tracing::trace!(target: "mark", "copy: a pack was groomed");
-        }
-        if let Some(erasing) = state.deletions.erasing.first_entry()
-            && Eraser::new(erasing.key().clone(), erasing.get().clone())
-                .step(objects)
-                .await?
-        {
-            erasing.remove();
-            tracing::trace!(target: "mark", "copy: a deployment was erased");
-        }
-        outcome
     }
 
     /// The next check of each replica set, by its id in the copy. One for which the copy has nothing fails.

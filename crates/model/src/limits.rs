@@ -278,6 +278,9 @@ pub const COPY_OPLOGS_AT_ONCE: usize = 8;
 pub const COPY_SEGMENTS_PER_TURN: usize = 4;
 /// Packs of a copy that are deleted between two transfers of oplog: some seconds in a distant bucket.
 pub const COPY_DELETIONS_PER_TURN: usize = 200;
+/// Rejected deletions after which the other packs of a replica set count as too young. One would let a single pack with a legal
+/// hold keep them all.
+pub const COPY_REJECTIONS_PER_SET: usize = 16;
 
 /// The largest command that is submitted to the cluster, encoded.
 pub const COMMAND_MAX_BYTES: usize = 32 << 10;
