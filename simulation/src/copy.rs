@@ -60,7 +60,8 @@ pub fn adapt(draw: &mut Draw) {
 }
 
 fn keeps_all(draw: &Draw) -> bool {
-    draw.short_window.is_none() || draw.seed.is_multiple_of(2)
+    let is_skewed = draw.workload.busy > 0;
+    !is_skewed && (draw.short_window.is_none() || draw.seed.is_multiple_of(2))
 }
 
 /// The setting of a daemon. In half of the seeds whose first store keeps nothing, neither does the copy, so that it is

@@ -53,6 +53,7 @@ pub mod run;
 pub mod scenario;
 pub mod set_back;
 pub mod settings;
+pub mod skew;
 pub mod store;
 pub mod store_drill;
 pub mod time;

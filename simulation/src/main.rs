@@ -67,6 +67,9 @@ struct Flags {
     /// Add a second copy that fails and lags, and restore from it
     #[arg(long, group = "story")]
     copy: bool,
+    /// Two documents get most updates, and two deployments share a copy that rejects the deletions of one
+    #[arg(long, group = "story")]
+    skew: bool,
     /// Lose agents, the store and daemons, and wait for the notifications
     #[arg(long, group = "story")]
     alarm: bool,
@@ -151,6 +154,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.diverge, Drill::Divergence),
         (flags.trash, Drill::Trash),
         (flags.copy, Drill::Copy),
+        (flags.skew, Drill::Skew),
         (flags.alarm, Drill::Alarm),
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),

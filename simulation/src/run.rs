@@ -21,7 +21,8 @@ use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
     alarm, bit_rot, calendar, chaos, cluster_restores, copy, divergence, drill, entropy, failover, many_shards,
-    members, mutants_active, optional_actors, rare_moments, set_back, store_drill, time, trace, trash, user_actions,
+    members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, time, trace, trash,
+    user_actions,
 };
 
 /// The options of a run.
@@ -56,6 +57,8 @@ pub enum Drill {
     Trash,
     /// See [`copy`].
     Copy,
+    /// See [`skew`].
+    Skew,
     /// See [`alarm`].
     Alarm,
     /// See [`rare_moments`].
@@ -139,6 +142,7 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::Divergence) => " --diverge",
         Some(Drill::Trash) => " --trash",
         Some(Drill::Copy) => " --copy",
+        Some(Drill::Skew) => " --skew",
         Some(Drill::Alarm) => " --alarm",
         Some(Drill::Store) => " --store",
         Some(Drill::HalfBegun) => " --half-begun",
@@ -202,6 +206,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Store | Drill::Uploads | Drill::HalfBegun | Drill::OldDamage) => store_drill::adapt(&mut draw),
         Some(Drill::Trash) => trash::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
+        Some(Drill::Skew) => skew::adapt(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
@@ -226,6 +231,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::OldDamage) => store_drill::rot_the_past(&world).await,
         Some(Drill::Trash) => trash::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
+        Some(Drill::Skew) => skew::drill(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,

@@ -184,6 +184,7 @@ impl Draw {
             cluster: None,
             workload: WorkloadDraw {
                 most_documents: usize::MAX,
+                busy: 0,
                 documents: rng.gen_range(0..300),
                 collections: rng.gen_range(1..8),
                 rate: rng.gen_range(1..30),

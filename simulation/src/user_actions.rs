@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_model::retention::RetentionChange;
-use headwater_model::{ReplicaSetId, Ts};
+use headwater_model::{DeploymentName, ReplicaSetId, Ts};
 use headwater_protocol::admin::{
     AddDeployment, At, RestoreView, SnapshotView, Status, Timeline, TimelineRange, UNDECIDED,
 };
@@ -69,6 +69,16 @@ pub async fn ask_for<T: DeserializeOwned>(world: &World, at: usize, request: Use
 /// Adds the deployment, however long that takes.
 pub async fn protect(world: &World) {
     let Some(name) = deployment() else { return };
+    add(world, &name).await;
+    if let Some(window) = world.parts.draw.short_window {
+        trace::mark("user: short retention");
+        schedule(world, 0, window).await;
+    }
+    world.is_protected.set(true);
+}
+
+/// Adds the source under this name. Repeats the request until it succeeds.
+pub async fn add(world: &World, name: &DeploymentName) {
     for at in (0..world.daemons.len()).cycle() {
         let request = AddDeployment {
             name: name.clone(),
@@ -84,11 +94,6 @@ pub async fn protect(world: &World) {
             _ => tokio::time::sleep(Duration::from_millis(500)).await,
         }
     }
-    if let Some(window) = world.parts.draw.short_window {
-        trace::mark("user: short retention");
-        schedule(world, 0, window).await;
-    }
-    world.is_protected.set(true);
 }
 
 /// Restarts the deployment, for a user who finds it stopped although it was restarted.

@@ -313,6 +313,16 @@ fn a_deployment_returns_from_the_trash_and_leaves_the_store_only_after_the_delay
 
 #[test]
 #[ignore = "takes a minute on every core"]
+fn neither_a_busy_document_nor_young_packs_hold_up_others() {
+    let drill = Some(Drill::Skew);
+    let outcomes = all(0..2, Options { drill, ..SWARM });
+    none_failed(&outcomes);
+    let mark = "head: a busy document was written whole";
+    assert!(outcomes.iter().any(|outcome| outcome.summary.marks.contains_key(mark)));
+}
+
+#[test]
+#[ignore = "takes a minute on every core"]
 fn a_copy_that_fails_and_lags_offers_only_what_it_has_and_misses_nothing() {
     let drill = Some(Drill::Copy);
     let outcomes = all(0..4, Options { drill, ..SWARM });

@@ -25,6 +25,8 @@ pub struct WorkloadDraw {
     pub ddl: u32,
     /// How many of a hundred operations are transactions.
     pub transactions: u32,
+    /// How many of a hundred operations update one of the two oldest documents of a collection. That needs a server from 5.0 on.
+    pub busy: u32,
     /// Above so many documents in a collection, users delete instead of updating, so that it stops growing.
     pub most_documents: usize,
 }
@@ -39,6 +41,10 @@ pub fn step(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) {
         ddl(mongo, rng);
     } else if kind < draw.ddl + draw.transactions {
         transaction(mongo, rng, draw);
+    } else if kind < draw.ddl + draw.transactions + draw.busy {
+        if let Some((operation, effect)) = busy_update(mongo, rng, draw) {
+            mongo.write(operation, vec![effect]);
+        }
     } else if let Some((operation, effect)) = crud(mongo, rng, draw, &[]) {
         mongo.write(operation, vec![effect]);
     }
@@ -134,6 +140,26 @@ fn crud(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw, taken: &[Effec
     let (o, after) = update::draw(rng, &document, diffs);
     let operation = doc! { "op": "u", "ns": ns, "ui": binary(uuid), "o": o, "o2": key };
     Some((operation, Effect::Put(uuid, record, after)))
+}
+
+/// An update of a busy document. It never replaces the document, so its updates pile up in a head.
+fn busy_update(mongo: &Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(Document, Effect)> {
+    let (uuid, meta) = some_collection(mongo, rng)?;
+    let now = mongo.oplog.count();
+    let (record, _) = mongo.oplog.documents(uuid, now, 0).nth(rng.gen_range(0..2))?;
+    let mut document = mongo.oplog.document(uuid, record, now)?.clone();
+
+    let text = update::text(rng, draw.text / 2);
+    let section = if document.contains_key("text") { "u" } else { "i" };
+    document.insert("text", &text);
+    let operation = doc! {
+        "op": "u",
+        "ns": format!("{}.{}", meta.db, meta.name),
+        "ui": binary(uuid),
+        "o": { "$v": 2, "diff": { section: { "text": text } } },
+        "o2": { "_id": document.get("_id")? },
+    };
+    Some((operation, Effect::Put(uuid, record, document)))
 }
 
 fn insert(mongo: &mut Mongo, rng: &mut StdRng, draw: &WorkloadDraw) -> Option<(Document, Effect)> {
