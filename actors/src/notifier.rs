@@ -11,7 +11,7 @@ use std::time::Duration;
 use headwater_cluster::alerts::{self, Alert};
 use headwater_cluster::times::rfc3339;
 use headwater_cluster::{Command, Level, State};
-use headwater_host::spawn::Task;
+use headwater_host::spawn::{Task, caught};
 use headwater_host::{Backoff, Host};
 use headwater_model::Feature;
 use headwater_model::limits::{FINDING_MAX_BYTES, MISSED_ALERT_NEWS_MS};
@@ -92,7 +92,13 @@ type Results = Vec<(Notice, Result<(), NotifyError>)>;
 async fn send(channel: Arc<dyn Channel>, due: Vec<(Notice, AlertView)>) -> Results {
     let mut results = Vec::new();
     for (notice, alert) in due {
-        let result = channel.send(&alert).await;
+        // The text of a panic may quote a secret of the channel.
+        let panicked = |_| {
+            Err(NotifyError::from(
+                "sending failed; the daemon's log has the cause".to_owned(),
+            ))
+        };
+        let result = caught(channel.send(&alert)).await.unwrap_or_else(panicked);
         if let Err(unsent) = &result {
             tracing::warn!(
                 alert = notice.id,
@@ -122,14 +128,8 @@ struct Progress {
     /// Counts the failures since the last success.
     backoff: Option<Backoff>,
     next_try: Option<Instant>,
+    /// It ends with the sender: a former leader must not open an incident that its successor has resolved.
     sending: Option<Task<Results>>,
-}
-
-impl Drop for Progress {
-    /// A former leader must not open an incident that its successor has resolved.
-    fn drop(&mut self) {
-        self.sending.iter().for_each(Task::abort);
-    }
 }
 
 impl Progress {
@@ -203,7 +203,7 @@ impl Notifier {
             };
             let due: Vec<_> = due.take(AT_ONCE).map(message).collect();
             if progress.sending.is_none() && !due.is_empty() {
-                progress.sending = Some(self.host.spawn(send(channel.clone(), due)));
+                progress.sending = Some(self.host.spawn_watched(send(channel.clone(), due)));
             }
         }
         for (_, progress) in &mut self.channels {

@@ -67,7 +67,7 @@ const CRATES: [(&str, &[&str]); 35] = [
     (
         "check",
         &[
-            "backup", "cluster", "head", "model", "node", "oplog", "point", "protocol", "restorer", "store",
+            "backup", "cluster", "head", "host", "model", "node", "oplog", "point", "protocol", "restorer", "store",
         ],
     ),
     (

@@ -170,7 +170,7 @@ impl DeploymentSupervisor {
                 .member
                 .ctx
                 .host
-                .spawn(async move { ownership.opened(&own, epoch).await });
+                .spawn_watched(async move { ownership.opened(&own, epoch).await });
             self.opened.push(task.map(move |opened| (id, epoch, opened)).boxed());
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::TryFutureExt;
 use headwater_cluster::Command;
 use headwater_cluster::alerts::{self, AlertInputs};
+use headwater_host::Task;
 use headwater_node::context::NodeContext;
 use headwater_node::submit::submit;
 use headwater_node::work::{NextStep, Work, WorkError};
@@ -32,6 +33,8 @@ pub(crate) struct AlertMonitor {
     reworded: BTreeMap<String, Instant>,
     notifier: Notifier,
     next_heartbeat: Instant,
+    /// The last call, which the next one ends.
+    heartbeat_call: Option<Task<()>>,
 }
 
 impl Supervised for AlertMonitor {
@@ -45,6 +48,7 @@ impl Supervised for AlertMonitor {
         Ok(AlertMonitor {
             notifier: Notifier::new(ctx.host.clone(), &ctx.tuning.channels.all),
             next_heartbeat: Instant::now(),
+            heartbeat_call: None,
             ctx,
             survey,
             reworded: BTreeMap::new(),
@@ -62,7 +66,7 @@ impl AlertMonitor {
             self.next_heartbeat = Instant::now() + HEARTBEAT_EVERY;
             let call =
                 heartbeat().unwrap_or_else(|unsent| tracing::warn!("the heartbeat was not sent: {}", unsent.why));
-            drop(self.ctx.host.spawn(call));
+            self.heartbeat_call.replace(self.ctx.host.spawn(call));
         }
     }
 }

@@ -139,12 +139,13 @@ impl Work for Scheduler {
         };
         if self.is_unreachable(leading) {
             tracing::warn!("the other nodes do not reach this leader: it steps down");
-            // In a task, since this actor is stopped as soon as the node no longer counts as the leader.
+            // Detached, since this actor is stopped as soon as the node no longer counts as the leader.
             let control = self.node.ctx.control.clone();
             self.node
                 .ctx
                 .host
                 .spawn(async move { control.step_down().await })
+                .detach()
                 .await?;
             return Ok(NextStep::After(BRIEFLY));
         }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use headwater_host::Backoff;
+use headwater_host::{Backoff, stall};
 use headwater_node::work::WorkError;
 use tokio::time::Instant;
 
@@ -52,8 +52,7 @@ impl Role {
         match self {
             // Several times its longest deadline.
             Role::Vital => Duration::from_secs(120),
-            // A request to a bucket is retried for minutes, and a snapshot waits ten for the head.
-            Role::Background | Role::Auxiliary | Role::OfDeployment => Duration::from_secs(1800),
+            Role::Background | Role::Auxiliary | Role::OfDeployment => stall::PATIENCE,
         }
     }
 }

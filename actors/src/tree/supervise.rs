@@ -25,13 +25,7 @@ use super::{ActorRef, ActorSlot, Runner, Subject, Supervised};
 #[must_use = "the actor ends when this is dropped"]
 pub struct Child {
     pub(crate) slot: Arc<ActorSlot>,
-    task: Task<()>,
-}
-
-impl Drop for Child {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: Task<()>,
 }
 
 impl ActorSlot {
@@ -62,7 +56,10 @@ impl ActorSlot {
         let task = self
             .host
             .spawn_local(lane, move || keep_alive(slot, link, args).instrument(span));
-        Child { slot: self, task }
+        Child {
+            slot: self,
+            _task: task,
+        }
     }
 }
 

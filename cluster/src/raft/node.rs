@@ -73,10 +73,11 @@ impl Node {
             // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
             let (raft, lease) = (raft.clone(), Duration::from_millis(settings.election_max_ms));
             raft.runtime_config().elect(false);
-            drop(host.spawn(async move {
+            host.spawn(async move {
                 sleep(lease).await;
                 raft.runtime_config().elect(true);
-            }));
+            })
+            .detach();
         }
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
@@ -101,13 +102,14 @@ impl Node {
         };
         // Runs until the last handle is dropped. It cannot be rebuilt, since it has the only mailbox.
         let (proposer, exit) = (host.spawn(within(host, task.run())), host.exit.clone());
-        drop(host.spawn(async move {
+        host.spawn(async move {
             if let Err(TaskEnded::Panicked(text)) = proposer.await {
                 exit.exit(ExitReason::Defect(format!(
                     "the task that submits commands panicked: {text}"
                 )));
             }
-        }));
+        })
+        .detach();
         Ok(Node {
             mailbox: sender,
             members,

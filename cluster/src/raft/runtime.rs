@@ -11,7 +11,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_host::{Entropy, Host, Spawn, Task, TaskEnded, spawn};
+use headwater_host::{DetachedTask, Entropy, Exit, ExitReason, Host, Spawn, TaskEnded, spawn};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::AsyncOneshotSendExt;
 use rand::RngCore;
@@ -21,6 +21,23 @@ use tokio::sync::oneshot;
 struct HostHandles {
     spawn: Arc<dyn Spawn>,
     entropy: Arc<dyn Entropy>,
+    exit: Arc<dyn Exit>,
+}
+
+impl HostHandles {
+    /// Ends the process if `work` panics. openraft never looks at its timer or its replication, and cannot start them again.
+    async fn vital<T>(self, work: impl Future<Output = T>) -> T {
+        let ended = match spawn::caught(work).await {
+            Ok(output) => return output,
+            Err(ended) => ended,
+        };
+
+        // In a task, which a runtime that is ending drops: a panic is no defect while the other tasks are being dropped.
+        let reason = ExitReason::Defect(format!("Raft cannot go on, since {ended}"));
+        let exit = self.exit;
+        self.spawn.start(Box::pin(async move { exit.exit(reason) }));
+        std::panic::resume_unwind(Box::new(ended.to_string()))
+    }
 }
 
 tokio::task_local! {
@@ -33,6 +50,7 @@ pub(crate) fn within<F: Future>(host: &Host, future: F) -> impl Future<Output = 
         HostHandles {
             spawn: host.spawn.clone(),
             entropy: host.entropy.clone(),
+            exit: host.exit.clone(),
         },
         future,
     )
@@ -96,7 +114,7 @@ impl Spawn for AbortedTask {
 
 impl AsyncRuntime for AppRuntime {
     type JoinError = TaskEnded;
-    type JoinHandle<T: Send + 'static> = Task<T>;
+    type JoinHandle<T: Send + 'static> = DetachedTask<T>;
     type Sleep = tokio::time::Sleep;
     type Instant = tokio::time::Instant;
     type TimeoutError = tokio::time::error::Elapsed;
@@ -106,14 +124,18 @@ impl AsyncRuntime for AppRuntime {
     type OneshotReceiver<T: Send> = oneshot::Receiver<T>;
     type OneshotReceiverError = oneshot::error::RecvError;
 
-    fn spawn<T>(future: T) -> Task<T::Output>
+    fn spawn<T>(future: T) -> DetachedTask<T::Output>
     where
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
+        // openraft drops handles as it would those of tokio, and ends its tasks by messages.
         match HOME.try_with(Clone::clone) {
-            Ok(home) => spawn::spawn(home.spawn.clone().as_ref(), HOME.scope(home, future)),
-            Err(_) => spawn::spawn(&AbortedTask, future),
+            Ok(home) => {
+                let work = Box::pin(HOME.scope(home.clone(), future));
+                spawn::spawn(home.spawn.as_ref(), home.clone().vital(work)).detach()
+            }
+            Err(_) => spawn::spawn(&AbortedTask, future).detach(),
         }
     }
 

@@ -2,11 +2,12 @@
 //! deployment that is not known to be a replica set, it also runs one task that inspects the source.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::AbortHandle;
-use headwater_host::Host;
+use futures::FutureExt;
+use headwater_host::{Host, Task, TaskEnded};
 use headwater_model::DeploymentName;
 use headwater_mongo::{is_direct, member_uri};
 use headwater_protocol::agent::{
@@ -29,6 +30,8 @@ use crate::{capacity, stream, trial};
 /// A daemon registers the keys in its files a moment after it begins to answer. This is shorter than `minReadySeconds` of the
 /// chart, so that a wrong key still stops an update.
 const KEY_KNOWN_WITHIN: Duration = Duration::from_secs(2);
+/// The pause before a stream that has failed starts again, so that a lasting defect floods neither the source nor the log.
+const RESTART_AFTER: Duration = Duration::from_secs(3);
 
 /// Why an agent cannot work at all.
 #[derive(Debug, thiserror::Error)]
@@ -131,12 +134,37 @@ impl StreamOrder {
 /// A running stream; dropping it stops the stream.
 struct Running {
     order: StreamOrder,
-    abort: AbortHandle,
+    task: Task<Infallible>,
+    /// When it was found to have panicked or hung.
+    failed_at: Option<Instant>,
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.abort.abort();
+impl Running {
+    fn new(order: StreamOrder, task: Task<Infallible>) -> Running {
+        Running {
+            order,
+            task,
+            failed_at: None,
+        }
+    }
+
+    /// Reports a stream that has ended, and starts it again after a pause. The new one withdraws the report when it is open.
+    fn supervise(&mut self, reports: &AgentReports, start: impl Fn(StreamOrder) -> Task<Infallible>) {
+        if let Some(failed_at) = self.failed_at {
+            if failed_at.elapsed() >= RESTART_AFTER {
+                *self = Running::new(self.order.clone(), start(self.order.clone()));
+            }
+        } else if let Some(Err(ended)) = (&mut self.task).now_or_never() {
+            tracing::error!(deployment = %self.order.deployment, "the stream starts again, since {ended}");
+            self.failed_at = Some(Instant::now());
+
+            // The text of a panic may quote a document, so it stays here.
+            let problem = StreamProblem::Refused {
+                detail: "its stream failed within the agent, and starts again".to_owned(),
+                cure: "if this lasts, report the error in the agent's log as a bug".to_owned(),
+            };
+            reports.set_problem(&self.order, Some(problem));
+        }
     }
 }
 
@@ -222,16 +250,20 @@ async fn follow(
 ) -> Result<(), AgentError> {
     let reports = AgentReports::default();
     let mut streams: BTreeMap<StreamKey, Running> = BTreeMap::new();
-    let mut trials: BTreeMap<u64, AbortHandle> = BTreeMap::new();
+    let mut trials: BTreeMap<u64, Task<()>> = BTreeMap::new();
     let rate = Arc::new(SharedRate::new(settings.read_rate));
     let start = |order: StreamOrder| {
         let (settings, service, source) = (settings.clone(), service.clone(), source.clone());
         let (reports, rate) = (reports.clone(), rate.clone());
         let run = stream::run(host.clone(), settings, service, source, reports, rate, order);
-        host.spawn(run).abort_handle()
+        host.spawn_watched(run)
     };
     let (mut heard, mut known, mut first_refused) = (false, None, None);
     loop {
+        for stream in streams.values_mut() {
+            stream.supervise(&reports, start);
+        }
+
         // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
         // late answer could put at risk.
         let is_idle = heard && streams.is_empty();
@@ -257,7 +289,7 @@ async fn follow(
                     let trial = order.trial;
                     let task =
                         host.spawn(async move { reports.tried(trial::carry_out(&*source, within, order).await) });
-                    trials.insert(trial, task.abort_handle());
+                    trials.insert(trial, task);
                 }
                 if known.is_none() || known != reply.digest {
                     known = reply.digest;
@@ -298,31 +330,24 @@ fn take_orders(
     streams: &mut BTreeMap<StreamKey, Running>,
     reports: &AgentReports,
     orders: Vec<DeploymentOrder>,
-    start: impl Fn(StreamOrder) -> AbortHandle,
+    start: impl Fn(StreamOrder) -> Task<Infallible>,
 ) {
     let seeds = |order: &DeploymentOrder| Some((order.deployment.clone(), order.seeds.clone()?));
     reports.change(|reported| reported.seeds = orders.iter().filter_map(seeds).collect());
     let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
     for order in change(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
         tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
-        let abort = start(order.clone());
-        streams.insert(order.key(), Running { order, abort });
+        let task = start(order.clone());
+        streams.insert(order.key(), Running::new(order, task));
     }
 }
 
-/// Stops the trials that the service no longer asks for. Returns those that must be started.
-fn begun(
-    trials: &mut BTreeMap<u64, AbortHandle>,
-    reports: &AgentReports,
-    wanted: Vec<SourceTrial>,
-) -> Vec<SourceTrial> {
+/// Stops the trials that the service no longer asks for. Returns those that must be started, also after a panic.
+fn begun(trials: &mut BTreeMap<u64, Task<()>>, reports: &AgentReports, wanted: Vec<SourceTrial>) -> Vec<SourceTrial> {
     let is_wanted = |trial: &u64| wanted.iter().any(|order| order.trial == *trial);
     trials.retain(|trial, task| {
-        let stays = is_wanted(trial);
-        if !stays {
-            task.abort();
-        }
-        stays
+        let has_panicked = matches!(task.now_or_never(), Some(Err(TaskEnded::Panicked(_))));
+        is_wanted(trial) && !has_panicked
     });
     reports.change(|reported| reported.tried.retain(|trial, _| is_wanted(trial)));
     let fresh = wanted.into_iter();
@@ -351,6 +376,8 @@ fn change(
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
+
     use super::*;
 
     fn order(name: &str, uri: &str) -> (StreamKey, StreamOrder) {
@@ -386,8 +413,8 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_trial_starts_once_and_is_forgotten_when_no_longer_requested() {
+    #[tokio::test]
+    async fn a_trial_starts_once_and_is_forgotten_when_no_longer_requested() {
         let order = |trial| SourceTrial {
             trial,
             deployment: DeploymentName::new("shop").unwrap(),
@@ -397,8 +424,8 @@ mod tests {
         };
         let (mut trials, reports) = (BTreeMap::new(), AgentReports::default());
         assert_eq!(begun(&mut trials, &reports, vec![order(1)]), [order(1)]);
-        let task = AbortHandle::new_pair().0;
-        trials.insert(1, task.clone());
+        trials.insert(1, Host::real().unwrap().spawn(pending()));
+        let task = trials[&1].abort_handle();
         assert_eq!(begun(&mut trials, &reports, vec![order(1), order(2)]), [order(2)]);
         reports.tried(SourceTried {
             trial: 1,
@@ -412,15 +439,35 @@ mod tests {
         assert!(task.is_aborted() && reports.all_tried().is_empty());
     }
 
-    #[test]
-    fn a_stream_is_kept_while_its_order_stands_and_replaced_when_the_uri_changes() {
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_panics_or_hangs_is_reported_and_started_again() {
+        let host = Host::real().unwrap();
+        let start = |_| host.spawn(pending());
+        for task in [host.spawn(async { panic!("a defect") }), host.spawn_watched(pending())] {
+            let reports = AgentReports::default();
+            let mut stream = Running::new(order("a", "1").1, task);
+            tokio::time::sleep(2 * headwater_host::stall::PATIENCE).await;
+
+            stream.supervise(&reports, start);
+            stream.supervise(&reports, start);
+            assert_eq!(reports.problems().len(), 1);
+            assert!(stream.failed_at.is_some(), "it pauses first");
+
+            tokio::time::sleep(RESTART_AFTER).await;
+            stream.supervise(&reports, start);
+            assert!(stream.task.now_or_never().is_none(), "a new one runs");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_kept_while_its_order_stands_and_replaced_when_the_uri_changes() {
         let mut streams = BTreeMap::new();
         for (key, order) in [order("a", "1"), order("b", "1"), order("c", "1")] {
-            let abort = AbortHandle::new_pair().0;
-            streams.insert(key, Running { order, abort });
+            let task = Host::real().unwrap().spawn(pending());
+            streams.insert(key, Running::new(order, task));
         }
-        let kept = streams.values().next().unwrap().abort.clone();
-        let let_go = streams.values().nth(1).unwrap().abort.clone();
+        let kept = streams.values().next().unwrap().task.abort_handle();
+        let let_go = streams.values().nth(1).unwrap().task.abort_handle();
         let reports = AgentReports::default();
         for (_, order) in [order("a", "1"), order("b", "1")] {
             reports.set_problem(

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_host::stall::{Stalled, unless_stalled};
 use headwater_host::{Backoff, Host};
 use headwater_model::{Feature, Incarnation, Level, ReplicaSetId};
 use headwater_mongo::lookalikes;
@@ -310,6 +311,11 @@ impl Stream {
     }
 }
 
+/// Tail and poll are each watched by themselves, since either keeps the stream's task awake.
+fn hung(stalled: Stalled) -> StreamError {
+    StreamError::Reopen(format!("a part of it hung: {stalled}"))
+}
+
 /// Runs all parts of the stream that the service asked for at the same time, until one of them ends.
 async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
     let begun = reply.sync.as_ref().map(|sync| sync.begun.as_ref());
@@ -331,13 +337,13 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
     };
     let tailing = async {
         match reply.tail.clone() {
-            Some(order) => tail::run(&ctx, order).await,
+            Some(order) => unless_stalled(tail::run(&ctx, order)).await.map_err(hung)?,
             None => std::future::pending().await,
         }
     };
     let polling = async {
         loop {
-            match poll::run(&ctx).await {
+            match unless_stalled(poll::run(&ctx)).await.map_err(hung)? {
                 // The source may be gone for good, and the end of the stream would drop what the tail has read.
                 Err(StreamError::Fault(StreamProblem::Unreachable { .. }))
                     if ctx.status.unacknowledged.load(std::sync::atomic::Ordering::Relaxed) > 0 =>

@@ -219,7 +219,8 @@ impl Deployments {
             };
             self.ctx
                 .host
-                .spawn(async move { tidied("the objects of a removed deployment", erased.await) });
+                .spawn(async move { tidied("the objects of a removed deployment", erased.await) })
+                .detach();
         }
         Ok(())
     }

@@ -103,7 +103,8 @@ impl<V> Drop for Running<V> {
             let (access, ticket, outcome) = (self.access.clone(), self.ticket, self.outcome("stopped"));
             self.access
                 .host()
-                .spawn(async move { access.end_audit(ticket, outcome).await });
+                .spawn(async move { access.end_audit(ticket, outcome).await })
+                .detach();
         }
     }
 }

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use headwater_backup::replica_set::{ReplicaSetContext, scratch};
 use headwater_cluster::integrity::{DamageKind, VerificationBase, VerificationResult};
 use headwater_head::{Digest, HeadError};
+use headwater_host::TaskEnded;
+use headwater_host::spawn::caught;
 use headwater_model::{CollectionUuid, Feature, Ts};
 use headwater_node::work::WorkError;
 use headwater_point::materialize::{Extent, PointInTimeData};
@@ -20,6 +22,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::ONLY_ONE_WAY;
 use headwater_restorer::{inventory, materialize};
 use headwater_store::objects::StoreError;
+use tokio::sync::oneshot;
 
 use super::finding::Finding;
 use super::run::Run;
@@ -43,14 +46,21 @@ impl Run {
         let ways = verification::verification_plans(bases, ranges, *current, at).ok_or_else(only_one_plan)?;
         let comparison = {
             let (set, ways, number) = (self.set.clone(), ways.clone(), self.set.ctx.host.entropy.number());
+            let (mut answer, answered) = oneshot::channel();
             let proving = async move {
-                let comparison = compare(&set, &ways, number).await;
+                let comparison = tokio::select! {
+                    biased;
+                    () = answer.closed() => Err(TaskEnded::Aborted),
+                    comparison = caught(compare(&set, &ways, number)) => comparison,
+                };
                 for way in [0, 1] {
                     scratch::remove_scratch(&set.ctx, scratch(number, way)).await;
                 }
-                comparison
+                let _ = answer.send(comparison);
             };
-            let ended = self.set.ctx.host.spawn(proving).await;
+            // The comparison ends with this actor. The task is detached only to remove the scratch files then.
+            self.set.ctx.host.spawn(proving).detach();
+            let ended = answered.await.unwrap_or(Err(TaskEnded::Aborted));
             ended??
         };
         self.standing.counts.bytes = comparison.bytes;

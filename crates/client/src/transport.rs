@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{AbortHandle, BoxFuture};
+use futures::future::BoxFuture;
 use headwater_cluster::{Addresses, Network};
 use headwater_host::real::{Authorities, Watched};
 use headwater_host::{Host, Transport, TransportError};
@@ -137,14 +137,6 @@ fn said(answer: &[u8]) -> String {
     )
 }
 
-struct AbortOnDrop(AbortHandle);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl Transport for HttpTransport {
     fn call(&self, peer: u64, kind: u8, body: Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         let inner = self.0.clone();
@@ -153,7 +145,6 @@ impl Transport for HttpTransport {
             // The call runs on the process's own runtime. A connection must not depend on an actor's thread, which may be
             // busy.
             let task = host.spawn(async move { inner.call(peer, kind, body).await });
-            let _abort_on_drop = AbortOnDrop(task.abort_handle());
             task.await.unwrap_or_else(|ended| {
                 Err(TransportError::Unreachable {
                     peer,

@@ -18,6 +18,7 @@ pub mod memory;
 pub mod real;
 pub mod shares;
 pub mod spawn;
+pub mod stall;
 pub mod transport;
 
 use std::future::Future;
@@ -31,7 +32,7 @@ pub use exit::{Exit, ExitReason};
 pub use flush_limit::FlushLimit;
 pub use kv::{Kv, KvError, Op, Pair};
 pub use lanes::{Lane, Lanes};
-pub use spawn::{Spawn, Task, TaskEnded};
+pub use spawn::{DetachedTask, Spawn, Task, TaskEnded};
 pub use transport::{Serve, Transport, TransportError};
 
 /// Everything that a part of the process needs from its environment, except its disk and its peers. Cheap to clone.
@@ -68,12 +69,23 @@ impl Host {
     }
 
     /// Starts a task; see [`Task`] for how it is stopped and awaited.
+    #[track_caller]
     pub fn spawn<F>(&self, future: F) -> Task<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
         spawn::spawn(self.spawn.as_ref(), future)
+    }
+
+    /// Starts a task that ends with [`TaskEnded::Stalled`] if it hangs, for an owner that would not notice that.
+    #[track_caller]
+    pub fn spawn_watched<F>(&self, future: F) -> Task<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        spawn::spawn_watched(self.spawn.as_ref(), future)
     }
 
     /// Starts a future that stays on the thread of its lane; `make` is called there.

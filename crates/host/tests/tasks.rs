@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use headwater_host::stall::{PATIENCE, Stalled, unless_stalled};
 use headwater_host::{Host, TaskEnded};
 
 #[tokio::test]
@@ -18,13 +19,45 @@ async fn a_task_gives_its_result_or_says_why_not() {
 }
 
 #[tokio::test]
-async fn a_task_runs_on_after_its_handle_is_dropped() {
+async fn a_task_ends_with_its_owner() {
     let host = Host::real().unwrap();
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    drop(host.spawn(async move {
+    drop(host.spawn(async move { sender.send(7) }));
+    assert!(receiver.await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watched_task_may_be_slow_but_must_not_hang() {
+    let host = Host::real().unwrap();
+    assert_eq!(host.spawn_watched(slow_work()).await, Ok(()));
+
+    let hung = host.spawn_watched(std::future::pending::<()>());
+    assert_eq!(hung.await, Err(TaskEnded::Stalled(Stalled)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_work_in_the_same_task_hides_no_hang() {
+    tokio::select! {
+        ended = unless_stalled(std::future::pending::<()>()) => assert_eq!(ended, Err(Stalled)),
+        () = slow_work() => panic!("the hang was not noticed"),
+    }
+}
+
+async fn slow_work() {
+    for _ in 0..10 {
+        tokio::time::sleep(PATIENCE / 2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_detached_task_runs_on() {
+    let host = Host::real().unwrap();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    host.spawn(async move {
         tokio::time::sleep(Duration::from_millis(5)).await;
         sender.send(7).unwrap();
-    }));
+    })
+    .detach();
     assert_eq!(receiver.await, Ok(7));
 }
 

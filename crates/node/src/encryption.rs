@@ -86,7 +86,10 @@ pub async fn open(
     wrapped: &WrappedKey,
 ) -> Result<Arc<DataKey>, StoreError> {
     let (keyring, name, key) = (ctx.tuning.keyring.clone(), deployment.clone(), wrapped.clone());
-    let opening = ctx.host.spawn(async move { keyring.open(&name, &key).await });
+    let opening = ctx
+        .host
+        .spawn_watched(async move { keyring.open(&name, &key).await })
+        .detach();
     let locked = |detail: &str| StoreError::Locked {
         deployment: deployment.to_string(),
         detail: detail.to_owned(),

@@ -35,10 +35,11 @@ impl Readers {
             kept.remove(oldest);
         }
         let all = self.0.clone();
-        drop(host.spawn(async move {
+        host.spawn(async move {
             tokio::time::sleep(KEPT_FOR).await;
             all.lock().retain(|(of, _)| *of != key);
-        }));
+        })
+        .detach();
         repository
     }
 }

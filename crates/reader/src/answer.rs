@@ -98,41 +98,45 @@ where
             .map_err(|error| reading.with_cause(error))
     });
     let (writer, stream) = pipe(WAITING);
-    ctx.host.clone().spawn(async move {
-        let (abort, task) = (task.abort_handle(), task.shared());
-        let stop = || {
-            abort.abort();
-            meter.interrupt.raise();
-        };
-        let allowed = Duration::from_secs(seconds);
-        let working = async {
-            let Ok(ended) = timeout(allowed, task.clone()).await else {
-                stop();
-                return Ok(Err(exceeded("took", &readable::seconds(seconds), "--max-time")));
+    // Detached, since it removes the scratch files after the reader has gone.
+    ctx.host
+        .clone()
+        .spawn(async move {
+            let (abort, task) = (task.abort_handle(), task.shared());
+            let stop = || {
+                abort.abort();
+                meter.interrupt.raise();
             };
-            Ok(ended.map_err(RequestError::internal).flatten())
-        };
-        let answering = async {
-            let (outcome, mut rest) = futures::future::try_join(working, forward(lines, &meter, &writer)).await?;
-            let kind = outcome.as_ref().copied().map_err(|refusal| refusal.kind);
-            let last = match outcome {
-                Ok(()) => PastLine::End(meter.read()),
-                Err(refusal) => PastLine::Error(RequestError {
-                    message: redact::text(&refusal.message),
-                    ..refusal
-                }),
+            let allowed = Duration::from_secs(seconds);
+            let working = async {
+                let Ok(ended) = timeout(allowed, task.clone()).await else {
+                    stop();
+                    return Ok(Err(exceeded("took", &readable::seconds(seconds), "--max-time")));
+                };
+                Ok(ended.map_err(RequestError::internal).flatten())
             };
-            append(&mut rest, &last);
-            writer.finish_with(rest.into(), kind).await
-        };
-        if timeout(allowed + LAST_LINES_WITHIN, answering).await != Ok(Ok(())) {
-            tracing::info!("a request about the past is stopped, because its reader has gone");
-        }
-        stop();
-        // The work uses its scratch files until it has ended.
-        _ = task.await;
-        remove_scratch(&ctx, folder).await;
-    });
+            let answering = async {
+                let (outcome, mut rest) = futures::future::try_join(working, forward(lines, &meter, &writer)).await?;
+                let kind = outcome.as_ref().copied().map_err(|refusal| refusal.kind);
+                let last = match outcome {
+                    Ok(()) => PastLine::End(meter.read()),
+                    Err(refusal) => PastLine::Error(RequestError {
+                        message: redact::text(&refusal.message),
+                        ..refusal
+                    }),
+                };
+                append(&mut rest, &last);
+                writer.finish_with(rest.into(), kind).await
+            };
+            if timeout(allowed + LAST_LINES_WITHIN, answering).await != Ok(Ok(())) {
+                tracing::info!("a request about the past is stopped, because its reader has gone");
+            }
+            stop();
+            // The work uses its scratch files until it has ended.
+            _ = task.await;
+            remove_scratch(&ctx, folder).await;
+        })
+        .detach();
     Ok(stream)
 }
 

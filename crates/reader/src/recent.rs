@@ -53,7 +53,8 @@ impl Recent {
                 while let Some(next) = recent.expire() {
                     sleep_until(next).await;
                 }
-            });
+            })
+            .detach();
         }
         all.push_front(Kept {
             key,

@@ -10,6 +10,7 @@ use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
+use headwater_host::spawn::caught;
 use headwater_node::submit::submit;
 use headwater_point::skipping::Skipped;
 use headwater_protocol::admin::Destination;
@@ -50,40 +51,51 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     }
     let (writer, stream) = pipe(ARCHIVE_CHUNKS);
     let (set, restore) = (set.clone(), restore.clone());
-    set.ctx.host.clone().spawn(async move {
-        let skipped = Skipped::default();
-        let written = write_archive(&set, id, &restore, (&kept, &skipped), &writer).await;
-        let (outcome, to_interrupt) = match written {
-            Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
-            Err(refused) => (Err(refused), Some(writer)),
-        };
-        let (state, step, error) = match &outcome {
-            Ok(_) => (State::Finished, "finished", None),
-            Err(refused) => (State::Failed, "documents", Some(refused.message.clone())),
-        };
-        let lost = skipped.lines();
-        for line in &lost {
-            tracing::warn!(restore = id, "{line}");
-        }
-        let (left_out, remarks) = outcome.clone().unwrap_or_default();
-        let (left_out, remarks) = stored_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
-        let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
-        let reported = record_end(&set, id, |progress| {
-            progress.ended_ms = ended_ms;
-            (progress.state, progress.step, progress.error) = (state, step.to_owned(), error.clone());
-            progress.remarks.clone_from(&remarks);
-            progress.left_out.clone_from(&left_out);
-        });
-        if let Err(refused) = reported.await {
-            tracing::warn!(restore = id, error = %refused.message, "the end of an archive could not be recorded");
-        }
-        // Only after the end is reported: a reader whose stream is interrupted asks at once for the reason.
-        if let (Some(writer), Err(refused)) = (to_interrupt, outcome) {
-            tracing::trace!(target: "mark", "restore: an archive was interrupted");
-            writer.fail(refused).await;
-        }
-        headwater_backup::replica_set::scratch::remove_scratch(&set.ctx, id).await;
-    });
+    // Detached, since it records the end of the restore after the reader has gone.
+    set.ctx
+        .host
+        .clone()
+        .spawn(async move {
+            let skipped = Skipped::default();
+            let written = caught(write_archive(&set, id, &restore, (&kept, &skipped), &writer)).await;
+            // The text of a panic may quote a document, and the control state is not encrypted.
+            let written = written.unwrap_or_else(|_| {
+                Err(RequestError::internal(
+                    "the restore failed; the daemon's log has the cause",
+                ))
+            });
+            let (outcome, to_interrupt) = match written {
+                Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
+                Err(refused) => (Err(refused), Some(writer)),
+            };
+            let (state, step, error) = match &outcome {
+                Ok(_) => (State::Finished, "finished", None),
+                Err(refused) => (State::Failed, "documents", Some(refused.message.clone())),
+            };
+            let lost = skipped.lines();
+            for line in &lost {
+                tracing::warn!(restore = id, "{line}");
+            }
+            let (left_out, remarks) = outcome.clone().unwrap_or_default();
+            let (left_out, remarks) = stored_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
+            let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
+            let reported = record_end(&set, id, |progress| {
+                progress.ended_ms = ended_ms;
+                (progress.state, progress.step, progress.error) = (state, step.to_owned(), error.clone());
+                progress.remarks.clone_from(&remarks);
+                progress.left_out.clone_from(&left_out);
+            });
+            if let Err(refused) = reported.await {
+                tracing::warn!(restore = id, error = %refused.message, "the end of an archive could not be recorded");
+            }
+            // Only after the end is reported: a reader whose stream is interrupted asks at once for the reason.
+            if let (Some(writer), Err(refused)) = (to_interrupt, outcome) {
+                tracing::trace!(target: "mark", "restore: an archive was interrupted");
+                writer.fail(refused).await;
+            }
+            headwater_backup::replica_set::scratch::remove_scratch(&set.ctx, id).await;
+        })
+        .detach();
     Ok(stream)
 }
 

@@ -110,6 +110,7 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
         jobs.push(job.clone());
         let (all, own) = (self.0.clone(), job.clone());
         let work = AssertUnwindSafe(work(job.progress.clone())).catch_unwind();
+        // Detached, since a later request may join the job. It ends when nobody asks any more.
         host.spawn(async move {
             tokio::select! {
                 biased;
@@ -126,7 +127,7 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
                 sleep(FETCHED_WITHIN).await;
             }
             all.lock().retain(|job| !Arc::downgrade(job).ptr_eq(&left));
-        });
+        }).detach();
         Ok((job, false))
     }
 }

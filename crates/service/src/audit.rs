@@ -7,7 +7,7 @@ use actix_web::HttpMessage;
 use headwater_api::access::Principal;
 use headwater_api::audit::{AuditOutcome, AuditTicket};
 use headwater_cluster::audit::REFUSED;
-use headwater_host::Task;
+use headwater_host::DetachedTask;
 use headwater_model::DeploymentName;
 use headwater_protocol::error::RequestErrorKind;
 use tokio::sync::oneshot;
@@ -75,7 +75,7 @@ pub(crate) async fn begin(request: Authorized, right: Permission, action: &'stat
 }
 
 /// The entry of a request whose answer is still being streamed. Dropping it records that the reader has gone.
-pub(crate) struct Streaming(oneshot::Sender<Result<(), RequestErrorKind>>, Task<()>);
+pub(crate) struct Streaming(oneshot::Sender<Result<(), RequestErrorKind>>, DetachedTask<()>);
 
 impl Streaming {
     /// Adds the outcome.
@@ -111,7 +111,7 @@ impl Entry {
                 (None, Err(_)) => format!("stopped by its reader: {about}"),
             }
         };
-        Streaming(sender, host.spawn(self.record(outcome)))
+        Streaming(sender, host.spawn(self.record(outcome)).detach())
     }
 
     fn details(&self) -> Details {

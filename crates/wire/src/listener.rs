@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use headwater_host::Host;
 use headwater_host::real::TlsAcceptor;
 use headwater_model::limits;
@@ -64,6 +66,7 @@ pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
 
 async fn accept(server: &Arc<Server>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(limits::OPEN_CONNECTIONS_MAX));
+    let mut clients = FuturesUnordered::new();
     loop {
         match (
             timeout(TICK, listener.accept()).await,
@@ -71,15 +74,17 @@ async fn accept(server: &Arc<Server>, listener: TcpListener) {
         ) {
             (Ok(Ok((stream, peer))), Ok(place)) => {
                 let own = server.clone();
-                server.remote.host.spawn(async move {
+                let client = server.remote.host.spawn(async move {
                     // A broken connection concerns only its client.
                     _ = connection::serve(&own, stream, peer).await;
                     drop(place);
                 });
+                clients.push(client);
             }
             (Ok(Err(_)), _) => sleep(TICK).await,
             _ => {}
         }
+        while let Some(Some(_)) = clients.next().now_or_never() {}
         server.cursors.expire();
     }
 }

@@ -125,12 +125,10 @@ impl Remote {
     /// Starts a scan, which runs ahead of its reader and ends when that is dropped.
     pub fn scan(self: Arc<Self>, request: ScanRequest) -> Documents {
         let (sender, mut receiver) = mpsc::channel(BATCHES_AHEAD);
-        let task = self.host.clone().spawn(async move {
-            tokio::select! {
-                () = sender.closed() => Ok(()),
-                outcome = self.feed(request, &sender) => outcome,
-            }
-        });
+        let task = self
+            .host
+            .clone()
+            .spawn(async move { self.feed(request, &sender).await });
         // The end of the channel is not the end of the collection unless the task says so.
         let end = async {
             task.await

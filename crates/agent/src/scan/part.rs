@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bson::{Document, RawDocumentBuf};
 use bytes::Bytes;
-use futures::future::AbortHandle;
 use headwater_block::slice::LeafSlice;
 use headwater_model::CollectionUuid;
 use headwater_oplog::raw::BsonError;
@@ -88,15 +87,6 @@ struct Sealed {
     bytes: u64,
 }
 
-/// Aborts a task when dropped.
-struct Owned(AbortHandle);
-
-impl Drop for Owned {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 /// Scans a part in a task of its own. Dropping the future stops the task.
 pub async fn run(
     ctx: Arc<StreamContext>,
@@ -106,7 +96,6 @@ pub async fn run(
     let uuid = job.part.collection;
     let host = ctx.host.clone();
     let task = host.spawn(async move { steps(&ctx, &nodes, job).await });
-    let _owned = Owned(task.abort_handle());
     match task.await {
         Ok(result) => result.map(|outcome| (uuid, outcome)),
         Err(ended) => Err(StreamError::Reopen(format!("scanning a collection ended: {ended}"))),

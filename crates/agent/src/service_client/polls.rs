@@ -66,7 +66,7 @@ impl Service {
         let mut batch = self.batch.0.lock();
         // After an outage all streams poll at one tick, so one may need several batches.
         if batch.len().is_multiple_of(limits::POLLS_PER_BATCH) {
-            drop(self.host.spawn(self.clone().send_batch()));
+            self.host.spawn(self.clone().send_batch()).detach();
         }
         batch.push((report, sender));
         reply

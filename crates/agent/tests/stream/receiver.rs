@@ -93,12 +93,15 @@ impl Receiver {
             kept: Arc::default(),
         };
         let (served, host_of_connections) = (receiver.clone(), host.clone());
-        drop(host.spawn(async move {
+        host.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let receiver = served.clone();
-                drop(host_of_connections.spawn(async move { receiver.serve(stream).await.unwrap_or_default() }));
+                host_of_connections
+                    .spawn(async move { receiver.serve(stream).await.unwrap_or_default() })
+                    .detach();
             }
-        }));
+        })
+        .detach();
         receiver
     }
 

@@ -120,11 +120,14 @@ impl SecondCopies {
         }
         *asked = Some(Instant::now());
         let (ctx, id) = (self.ctx.clone(), self.id.clone());
-        drop(self.ctx.host.spawn(async move {
-            if let Err(fault) = ask_check(&ctx, &id, kind, ctx.now_ms()).await {
-                tracing::warn!(set = %id, ?fault, "damage is not healed yet; run `headwater verify data --full`");
-            }
-        }));
+        self.ctx
+            .host
+            .spawn(async move {
+                if let Err(fault) = ask_check(&ctx, &id, kind, ctx.now_ms()).await {
+                    tracing::warn!(set = %id, ?fault, "damage is not healed yet; run `headwater verify data --full`");
+                }
+            })
+            .detach();
     }
 
     /// Reads the manifest of an image from the first store, or from a copy.

@@ -23,7 +23,7 @@ use crate::replica_set::head_requests::WrittenImage;
 /// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
 const CAPPED_SLACK_PERCENT: u64 = 50;
 
-/// A head with its background work.
+/// A head with its background work, which ends with it. Work that panics or hangs fails the head.
 pub struct HeadStore {
     set: Arc<ReplicaSetContext>,
     pub(super) incarnation: Incarnation,
@@ -152,7 +152,7 @@ impl HeadStore {
     fn start_flush(&self, job: FlushJob) -> Running<FlushResult> {
         tracing::debug!("flush begins");
         let blocks = blocks(&self.set);
-        self.set.ctx.host.spawn(async move {
+        self.set.ctx.host.spawn_watched(async move {
             let done = job.run(blocks).await;
             tracing::debug!("flush ended");
             done
@@ -162,7 +162,7 @@ impl HeadStore {
     fn start_compaction(&mut self, jobs: Vec<CompactionJob>) {
         tracing::debug!("compaction begins");
         let (blocks, to_run) = (blocks(&self.set), jobs.clone());
-        let task = self.set.ctx.host.spawn(async move {
+        let task = self.set.ctx.host.spawn_watched(async move {
             let done = stream::iter(to_run)
                 .map(move |job| job.run(blocks.clone()))
                 .buffered(limits::COLLECTIONS_AT_ONCE)

@@ -249,24 +249,29 @@ impl SyncActor {
             phase,
         };
         let (set, sync, began) = (self.set.clone(), self.stores.sync.clone(), self.began);
-        // In a task, since this actor is stopped as soon as the phase is complete, often before the command is answered.
-        let advancing = self.set.ctx.host.spawn(async move {
-            submit(&set.ctx.control, command).await?;
-            let (_, record) = set.record()?;
-            let Some(image) = record.recovery_image.as_ref().filter(|_| phase == Phase::Complete) else {
-                tracing::info!("initial sync: {}", phase.text());
-                return Ok(());
-            };
-            tracing::info!(
-                documents = image.documents,
-                bytes = image.logical_bytes,
-                seconds = began.elapsed().as_secs(),
-                "initial sync: complete"
-            );
-            // Never earlier: until the recovery image is published, the slices are the only copy.
-            tidied("the slices of the initial sync", sync.remove_all().await);
-            Ok(())
-        });
+        // Detached, since this actor is stopped as soon as the phase is complete, often before the command is answered.
+        let advancing = self
+            .set
+            .ctx
+            .host
+            .spawn_watched(async move {
+                submit(&set.ctx.control, command).await?;
+                let (_, record) = set.record()?;
+                let Some(image) = record.recovery_image.as_ref().filter(|_| phase == Phase::Complete) else {
+                    tracing::info!("initial sync: {}", phase.text());
+                    return Ok(());
+                };
+                tracing::info!(
+                    documents = image.documents,
+                    bytes = image.logical_bytes,
+                    seconds = began.elapsed().as_secs(),
+                    "initial sync: complete"
+                );
+                // Never earlier: until the recovery image is published, the slices are the only copy.
+                tidied("the slices of the initial sync", sync.remove_all().await);
+                Ok(())
+            })
+            .detach();
         advancing.await?
     }
 

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::AbortHandle;
 use futures::stream::{FuturesUnordered, StreamExt};
 use headwater_head::{Begin, Builder, Built, Head, HeadError, SlicePayload, SortedRun};
 use headwater_host::{Host, Task, TaskEnded};
@@ -69,7 +68,6 @@ pub struct InitialSyncMerge {
     waiting: std::collections::VecDeque<Group>,
     building: Running<(Group, Vec<SortedRun>)>,
     runs: BTreeMap<Group, Vec<SortedRun>>,
-    aborts: Vec<AbortHandle>,
 }
 
 impl InitialSyncMerge {
@@ -88,7 +86,6 @@ impl InitialSyncMerge {
             waiting: std::collections::VecDeque::new(),
             building: FuturesUnordered::new(),
             runs: BTreeMap::new(),
-            aborts: Vec::new(),
         }))
     }
 
@@ -123,8 +120,7 @@ impl InitialSyncMerge {
         };
         let (builder, sync) = (self.builder.clone(), self.sync.clone());
         let run = async move { Ok((group, runs_of(group, &meta, &sync, &builder).await?)) };
-        let task = self.host.spawn(run);
-        self.aborts.push(task.abort_handle());
+        let task = self.host.spawn_watched(run);
         self.building.push(task);
     }
 
@@ -165,15 +161,16 @@ impl InitialSyncMerge {
                 head.add_collection(&meta, builder.merge(runs).await?);
                 continue;
             }
-            let runs = untangled(&self.host, &builder, runs, &mut self.aborts).await?;
+            let runs = untangled(&self.host, &builder, runs).await?;
             if merging.len() >= limits::BUILD_RUNS_AT_ONCE
                 && let Some(built) = merging.next().await
             {
                 let (meta, built) = built??;
                 head.add_collection(&meta, built);
             }
-            let merge = self.host.spawn(async move { Ok((meta, builder.merge(runs).await?)) });
-            self.aborts.push(merge.abort_handle());
+            let merge = self
+                .host
+                .spawn_watched(async move { Ok((meta, builder.merge(runs).await?)) });
             merging.push(merge);
         }
         while let Some(built) = merging.next().await {
@@ -227,28 +224,16 @@ impl InitialSyncMerge {
     }
 }
 
-impl Drop for InitialSyncMerge {
-    fn drop(&mut self) {
-        self.aborts.iter().for_each(AbortHandle::abort);
-    }
-}
-
 /// Merges runs that interleave, in a task for each range of keys.
-async fn untangled(
-    host: &Host,
-    builder: &Builder,
-    runs: Vec<SortedRun>,
-    aborts: &mut Vec<AbortHandle>,
-) -> Result<Vec<SortedRun>, WorkError> {
+async fn untangled(host: &Host, builder: &Builder, runs: Vec<SortedRun>) -> Result<Vec<SortedRun>, WorkError> {
     let ranges = builder.ranges(&runs).await?;
     if ranges.len() == 1 {
         return Ok(runs);
     }
     let tasks = Vec::from_iter(ranges.into_iter().map(|range| {
         let (builder, runs) = (builder.clone(), runs.clone());
-        host.spawn(async move { builder.merge_range(runs, range).await })
+        host.spawn_watched(async move { builder.merge_range(runs, range).await })
     }));
-    aborts.extend(tasks.iter().map(Task::abort_handle));
     let mut merged = Vec::new();
     for task in tasks {
         merged.push(task.await??);

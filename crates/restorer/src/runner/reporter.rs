@@ -166,10 +166,11 @@ impl ProgressReporter {
             }
             due
         };
-        if due {
+        // Without a majority, reports would pile up behind the one that waits.
+        if due && self.in_order.try_lock().is_ok() {
             let this = self.clone();
             // A lost report does no harm, since the next one follows soon.
-            drop(self.set.ctx.host.spawn(async move { this.submit().await }));
+            self.set.ctx.host.spawn(async move { this.submit().await }).detach();
         }
     }
 

@@ -369,7 +369,7 @@ impl PackStore {
                 tracing::warn!(%error, "a pack could not be written; it stays pending until the next flush");
             }
         };
-        in_flight.push(self.host.spawn(write));
+        in_flight.push(self.host.spawn_watched(write));
         // The outcome of a write does not matter here: a pack that it did not store is still closed, and the next flush
         // retries it.
         while let Some(Some(_)) = in_flight.next().now_or_never() {}

@@ -133,14 +133,15 @@ async fn prepared(
         }
     }
     let sweeping = opened.clone();
-    drop(host.spawn(async move {
+    host.spawn(async move {
         if let Err(error) = sweeping.remove_leftovers().await {
             tracing::warn!(
                 %error,
                 "chunks of unfinished writes cannot be removed from the store now; the next start tries again"
             );
         }
-    }));
+    })
+    .detach();
     Ok((opened, set))
 }
 

@@ -39,11 +39,14 @@ async fn server(
     let address = listener.local_addr().unwrap().to_string();
     let (own, commands, answer): (_, _, Answer) = (address.clone(), commands.clone(), Arc::new(answer));
     let spawn = host.clone();
-    drop(host.spawn(async move {
+    host.spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            drop(spawn.spawn(converse(stream, own.clone(), commands.clone(), answer.clone())));
+            spawn
+                .spawn(converse(stream, own.clone(), commands.clone(), answer.clone()))
+                .detach();
         }
-    }));
+    })
+    .detach();
     address
 }
 

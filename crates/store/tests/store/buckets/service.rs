@@ -52,13 +52,14 @@ impl Service {
             state: Arc::default(),
         };
         let (own, tasks) = (service.clone(), host.clone());
-        drop(host.spawn(async move {
+        host.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let own = own.clone();
                 // A client that disconnects is no error of the service.
-                drop(tasks.spawn(async move { own.converse(stream).await.ok() }));
+                tasks.spawn(async move { own.converse(stream).await.ok() }).detach();
             }
-        }));
+        })
+        .detach();
         service
     }
 
