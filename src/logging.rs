@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 
+use headwater_host::errln;
 use headwater_model::written;
 use tracing_subscriber::EnvFilter;
 
@@ -40,7 +41,7 @@ pub fn start(format: LogFormat, quiet: bool) {
         LogFormat::Json => log.json().try_init(),
     };
     if let Err(error) = started {
-        eprintln!("the log could not be started: {error}");
+        errln!("the log could not be started: {error}");
     }
 }
 

@@ -18,6 +18,7 @@ mod runtime;
 mod signals;
 mod supplied_keys;
 mod systemd;
+mod unattended;
 
 use std::process::ExitCode;
 

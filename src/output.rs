@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Write};
 
+use headwater_host::errln;
 pub use headwater_model::readable::{bytes, seconds};
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
@@ -36,8 +37,8 @@ impl Format {
     /// Prints a failure to standard error in this form.
     pub fn print_failure(self, failure: &CommandError) {
         match self {
-            Format::Table | Format::Csv => eprintln!("{failure}"),
-            Format::Json => eprintln!("{}", failure.json()),
+            Format::Table | Format::Csv => errln!("{failure}"),
+            Format::Json => errln!("{}", failure.json()),
         }
     }
 }

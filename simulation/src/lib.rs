@@ -10,6 +10,8 @@
 //!   [`oracle`]: what must hold all the same. [`mutants`], [`mutants_active`]: mutants that the oracles must find.
 //! * [`trace`]: the log of a run.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 #[cfg(not(tokio_unstable))]
 compile_error!(
     "the simulation seeds tokio, which needs `--cfg tokio_unstable`: see `.cargo/config.toml`; RUSTFLAGS replaces it"

@@ -1,5 +1,7 @@
 //! Runs seeds: `simulation --seed N [--trace]`, `simulation --seeds A..B`, `simulation --fresh COUNT`.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 use std::collections::BTreeMap;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::ops::Range;

@@ -6,6 +6,7 @@ use clap::{ArgGroup, Subcommand, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_host::errln;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
 use serde_json::json;
@@ -119,7 +120,7 @@ impl Access {
                     return format.print(&created.view, |_| written.clone());
                 }
                 if format == Format::Table {
-                    eprintln!("The key is shown only once: store it in a file that only its owner can read.");
+                    errln!("The key is shown only once: store it in a file that only its owner can read.");
                 }
                 format.print(&created, |created| created.key.clone())
             }

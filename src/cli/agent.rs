@@ -56,6 +56,7 @@ impl Agent {
     /// Runs until it is asked to stop.
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(self.log_format, false);
+        crate::unattended::outlive_terminal_and_log();
         let Some(key_file) = global.key_file else {
             let failure = CommandError::new(Exit::Usage, "no API key is given");
             return Err(failure.help("pass --key-file; the key is in agent.key in the daemon's directory"));

@@ -7,6 +7,7 @@ use clap::Args;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{PENDING_INDEXES, SEARCH_INDEXES};
+use headwater_host::errln;
 use headwater_point::search::SearchIndex;
 use headwater_restore::dbpath::pending_indexes;
 use headwater_restore::load::{LoadError, Target, build_indexes, create_search_index};
@@ -100,7 +101,7 @@ fn malformed(directory: &Path, file: &str, error: &dyn std::error::Error) -> Com
 pub async fn build_pending(directory: &Path, target: &Target, set: &str) -> Outcome<Vec<String>> {
     let chosen =
         pending_indexes(&listed(directory, PENDING_INDEXES)?).map_err(|e| malformed(directory, PENDING_INDEXES, &e))?;
-    let begins = |name: &str| eprintln!("building indexes of {}", printable(name));
+    let begins = |name: &str| errln!("building indexes of {}", printable(name));
     build_indexes(&chosen, target, set, begins).await.map_err(server_error)
 }
 

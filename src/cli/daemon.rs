@@ -76,6 +76,7 @@ impl Daemon {
     /// Runs the daemon until it is asked to stop.
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(self.log_format, false);
+        crate::unattended::outlive_terminal_and_log();
         let text = |path: &PathBuf| path.display().to_string();
         let (dir, cluster_key) = (self.dir.as_ref().map(text), self.cluster_key.as_ref().map(text));
         let master_keys = self.master_key_file.as_ref().map(text);

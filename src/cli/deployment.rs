@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 use headwater_config::quantity::{duration_text, milliseconds};
+use headwater_host::errln;
 use headwater_model::pattern::Pattern;
 use headwater_model::{DeploymentName, NamespaceFilter};
 use headwater_protocol::admin::{
@@ -212,7 +213,7 @@ impl Deployment {
                 if let Some(filter) = filter {
                     let view: DeploymentView = client.post(&format!("{}/filter", one(&name)), &filter).await?;
                     match uri {
-                        Some(_) => eprintln!("{}", filtered(&view)),
+                        Some(_) => errln!("{}", filtered(&view)),
                         None => return format.print(&view, filtered),
                     }
                 }

@@ -13,6 +13,7 @@ use headwater_api::Api;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_host::errln;
 use headwater_model::{DeploymentName, KeyRole, Ts, redact};
 use headwater_node::context::NodeContext;
 use headwater_node::settings::Tuning;
@@ -140,10 +141,10 @@ impl Wanted {
             failure.help("pass the same --store or settings file that the daemons use")
         })?;
         if format == Format::Table {
-            eprintln!("{}", origin(&plan.report));
+            errln!("{}", origin(&plan.report));
         }
         for loss in &plan.report.losses {
-            eprintln!("warning: {loss}");
+            errln!("warning: {loss}");
         }
         let (host, control, objects, keyring) = recovery.into_reader(plan).await?;
         let tuning = Tuning {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use headwater_host::errln;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
@@ -87,7 +88,7 @@ impl Progress {
             bar.set_message(summary.clone());
             bar.set_prefix(step.to_owned());
         } else if now >= self.line_due || self.said != step {
-            eprintln!("{step}: {summary}");
+            errln!("{step}: {summary}");
             self.line_due = now + LINE_EVERY;
         }
         step.clone_into(&mut self.said);
@@ -96,8 +97,8 @@ impl Progress {
     /// Prints a line that stays when the bar is gone.
     pub fn say(&self, line: &str) {
         match &self.bar {
-            Some(bar) => bar.suspend(|| eprintln!("{line}")),
-            None => eprintln!("{line}"),
+            Some(bar) => bar.suspend(|| errln!("{line}")),
+            None => errln!("{line}"),
         }
     }
 

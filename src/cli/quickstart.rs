@@ -10,6 +10,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::keys as settings_keys;
+use headwater_host::errln;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
 use headwater_protocol::redact;
@@ -59,6 +60,7 @@ impl Quickstart {
     /// Runs daemon and agent until they are asked to stop.
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(LogFormat::Text, true);
+        crate::unattended::outlive_terminal_and_log();
         let uri = self.source.read()?;
         let variable = &typed::variable;
         let dir = self
@@ -136,16 +138,18 @@ impl Quickstart {
         progress.end();
         let (set, range) = first?;
         let took = began.elapsed().as_secs();
-        eprintln!(
+        errln!(
             "  first restorable point {}, after {took} s",
             restore_point::position(range.to)
         );
-        eprintln!("\nnext, in another terminal:\n{}", next_commands(&self.name));
-        eprintln!("\nCtrl-C stops; the same command continues where it stopped.");
-        match format {
-            Format::Json => format.print(&set, |_| String::new()),
-            Format::Table | Format::Csv => Ok(()),
+        errln!("\nnext, in another terminal:\n{}", next_commands(&self.name));
+        errln!("\nCtrl-C stops; the same command continues where it stopped.");
+        if format == Format::Json
+            && let Err(failure) = format.print(&set, |_| String::new())
+        {
+            errln!("warning: {}; the backup continues", failure.message);
         }
+        Ok(())
     }
 
     /// Adds the deployment, or continues that of an earlier run: with the new connection string if that leads to the same
@@ -242,7 +246,7 @@ async fn together(
             }
         }
     }
-    eprintln!("stopping");
+    errln!("stopping");
     // Both end by themselves, since they watch the same signal.
     let (served, agent) = futures::join!(serving, agent);
     served.and(agent)

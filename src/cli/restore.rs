@@ -22,6 +22,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::Written;
+use headwater_host::errln;
 use headwater_model::limits;
 use headwater_point::search::SEARCH_INDEX;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
@@ -283,7 +284,7 @@ impl Restore {
             return format.print(&plan, |plan| self.plan_text(plan));
         }
         if format == Format::Table {
-            eprintln!("{}", self.plan_text(&plan));
+            errln!("{}", self.plan_text(&plan));
         }
         self.confirm(&source, &plan)?;
         let started = start(client, &source, request, &plan).await?;
@@ -313,7 +314,7 @@ impl Restore {
         }
         match sink {
             // Standard output has the archive already, so the result goes to standard error.
-            Some(Sink::Stdout) => eprintln!("{}", self.done_text(&done, began.elapsed())),
+            Some(Sink::Stdout) => errln!("{}", self.done_text(&done, began.elapsed())),
             _ => format.print(&done, |done| self.done_text(done, began.elapsed()))?,
         }
         complete(&done)
@@ -477,7 +478,7 @@ pub async fn start(
 pub async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
-            Err(failure) if failure.still_planning => eprintln!("{}", failure.message),
+            Err(failure) if failure.still_planning => errln!("{}", failure.message),
             answered => return answered,
         }
     }

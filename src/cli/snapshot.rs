@@ -7,6 +7,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::milliseconds;
+use headwater_host::errln;
 use headwater_model::{DeploymentName, Feature, KeepReason, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::retention::SnapshotChange;
@@ -106,7 +107,7 @@ impl Snapshot {
             } => {
                 let name = deployment_name::or_only(client, name).await?;
                 if wait && !client.has(Feature::CatchingUp).await? {
-                    eprintln!("warning: a daemon is older than 0.3.0, so the snapshot may lack the newest writes");
+                    errln!("warning: a daemon is older than 0.3.0, so the snapshot may lack the newest writes");
                 }
                 let mut asked: SnapshotView = client.post_empty(&format!("{}?current={wait}", all(&name))).await?;
                 let behind = asked.behind.take();

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, exit_of};
 use headwater_config::keys as settings_keys;
-use headwater_host::Host;
+use headwater_host::{Host, errln};
 use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
 use headwater_store::store_move::{Move, MoveError};
@@ -144,7 +144,7 @@ impl MoveStore {
         report.done = true;
         global.output.print(&report, text)?;
         if global.output == Format::Table {
-            eprintln!("{}", next(&report));
+            errln!("{}", next(&report));
         }
         Ok(())
     }

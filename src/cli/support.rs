@@ -9,6 +9,7 @@ use futures::future::join_all;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_host::WallClock;
+use headwater_host::errln;
 use headwater_host::real::SystemClock;
 use headwater_model::limits::SUPPORT_LOG_FILE_MAX_BYTES;
 use serde_json::{Map, Value, json};
@@ -91,7 +92,7 @@ impl Bundle {
         if self.dry_run {
             return output::print(&text);
         }
-        eprintln!("{}\n", overview(&sections));
+        errln!("{}\n", overview(&sections));
         confirm::typed(
             &format!("{} will be written; nothing is sent anywhere.", file.display()),
             "yes",

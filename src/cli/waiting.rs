@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use headwater_client::client::Client;
+use headwater_host::errln;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::DeploymentView;
 use tokio::time::Instant;
@@ -55,7 +56,7 @@ impl Waiting {
     /// Prints that line.
     pub async fn poll(&mut self, reason: impl Future<Output = Option<String>>) {
         if let Some(line) = self.line(reason).await {
-            eprintln!("{line}");
+            errln!("{line}");
         }
     }
 

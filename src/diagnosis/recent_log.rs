@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
 
+use headwater_host::real::stderr;
 use headwater_model::limits::{SUPPORT_LOG_LINE_MAX_BYTES, SUPPORT_LOG_LINES};
 use parking_lot::Mutex;
 use tracing::Metadata;
@@ -60,11 +61,12 @@ impl Write for Tee {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = headwater_model::redact::text(&String::from_utf8_lossy(event));
         RECENT.lock().keep(self.0, shortened(text.trim_end()));
-        io::stderr().write_all(text.as_bytes()).map(|()| event.len())
+        stderr::write(text);
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }
 

@@ -16,6 +16,8 @@
 //! # }
 //! ```
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 pub mod azure;
 pub mod bank;
 pub mod browser;

@@ -1,5 +1,7 @@
 //! The development commands of this workspace: see `cargo xtask --help`.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 mod api;
 mod chores;
 mod console;

@@ -3,6 +3,8 @@
 //!
 //! `cargo run --release -p headwater-head --example apply_rate`
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 use std::error::Error;
 use std::sync::Arc;
 

@@ -4,6 +4,8 @@
 //!
 //! `cargo run --release -p headwater-head --example catch_up_rate`
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 use std::error::Error;
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
 //! The promises of [`Kv`], tested for each implementation.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may fail anywhere")]
 
 use std::path::Path;

@@ -3,6 +3,8 @@
 //!
 //! `cargo run --release -p headwater-store --example groom_cost [MIB]`
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;

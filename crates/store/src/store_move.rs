@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use headwater_host::Host;
+use headwater_host::{Host, errln};
 use headwater_model::StoreUri;
 use headwater_protocol::error::RequestErrorKind;
 use tokio::time::Instant;
@@ -298,7 +298,7 @@ impl Move {
     pub async fn finish(&self) -> Outcome<u64> {
         let (old, new) = (&self.from.places.blocks, &self.to.places.blocks);
         self.from.claim_all(&self.moved(), old).await?;
-        eprintln!("the daemons stop now; agents wait for them");
+        errln!("the daemons stop now; agents wait for them");
         let bytes = self.until_quiet().await?;
         for (part, from, to) in self.parts() {
             ownership::mark_moved(self.from.opened.at(from).as_ref(), part, &to.to_string()).await?;
@@ -355,7 +355,7 @@ async fn with_progress(
     loop {
         match tokio::time::timeout(REPORT_INTERVAL, &mut work).await {
             Ok(result) => return result,
-            Err(_) => eprintln!(
+            Err(_) => errln!(
                 "{} of {} MB copied",
                 done.load(Ordering::Relaxed) / 1_000_000,
                 total / 1_000_000

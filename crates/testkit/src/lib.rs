@@ -1,6 +1,8 @@
 //! Starts genuine MongoDB servers for the tests of every crate. A server is installed when it is first used, and is killed when
 //! its value is dropped. [`conformance`] has the tests that every backing store must pass.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 pub mod conformance;
 pub mod mongod;
 pub mod mongos;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_host::errln;
 use tokio::time::Instant;
 
 use super::Apply;
@@ -31,7 +32,7 @@ pub async fn run(command: &Apply, global: &Global) -> Outcome {
                 let applied = async { command.apply(&global.client()?, &wanted, global.output).await }.await;
                 due = applied.err().map(|failure| {
                     pause = LONGEST_PAUSE.min(pause * 2);
-                    eprintln!("error: {}; trying again in {} s", failure.one_line(), pause.as_secs());
+                    errln!("error: {}; trying again in {} s", failure.one_line(), pause.as_secs());
                     Instant::now() + pause
                 });
             }
@@ -41,7 +42,7 @@ pub async fn run(command: &Apply, global: &Global) -> Outcome {
                 Err(failure) => (None, Some(failure.one_line())),
             };
             if let Some(fault) = fault.as_ref().filter(|_| fault != reported) {
-                eprintln!("error: {fault}; waiting for a change");
+                errln!("error: {fault}; waiting for a change");
             }
             reported = fault;
             if let Some(found) = found.filter(|found| *found != wanted) {

@@ -6,6 +6,7 @@ use clap::Args;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::{Settings, keys as settings_keys};
+use headwater_host::errln;
 use headwater_model::redact;
 use headwater_recovery::NOT_READ;
 use headwater_recovery::plan::{DeploymentReport, Report, SetReport};
@@ -109,7 +110,7 @@ impl Recover {
             return completeness(&plan.report);
         }
         if !self.yes {
-            eprintln!("{}\n", shown(&plan.report));
+            errln!("{}\n", shown(&plan.report));
         }
         let former = plan.report.former_cluster.as_deref().unwrap_or("recover");
         let about = format!(
@@ -130,7 +131,7 @@ impl Recover {
         keys::keep_of_cluster(&settings.dir, &cluster_key)?;
         print_report(format, &plan.report, Some((&begun.cluster, settings.dir.as_path())))?;
         if format == Format::Table {
-            eprintln!("{}", next(&self.daemon_command(), &settings, &plan.report));
+            errln!("{}", next(&self.daemon_command(), &settings, &plan.report));
         }
         completeness(&plan.report)
     }

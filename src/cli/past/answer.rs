@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_host::errln;
 use headwater_protocol::admin::Position;
 use headwater_protocol::needs::Request;
 use headwater_protocol::past::PastLine;
@@ -40,11 +41,11 @@ impl Facts {
         }
         for (name, position) in [("at", self.at), ("from", self.from), ("to", self.to)] {
             if let Some(position) = position {
-                eprintln!("{name:4} {}", position_here(position));
+                errln!("{name:4} {}", position_here(position));
             }
         }
         for remark in &self.remarks {
-            eprintln!("warning: {}", printable(remark));
+            errln!("warning: {}", printable(remark));
         }
     }
 
@@ -114,7 +115,7 @@ impl Answer {
         let message = format!("{} read", bytes(read));
         self.ticks += 1;
         if self.spinner.is_hidden() && !self.spinner.is_finished() && self.ticks.is_multiple_of(LINE_EVERY.as_secs()) {
-            eprintln!("searching the backup: {message}");
+            errln!("searching the backup: {message}");
         }
         self.spinner.set_message(message);
     }

@@ -14,8 +14,8 @@ use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity;
-use headwater_host::Host;
 use headwater_host::real::{TlsAcceptor, read_text};
+use headwater_host::{Host, errln};
 use headwater_model::{DeploymentName, readable};
 use headwater_protocol::admin::{At, Position};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -140,7 +140,7 @@ impl Open {
             idle_timeout,
         };
         tokio::select! {
-            () = headwater_wire::serve(host, listener, settings) => eprintln!("Closed after {} without a query.", self.silence()),
+            () = headwater_wire::serve(host, listener, settings) => errln!("Closed after {} without a query.", self.silence()),
             () = stop_requested() => {}
         }
         Ok(())
@@ -186,10 +186,10 @@ impl Open {
             return print(&json!({ "uri": uri, "at": at, "remarks": remarks }).to_string());
         }
         for remark in remarks {
-            eprintln!("warning: {}", printable(remark));
+            errln!("warning: {}", printable(remark));
         }
-        eprintln!("{name} at {} is open, read-only.", position_here(at));
-        eprintln!(
+        errln!("{name} at {} is open, read-only.", position_here(at));
+        errln!(
             "It closes with Ctrl-C, or after {} without a query. Connect mongosh, Compass or mongodump to:",
             self.silence()
         );

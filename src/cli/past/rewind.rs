@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_host::errln;
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::{Operation, PastLine, RewindRequest, RewindView};
@@ -80,7 +81,7 @@ impl Rewind {
             return format.print(&plan, |plan| plan_text(&plan.view));
         }
         if format == Format::Table {
-            eprintln!("{}", plan_text(&plan.view));
+            errln!("{}", plan_text(&plan.view));
         }
         let about = format!("This changes {} on {}.", self.ns, redact::hosts(&request.uri));
         confirm::typed(&about, &self.ns, self.writing.yes)?;

@@ -10,6 +10,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_host::errln;
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::PastLine;
@@ -121,7 +122,7 @@ impl Undo {
         report.facts.report(format);
         if request.dry_run && !self.writing.dry_run && (report.view.write > 0 || !report.view.definitions.is_empty()) {
             if format == Format::Table {
-                eprintln!("{}", report.text(&self.name));
+                errln!("{}", report.text(&self.name));
             }
             let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
             confirm::typed(&about, &self.name.to_string(), false)?;

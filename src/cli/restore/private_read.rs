@@ -5,6 +5,7 @@ use std::path::Path;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::{Subdirectories, Written};
+use headwater_host::errln;
 use headwater_protocol::read_back::{CollectionReadBack, ReadBackReport};
 use headwater_restore::dbpath::{Sent, SentCollection};
 use headwater_restore::load::Target;
@@ -24,7 +25,7 @@ pub async fn read_back(
 ) -> Outcome<ReadBackReport> {
     let mut findings = Findings::default();
     for (directory, collections) in all.iter().zip(&sent.directories) {
-        eprintln!("reading {} back", directory.path.display());
+        errln!("reading {} back", directory.path.display());
         let member = match &directory.replica_set {
             Some(set) if all.len() > 1 => Some(set.name.clone()),
             _ => None,

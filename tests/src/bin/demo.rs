@@ -1,5 +1,7 @@
 //! The demo: backup and restore with three daemons and a real replica set of three members. `cargo xtask demo` runs this.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

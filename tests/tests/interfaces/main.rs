@@ -5,6 +5,8 @@
 //!
 //! Additions are compatible; removals and changes are not. A better name must be added beside the old one.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 mod agents;
 mod alone;
 mod asking;

@@ -1,5 +1,6 @@
 //! Tests the agent with real mongods and a correct service in memory.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
 #![expect(
     clippy::unwrap_used,
     reason = "a test ends at the first thing that is not as expected"

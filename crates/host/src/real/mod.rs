@@ -7,6 +7,7 @@ mod exit;
 mod open_files;
 mod private;
 mod sled_kv;
+pub mod stderr;
 mod tasks;
 mod text_file;
 mod tls;

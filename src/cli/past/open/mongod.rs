@@ -10,6 +10,7 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_dbpath::{Options, Subdirectories, servers_for};
+use headwater_host::errln;
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreRequest, RestoreView, Topology};
 use headwater_restore::dbpath::{Spool, create_reader, queries};
 use headwater_restore::load::Target;
@@ -96,7 +97,7 @@ impl Open {
             failure = mongod.ended() => return Err(failure),
             idle = until_idle(&reader, Duration::from_millis(self.idle_timeout)) => idle?,
         }
-        eprintln!("Closed after {} without a query.", self.silence());
+        errln!("Closed after {} without a query.", self.silence());
         Ok(())
     }
 }
@@ -116,7 +117,7 @@ async fn written(
     start: impl AsyncFn() -> Outcome<RestoreView>,
 ) -> Outcome<Option<Filled>> {
     let instead = |why: &str| {
-        eprintln!("note: {why}; the data are loaded through the server, which takes longer");
+        errln!("note: {why}; the data are loaded through the server, which takes longer");
         Ok(None)
     };
     let (compatibility, release) = (

@@ -2,6 +2,8 @@
 //!
 //! They are one program, because each further one compiles the generic code of the driver and of `headwater_tests` again.
 
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
+
 mod bank;
 mod bench;
 mod compare;

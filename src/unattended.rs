@@ -1,0 +1,46 @@
+//! Keeps a daemon or an agent at work, whatever happens to its terminal or its log.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::panic::PanicHookInfo;
+
+use headwater_host::errln;
+use headwater_host::real::stderr;
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Hooks of logrotate and of certificate renewals send the first by habit, though files are reread without it. The second comes
+/// when a log reaches `ulimit -f`.
+const IGNORED: [Signal; 2] = [Signal::HUP, Signal::XFSZ];
+
+/// Must be called within the runtime.
+pub fn outlive_terminal_and_log() {
+    for ignored in IGNORED {
+        // Tokio's handler stays after the listener is dropped.
+        if let Err(error) = signal(SignalKind::from_raw(ignored.as_raw())) {
+            tracing::warn!(%error, "signal {} cannot be ignored, and would end this process", ignored.as_raw());
+        }
+    }
+
+    if !logs_to_file()
+        && let Err(error) = stderr::never_block()
+    {
+        tracing::warn!(%error, "the log has no thread, so a reader that stops would stop this process");
+    }
+    std::panic::set_hook(Box::new(print_panic));
+}
+
+/// A file has no reader that could stop. It needs no thread, which costs each message two context switches.
+fn logs_to_file() -> bool {
+    std::fs::metadata("/dev/stderr").is_ok_and(|output| output.is_file())
+}
+
+/// The default hook would wait for a blocked log, and the task would never start again.
+fn print_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    errln!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
+
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        errln!("{backtrace}");
+    }
+}
