@@ -51,7 +51,6 @@ impl SuppliedKeys {
     /// Takes each key into use, and again whenever its file changes. A file may appear later, and a wrong one stops no backup.
     pub async fn follow(&self, api: &Api) -> Infallible {
         let each = self.files.iter().map(async |(purpose, file)| {
-            // A key is registered once, so that a revocation lasts, and so that two daemons with different files do not take turns.
             let (mut in_use, mut failures) = (None, 0_u32);
             loop {
                 // A node with the wrong cluster key is never ready.
@@ -75,15 +74,27 @@ impl SuppliedKeys {
 
     async fn take(&self, api: &Api, purpose: &Purpose, file: PathBuf, in_use: &mut Option<String>) -> Outcome {
         let key = self.host.blocking(move || keys::read(&file)).await?;
-        if in_use.as_ref() == Some(&key) {
-            return Ok(());
-        }
+        let was_in_use = in_use.as_ref() == Some(&key);
+        let is_valid = || api.access.bearer(&key).is_some();
+
         match purpose {
             Purpose::Api(_) if !is_complete_key(&key) => {
                 let message = "it contains no API key; `headwater key new --kind api` creates one";
                 return Err(CommandError::new(Exit::Auth, message));
             }
-            Purpose::Api(role) => api.access.admit(&key, *role, &format!("supplied-{role}")).await?,
+            // In a rotation, this file may change a little later than that of another daemon. That needs no alert, and in a
+            // cluster with older daemons the two files would take turns.
+            Purpose::Api(_) if was_in_use && !is_valid() => {}
+            // Also if the file is unchanged: a cluster that was just upgraded has to learn which nodes have the key.
+            Purpose::Api(role) => {
+                api.access.admit(&key, *role, &format!("supplied-{role}")).await?;
+                if !is_valid() {
+                    *in_use = None;
+                    let message = "its key is outdated; see `headwater alerts list`";
+                    return Err(CommandError::new(Exit::Auth, message));
+                }
+            }
+            Purpose::Cluster(..) if was_in_use => {}
             Purpose::Cluster(shared, dir) => {
                 shared.replace(&key);
                 let (dir, key) = (dir.clone(), key.clone());

@@ -24,7 +24,7 @@ use crate::records::grooms::GroomReport;
 use crate::records::history::StoreName;
 use crate::records::holds::Hold;
 use crate::records::integrity::{CheckKind, CheckProgress, Damage, RepairedImage, ScrubCycle};
-use crate::records::keys::Key;
+use crate::records::keys::{Key, SuppliedKey};
 use crate::records::levels::Level;
 use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
@@ -674,6 +674,8 @@ pub enum Command {
     },
     /// Records a step of the source's clock. It needs no epoch, since it is a fact of the stored oplog.
     RecordClockStep { set: ReplicaSetId, step: ClockStep },
+    /// Exchanges the key of a name for that of a file, or records that the file is outdated.
+    SupplyKey(SuppliedKey),
 }
 
 impl Stored for Command {

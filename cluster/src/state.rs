@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, Optime, ReplicaSetId, SnapshotId};
+use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, KeyName, Optime, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::format_1::shapes;
@@ -19,7 +19,7 @@ use crate::records::grooms::Grooming;
 use crate::records::history::History;
 use crate::records::holds::Holds;
 use crate::records::integrity::Integrity;
-use crate::records::keys::Key;
+use crate::records::keys::{Key, KeyFile};
 use crate::records::leases::Lease;
 use crate::records::levels::Level;
 use crate::records::locks::StoreLocks;
@@ -103,6 +103,13 @@ pub struct State {
     /// What was written into each store, by which it is recognised. Since level 4.
     #[serde(default, skip_serializing_if = "History::is_unused")]
     pub history: History,
+    /// The key files of each node, by the name of their keys. Since level 5.
+    #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
+    pub key_files: PersistentMap<(NodeId, KeyName), KeyFile>,
+    /// The names of the keys that were replaced or revoked, by hash. None is forgotten, since a file may be of any age. Since
+    /// level 5.
+    #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
+    pub revoked_keys: PersistentMap<String, KeyName>,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

@@ -1,8 +1,10 @@
-//! API keys are added and removed.
+//! API keys are added, exchanged and removed.
 
-use headwater_model::limits;
+use headwater_model::{Feature, limits};
 
-use crate::records::keys::Key;
+use super::nodes;
+use crate::plan::key_files::{self, Verdict};
+use crate::records::keys::{Key, SuppliedKey};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
@@ -22,6 +24,10 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
     if key.scope.len() > limits::KEY_SCOPE_MAX {
         let message = format!("a key can be limited to at most {} deployments", limits::KEY_SCOPE_MAX);
         return Err(Response::refused(RejectionKind::Limit, message));
+    }
+    if let Some(name) = state.revoked_keys.get(&key.hash) {
+        let message = format!("this key was revoked as {name}; `headwater key new --kind api` creates another");
+        return Err(Response::refused(RejectionKind::Conflict, message));
     }
     match state.keys.get(id) {
         Some(known) if known.hash == key.hash && known.role == key.role && known.scope == key.scope => {
@@ -52,8 +58,30 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
 }
 
 pub(crate) fn remove(state: &mut State, id: &str) -> Answer {
-    match state.keys.remove(id) {
-        Some(_) => Ok(Response::Done),
-        None => Err(Response::refused(RejectionKind::NotFound, "there is no such key")),
+    let Some(key) = state.keys.remove(id) else {
+        return Err(Response::refused(RejectionKind::NotFound, "there is no such key"));
+    };
+
+    if state.has(Feature::KeyFiles) {
+        state.revoked_keys.insert(key.hash, key.name);
     }
+    Ok(Response::Done)
+}
+
+pub(crate) fn supply(state: &mut State, supplied: &SuppliedKey) -> Answer {
+    nodes::find(state, supplied.node)?;
+
+    if let Verdict::New { replaces } = key_files::judge(state, supplied) {
+        // The former key must stay if the new one is rejected.
+        let mut exchanged = state.clone();
+        if let Some(former) = replaces {
+            remove(&mut exchanged, &former)?;
+        }
+        add(&mut exchanged, &supplied.id, &supplied.key)?;
+        *state = exchanged;
+    }
+
+    let file = key_files::updated_record(state, supplied);
+    state.key_files.insert((supplied.node, supplied.key.name.clone()), file);
+    Ok(Response::Done)
 }

@@ -155,6 +155,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::UpdateRestore { id, epoch, progress } => restores::update(state, *id, *epoch, progress),
         Command::AddKey { id, key } => keys::add(state, id, key),
         Command::RemoveKey { id } => keys::remove(state, id),
+        Command::SupplyKey(supplied) => keys::supply(state, supplied),
         Command::BeginCluster { cluster, nodes } => nodes::begin(state, cluster, nodes),
         Command::AddNode { token, address } => nodes::add(state, *token, address),
         Command::StartNode { node, start, address } => nodes::start(state, *node, *start, address),

@@ -89,10 +89,11 @@ pub(crate) fn remove(state: &mut State, node: NodeId) -> Answer {
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
     state.nodes.remove(&node);
+    state.key_files.retain(|(of, _), _| *of != node);
     Ok(Response::Done)
 }
 
-fn find(state: &mut State, node: NodeId) -> Result<&mut NodeRecord, Response> {
+pub(super) fn find(state: &mut State, node: NodeId) -> Result<&mut NodeRecord, Response> {
     let message = || format!("there is no node {node}; a node that was removed joins again with an empty directory");
     state
         .nodes

@@ -32,6 +32,7 @@ impl Command {
             Command::KeepWindowImage { .. } | Command::DropWindowImages { .. } => Feature::WindowImages,
             Command::RecordReadBack { .. } => Feature::ReadBack,
             Command::RecordClockStep { .. } => Feature::ClockSteps,
+            Command::SupplyKey(_) => Feature::KeyFiles,
             _ => Feature::Format2,
         }
     }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use serde::{Deserialize, Serialize};
 
+use super::nodes::NodeId;
+
 /// An API key without its secret.
 ///
 /// The hash is a fast one, BLAKE3, and has no salt. That is right for keys, and would be wrong for passwords: a key has
@@ -21,4 +23,24 @@ pub struct Key {
     pub hash: String,
     /// By the submitter's clock, milliseconds since 1970.
     pub created_ms: i64,
+}
+
+/// The key in a file of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuppliedKey {
+    /// The node.
+    pub node: NodeId,
+    /// The public part of the key.
+    pub id: String,
+    /// The key, with the name that belongs to the file.
+    pub key: Key,
+}
+
+/// What is known of one key file of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyFile {
+    /// The hash of its last key that was valid under the file's name.
+    pub accepted: Option<String>,
+    /// The start of the process whose file is outdated. The next process may not have the setting any more.
+    pub outdated_in: Option<u64>,
 }

@@ -252,6 +252,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
         },
         Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
         Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
+        Command::SupplyKey(crate::key_files::supplied(1, "ef")),
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -343,10 +344,11 @@ fn name(command: &Command) -> &'static str {
         Command::DropWindowImages { .. } => NAMES[75],
         Command::RecordReadBack { .. } => NAMES[76],
         Command::RecordClockStep { .. } => NAMES[77],
+        Command::SupplyKey(_) => NAMES[78],
     }
 }
 
-pub const NAMES: [&str; 78] = [
+pub const NAMES: [&str; 79] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -425,4 +427,5 @@ pub const NAMES: [&str; 78] = [
     "DropWindowImages",
     "RecordReadBack",
     "RecordClockStep",
+    "SupplyKey",
 ];

@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 22] = [
+const SINCE_0_2_0: [&str; 23] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -33,6 +33,7 @@ const SINCE_0_2_0: [&str; 22] = [
     "SetFilter",
     "SetHeadStop",
     "SetSource",
+    "SupplyKey",
     "RecordLocks",
     "Trash",
     "TrimOplogBetween",

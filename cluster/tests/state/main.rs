@@ -12,6 +12,7 @@ mod every_kind;
 mod golden;
 mod grooms;
 mod integrity;
+mod key_files;
 mod keys;
 mod laws;
 mod leases;

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use headwater_cluster::alerts::deployment_of_subject;
+use headwater_cluster::keys::SuppliedKey;
 use headwater_cluster::times::rfc3339;
-use headwater_cluster::{Command, Key};
+use headwater_cluster::{Command, Key, key_files};
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
@@ -60,28 +61,27 @@ impl Access {
         })
     }
 
-    /// Authorizes a key that is in a file of this node, for all deployments. Calling this again changes nothing. If the
-    /// file was replaced, the former key of that name is revoked.
+    /// Authorizes a key that is in a file of this node, for all deployments, and revokes the former key of that name. Calling
+    /// this again changes nothing. An outdated file only raises an alert, since it must not keep a daemon from starting.
     pub async fn admit(&self, key: &str, role: KeyRole, name: &str) -> Result<(), RequestError> {
-        let name = KeyName::new(name).map_err(RequestError::internal)?;
-        if self.bearer(key).is_some_and(|bearer| bearer.role == role) {
-            return Ok(());
-        }
         let id = key_id(key)
             .ok_or_else(|| RequestError::new(RequestErrorKind::Invalid, "a key must have the form hw_ID_SECRET"))?;
-        let control = &self.ctx.control;
-        if let Some(former) = self.id_of(&name).filter(|former| former != id) {
-            submit(control, Command::RemoveKey { id: former }).await?;
-        }
-        let key = Key {
-            name,
-            role,
-            scope: BTreeSet::new(),
-            hash: hash(key),
-            created_ms: self.ctx.now_ms(),
+        let supplied = SuppliedKey {
+            node: self.ctx.node,
+            id: id.to_owned(),
+            key: Key {
+                name: KeyName::new(name).map_err(RequestError::internal)?,
+                role,
+                scope: BTreeSet::new(),
+                hash: hash(key),
+                created_ms: self.ctx.now_ms(),
+            },
         };
-        let id = id.to_owned();
-        submit(control, Command::AddKey { id, key }).await.map(drop)
+
+        for command in key_files::plan(&self.ctx.control.state(), supplied) {
+            submit(&self.ctx.control, command).await?;
+        }
+        Ok(())
     }
 
     /// Creates a key. Only this answer has its secret.

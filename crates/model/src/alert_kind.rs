@@ -143,6 +143,8 @@ kinds! {
         "a second copy lags, fails or is damaged";
     CopyEnded = "copy_ended", Warning, Cluster, InText,
         "no daemon has a second copy in its settings any more";
+    KeyFileOutdated = "key_file_outdated", Warning, Cluster, InText,
+        "a key file of a daemon has an outdated API key";
     ChannelFailing = "channel_failing", Warning, Cluster, InText,
         "notifications to a channel fail";
     SpaceLow = "space_low", Warning, Cluster, InText,

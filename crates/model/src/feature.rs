@@ -137,6 +137,7 @@ features! {
     FIFTH {
         ReadBack: "A restore reads its target back, and the control state keeps its verdict.",
         ClockSteps: "The control state records the steps of each source's clock.",
+        KeyFiles: "The control state knows the key files of each node, and the keys that were replaced or revoked.",
         SkippedCollections: "A restore can bring only accounts and settings.",
     }
 }

@@ -188,6 +188,7 @@ mod tests {
             ("lock_expiring", "warning"),
             ("copy_behind", "warning"),
             ("copy_ended", "warning"),
+            ("key_file_outdated", "warning"),
             ("channel_failing", "warning"),
             ("space_low", "warning"),
             ("actor_failing", "warning"),

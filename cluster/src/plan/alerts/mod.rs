@@ -5,6 +5,7 @@
 //! The id of an alert consists of its cause and its subject, so that one problem has one alert.
 
 mod evaluate;
+mod key_files;
 mod plan;
 mod problem;
 

@@ -134,6 +134,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::LockExpiring
         | AlertKind::CopyBehind
         | AlertKind::CopyEnded
+        | AlertKind::KeyFileOutdated
         | AlertKind::ChannelFailing
         | AlertKind::SpaceLow
         | AlertKind::ActorFailing

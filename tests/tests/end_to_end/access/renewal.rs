@@ -241,3 +241,38 @@ async fn supplied_keys_are_followed_and_an_agent_key_can_cover_future_deployment
     let votes = |view: &Value| (view["nodes"][1]["voter"] == true).then_some(());
     headwater.until("a second voter", &["cluster", "status"], votes).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_daemon_that_starts_with_outdated_key_files_brings_no_key_back() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let file = env.new_folder("keys")?.join("agents.key");
+    let key = |id: &str| format!("hw_{id}_{}", id.repeat(8));
+    let mut headwater = env
+        .headwater()?
+        .with_env("HEADWATER_ACCESS_AGENT_KEY_FILE", &file.display().to_string());
+    headwater.start_daemon().await?;
+
+    for id in ["0a1b2c3d", "4e5f6a7b"] {
+        fs::write(&file, key(id))?;
+        let is_listed = |keys: &Value| keys.to_string().contains(id).then_some(());
+        headwater.until("the key", &["access", "list"], is_listed).await?;
+    }
+    headwater.json(&["access", "revoke", "node-1-agent"]).await?;
+    let rotated = headwater.json(&["access", "list"]).await?;
+
+    headwater.daemon()?.kill()?;
+    fs::write(&file, key("0a1b2c3d"))?;
+    headwater.start_daemon().await?;
+
+    for name in ["node-1-agent", "supplied-agent"] {
+        let id = format!("key_file_outdated:node 1:{name}");
+        let keys = until("the verdict on the file", || async {
+            let has_alert = headwater.json(&["alerts", "list"]).await?.to_string().contains(&id);
+            let keys = headwater.json(&["access", "list"]).await?;
+            Ok((has_alert || keys != rotated).then_some(keys))
+        })
+        .await?;
+        ensure!(keys == rotated, "{keys}");
+    }
+    Ok(())
+}

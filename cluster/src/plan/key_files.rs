@@ -1,0 +1,94 @@
+//! Whether the key in a file of a node is newer or older than the key that the cluster has.
+//!
+//! A key has no date, so only sequence can tell: a file is newer if it has had the present key before.
+
+use headwater_model::Feature;
+
+use crate::command::Command;
+use crate::records::keys::{KeyFile, SuppliedKey};
+use crate::state::State;
+
+/// What the key in a file is to the cluster.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// It is valid under the name of the file.
+    Present,
+    /// It is valid under another name, which it keeps.
+    NamedOtherwise,
+    /// It becomes valid, in place of the key with this id.
+    New { replaces: Option<String> },
+    /// It was revoked, or nothing shows that it came after the present key.
+    Outdated,
+}
+
+pub(crate) fn judge(state: &State, supplied: &SuppliedKey) -> Verdict {
+    let SuppliedKey { node, id, key } = supplied;
+    if let Some(known) = state.keys.get(id)
+        && known.hash == key.hash
+        && known.role == key.role
+    {
+        return if known.name == key.name {
+            Verdict::Present
+        } else {
+            Verdict::NamedOtherwise
+        };
+    }
+    if state.revoked_keys.contains_key(&key.hash) {
+        return Verdict::Outdated;
+    }
+    let Some((present_id, present)) = state.keys.iter().find(|(_, known)| known.name == key.name) else {
+        return Verdict::New { replaces: None };
+    };
+
+    let holders: Vec<_> = state
+        .key_files
+        .iter()
+        .filter(|(_, file)| file.accepted.as_ref() == Some(&present.hash))
+        .map(|((holder, _), _)| holder)
+        .collect();
+
+    // Without a holder, as after an upgrade, no file could ever replace the key.
+    if holders.is_empty() || holders.contains(&node) {
+        Verdict::New {
+            replaces: Some(present_id.clone()),
+        }
+    } else {
+        Verdict::Outdated
+    }
+}
+
+fn record(state: &State, supplied: &SuppliedKey) -> KeyFile {
+    let known = state.key_files.get(&(supplied.node, supplied.key.name.clone()));
+    known.cloned().unwrap_or_default()
+}
+
+/// The record of the file once the cluster knows that it has this key.
+pub(crate) fn updated_record(state: &State, supplied: &SuppliedKey) -> KeyFile {
+    let mut file = record(state, supplied);
+    file.outdated_in = None;
+
+    match judge(state, supplied) {
+        Verdict::Present | Verdict::New { .. } => file.accepted = Some(supplied.key.hash.clone()),
+        Verdict::Outdated => file.outdated_in = state.nodes.get(&supplied.node).map(|node| node.start),
+        Verdict::NamedOtherwise => {}
+    }
+    file
+}
+
+/// The commands that tell the cluster of a file; none if they would change nothing.
+pub fn plan(state: &State, supplied: SuppliedKey) -> Vec<Command> {
+    if state.has(Feature::KeyFiles) {
+        let is_news = updated_record(state, &supplied) != record(state, &supplied);
+        return Vec::from_iter(is_news.then_some(Command::SupplyKey(supplied)));
+    }
+
+    // Older daemons record nothing by which a file could be found outdated.
+    let Verdict::New { replaces } = judge(state, &supplied) else {
+        return Vec::new();
+    };
+    let SuppliedKey { id, key, .. } = supplied;
+    let removal = replaces
+        .filter(|former| *former != id)
+        .map(|id| Command::RemoveKey { id });
+    removal.into_iter().chain([Command::AddKey { id, key }]).collect()
+}
