@@ -676,6 +676,8 @@ pub enum Command {
     RecordClockStep { set: ReplicaSetId, step: ClockStep },
     /// Exchanges the key of a name for that of a file, or records that the file is outdated.
     SupplyKey(SuppliedKey),
+    /// Moves the time by which backups expire, if it is still `from_ms`. So two leaders never count the same time.
+    SetExpiryTime { from_ms: Option<i64>, to_ms: i64 },
 }
 
 impl Stored for Command {

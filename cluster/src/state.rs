@@ -103,6 +103,9 @@ pub struct State {
     /// What was written into each store, by which it is recognised. Since level 4.
     #[serde(default, skip_serializing_if = "History::is_unused")]
     pub history: History,
+    /// The time by which backups expire, in milliseconds since 1970; see [`crate::expiry_time`]. Since level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiry_time_ms: Option<i64>,
     /// The key files of each node, by the name of their keys. Since level 5.
     #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
     pub key_files: PersistentMap<(NodeId, KeyName), KeyFile>,

@@ -83,4 +83,8 @@ impl WallClock for Clock {
         LATEST_SHOWN_MS.set(LATEST_SHOWN_MS.get().max(shown));
         shown
     }
+
+    fn running_time(&self) -> Duration {
+        Duration::from_millis(elapsed_ms())
+    }
 }

@@ -97,6 +97,7 @@ pub const MARKS: &[&str] = &[
     "panic: snapshot",
     "panic: store guard",
     "panic: sync",
+    "panic: time keeper",
     "panic: trash keeper",
     "power cut",
     "process ended itself",

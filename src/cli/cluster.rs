@@ -6,7 +6,7 @@ use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Feature};
 use headwater_protocol::actors::{ActorView, NodeActors};
 use headwater_protocol::admin::{ClusterView, NodeView, UpgradeView};
 use serde_json::json;
@@ -65,6 +65,12 @@ pub enum Cluster {
         #[arg(long)]
         yes: bool,
     },
+    /// Let backups expire by the leader's clock at once, after a long outage or a corrected clock
+    AcceptClock {
+        /// Skip the confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Create a new cluster from the store after losing all daemons
     Recover(Recover),
 }
@@ -108,15 +114,31 @@ impl Cluster {
                 confirm::on_terminal(&about, &node.to_string(), *yes)?;
                 client.remove(&format!("/api/v1/cluster/nodes/{node}")).await?
             }
+            Cluster::AcceptClock { yes } => accept_clock(client, *yes).await?,
             // This command needs no service, and was run before one was looked for.
             Cluster::Recover(_) => return Ok(()),
         };
         match self {
             Cluster::Add { node: None } => format.print(&view, how_to_join),
             Cluster::Status => format.print(&view, |view| format!("{}\n\n{}", text(view), how_to_join(view))),
+            Cluster::AcceptClock { .. } => {
+                format.print(&view, |_| "Backups now expire by the leader's clock.".to_owned())
+            }
             _ => format.print(&view, text),
         }
     }
+}
+
+async fn accept_clock(client: &Client, yes: bool) -> Outcome<ClusterView> {
+    if !client.has(Feature::ExpiryTime).await? {
+        let message = "a daemon is older than 0.5.0, so backups expire by the clock already";
+        return Err(CommandError::new(Exit::Conflict, message).help("`headwater cluster status` shows the versions"));
+    }
+
+    let about = "Whatever has expired by the leader's clock will be deleted, also in second copies, and without the trash. Check \
+                 the date on the daemons' machines first.";
+    confirm::typed(about, "accept", yes)?;
+    client.post_empty("/api/v1/cluster/accept-clock").await
 }
 
 /// The actors of all nodes, each indented below its supervisor.

@@ -112,7 +112,10 @@ impl Snapshot {
                 let mut asked: SnapshotView = client.post_empty(&format!("{}?current={wait}", all(&name))).await?;
                 let behind = asked.behind.take();
                 if keep || expires.is_some() {
-                    let change = change(keep.then_some(true), expires);
+                    // If this machine's clock is behind, the snapshot would expire early, and without the trash.
+                    let now = restore_point::now().timestamp();
+                    let created: jiff::Timestamp = asked.created.parse().unwrap_or(now);
+                    let change = change(keep.then_some(true), expires, now.max(created));
                     asked = client.post(&one(&name, &asked.id), &change).await?;
                 }
                 let view = if wait {
@@ -140,12 +143,21 @@ impl Snapshot {
             }
             Snapshot::Keep { name, id } => {
                 let place = place(client, name, id).await?;
-                let view: SnapshotView = client.post(&place, &change(Some(true), None)).await?;
+                let view: SnapshotView = client
+                    .post(
+                        &place,
+                        &SnapshotChange {
+                            keep: Some(true),
+                            expires_ms: None,
+                        },
+                    )
+                    .await?;
                 format.print(&view, show_text)
             }
             Snapshot::Release { name, id, expires } => {
                 let place = place(client, Some(name), id).await?;
-                let view: SnapshotView = client.post(&place, &change(Some(false), expires)).await?;
+                let change = change(Some(false), expires, restore_point::now().timestamp());
+                let view: SnapshotView = client.post(&place, &change).await?;
                 format.print(&view, show_text)
             }
             Snapshot::Delete(delete) => delete.run(client, format).await,
@@ -161,16 +173,10 @@ async fn place(client: &Client, name: Option<DeploymentName>, id: SnapshotId) ->
 }
 
 /// The request that changes a snapshot. `expires` is a time from now, in milliseconds.
-fn change(keep: Option<bool>, expires: Option<u64>) -> SnapshotChange {
-    let from_now = |ms| {
-        restore_point::now()
-            .timestamp()
-            .as_millisecond()
-            .saturating_add_unsigned(ms)
-    };
+fn change(keep: Option<bool>, expires: Option<u64>, now: jiff::Timestamp) -> SnapshotChange {
     SnapshotChange {
         keep,
-        expires_ms: expires.map(from_now),
+        expires_ms: expires.map(|ms| now.as_millisecond().saturating_add_unsigned(ms)),
     }
 }
 

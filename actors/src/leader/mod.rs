@@ -9,6 +9,7 @@ mod feature_level;
 pub mod lock_keeper;
 pub(crate) mod scheduler;
 pub(crate) mod supervisor;
+mod time_keeper;
 pub(crate) mod trash_keeper;
 
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
+use crate::leader::time_keeper::TimeKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
 use crate::tree::{ActorSlot, Child, Role, Subject, Supervised};
@@ -41,6 +42,7 @@ impl Supervised for LeaderSupervisor {
                 (ctx.clone(), leadership.clone()),
             ),
             slot.supervise_timer::<FeatureLevel>(Lane::Control, (ctx.clone(), node.peers.clone(), leadership.clone())),
+            slot.supervise_timer::<TimeKeeper>(Lane::Control, ctx.clone()),
             // These read every deployment or the whole trash, which would delay pings.
             slot.supervise_timer::<AlertMonitor>(Lane::Data(0), (ctx.clone(), survey)),
             slot.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),

@@ -6,6 +6,7 @@ use headwater_model::{DeploymentName, Epoch, ReplicaSetId, SnapshotId, Ts, limit
 
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
 use super::{integrity, snapshots};
+use crate::plan::expiry_time;
 use crate::queries::checkpoints::{open_of, ready, sharded_members};
 use crate::queries::deployments;
 use crate::records::checkpoints::{BalancerState, Checkpoint, Checkpoints, MemberImage, Outcome, Part};
@@ -54,7 +55,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
     };
     let checkpoint = Checkpoint {
         reason: reason.to_owned(),
-        asked_ms,
+        asked_ms: expiry_time::start_of_period_ms(state, asked_ms),
         members: members.into_iter().map(part).collect(),
         outcome: Outcome::Open,
         attempt: 0,

@@ -179,6 +179,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             keep,
             expires_ms,
         } => snapshots::update(state, set, id, *keep, *expires_ms),
+        Command::SetExpiryTime { from_ms, to_ms } => retention::set_expiry_time(state, *from_ms, *to_ms),
         Command::ExpireSnapshot { set, id, epoch, now_ms } => retention::expire(state, set, id, *epoch, *now_ms),
         Command::TrimOplog {
             set,

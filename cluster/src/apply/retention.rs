@@ -5,11 +5,25 @@ use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId};
 use super::replica_sets::{self, check_epoch};
 use super::snapshots::not_found;
 use super::{checkpoints, window_images};
+use crate::plan::expiry_time;
 use crate::plan::retention::{is_over, plan, plan_member_retention};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
+pub(crate) fn set_expiry_time(state: &mut State, from_ms: Option<i64>, to_ms: i64) -> Answer {
+    if state.expiry_time_ms != from_ms && state.expiry_time_ms != Some(to_ms) {
+        return Err(Response::refused(
+            RejectionKind::Stale,
+            "the expiry time has changed meanwhile",
+        ));
+    }
+
+    state.expiry_time_ms = Some(to_ms);
+    Ok(Response::Done)
+}
+
 pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epoch: Epoch, now_ms: i64) -> Answer {
+    let now_ms = expiry_time::bounded_ms(state, now_ms);
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
     let key = (set.clone(), id.clone());
     if !state.snapshots.contains_key(&key) {
@@ -40,6 +54,7 @@ pub(crate) fn trim(
     keep_after: Optime,
     now_ms: i64,
 ) -> Answer {
+    let now_ms = expiry_time::bounded_ms(state, now_ms);
     let record = replica_sets::find(state, set)?;
     check_epoch(set, record, epoch)?;
     let present = record.incarnation;
@@ -77,6 +92,7 @@ pub(crate) fn trim_between(
     (after, until): (Optime, Optime),
     now_ms: i64,
 ) -> Answer {
+    let now_ms = expiry_time::bounded_ms(state, now_ms);
     let record = replica_sets::find(state, set)?;
     check_epoch(set, record, epoch)?;
     let present = record.incarnation;

@@ -6,6 +6,7 @@ use headwater_model::{Epoch, Feature, Incarnation, Phase, ReplicaSetId, Snapshot
 
 use super::checkpoints;
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
+use crate::plan::expiry_time;
 use crate::plan::tiers::{self, RetentionTags};
 use crate::queries::checkpoints::sharded_members;
 use crate::queries::holds::check_not_held;
@@ -56,7 +57,7 @@ pub(crate) fn request(
         let message = format!("{waiting} snapshots of {set} are already in progress; wait for one of them");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
-    let snapshot = Snapshot::requested(incarnation, reason, asked_ms);
+    let snapshot = Snapshot::requested(incarnation, reason, expiry_time::start_of_period_ms(state, asked_ms));
     state.snapshots.insert(key, snapshot);
     Ok(Response::Done)
 }
@@ -99,7 +100,14 @@ pub(crate) fn complete(
 
 /// Gives a snapshot, or all those of a checkpoint, the tiers of their deployment's policy, and adds them. An expiry that they have
 /// already counts as chosen by a user.
-pub fn add_complete(state: &mut State, id: &SnapshotId, members: BTreeMap<ReplicaSetId, Snapshot>) {
+pub fn add_complete(state: &mut State, id: &SnapshotId, mut members: BTreeMap<ReplicaSetId, Snapshot>) {
+    for completed_ms in members
+        .values_mut()
+        .filter_map(|snapshot| snapshot.completed_ms.as_mut())
+    {
+        *completed_ms = expiry_time::start_of_period_ms(state, *completed_ms);
+    }
+
     let (Some((tags, superseded)), Some(set)) = (tiers::plan(state, &members), members.keys().next()) else {
         return;
     };

@@ -4,6 +4,7 @@ use headwater_model::{DeploymentName, Feature, ReplicaSetId, SnapshotId, Wrapped
 
 use super::{catalog, deployments, holds, integrity};
 use crate::command::{Command, TrashCommand};
+use crate::plan::expiry_time;
 use crate::plan::trash::entry_for;
 use crate::queries::catalog::pieces_of;
 use crate::queries::deployments::find;
@@ -83,7 +84,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
     }
     let (name, least_ms) = (
         new_name.unwrap_or(&entry.name),
-        Some(now_ms.saturating_add(RETURNED_STAYS_MS)),
+        Some(expiry_time::start_of_period_ms(state, now_ms).saturating_add(RETURNED_STAYS_MS)),
     );
     match entry.item {
         Item::Deployment(pieces) => {

@@ -33,6 +33,7 @@ impl Command {
             Command::RecordReadBack { .. } => Feature::ReadBack,
             Command::RecordClockStep { .. } => Feature::ClockSteps,
             Command::SupplyKey(_) => Feature::KeyFiles,
+            Command::SetExpiryTime { .. } => Feature::ExpiryTime,
             _ => Feature::Format2,
         }
     }

@@ -4,6 +4,7 @@ pub mod alerts;
 pub mod balancer;
 pub mod checkpoints;
 pub mod copies;
+pub mod expiry_time;
 pub mod history;
 pub mod key_files;
 pub mod leases;

@@ -5,9 +5,9 @@
 //!
 //! The window spans all incarnations. Each has a snapshot of its own with which restores begin.
 //!
-//! The point-in-time window and the ages of snapshots are measured from the newest data if that is behind the clock.
-//! So both stretch while a head lags, a source is silent or an initial sync runs, and a clock that was set forward removes
-//! nothing. Snapshots of a stopped deployment age by the clock.
+//! The point-in-time window and the ages of snapshots are measured from the newest data if that is behind the
+//! [`super::expiry_time`]. So both stretch while a head lags, a source is silent or an initial sync runs. Snapshots of a stopped
+//! deployment age by the expiry time alone.
 
 use std::collections::BTreeSet;
 

@@ -43,7 +43,7 @@ pub struct Reach {
     pub restorable_to: Option<Ts>,
     /// What the first store could restore at this time, the copy can too. Milliseconds since 1970.
     pub current_ms: Option<i64>,
-    /// The time by which its snapshots expire. It does not follow a clock that jumps forward.
+    /// The expiry time at which its retention was last applied.
     pub aged_ms: Option<i64>,
     /// The master key that wraps its data key in the copy.
     pub master_key: Option<MasterKeyId>,

@@ -253,6 +253,14 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
         Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
         Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
         Command::SupplyKey(crate::key_files::supplied(1, "ef")),
+        Command::SetExpiryTime {
+            from_ms: None,
+            to_ms: 5,
+        },
+        Command::SetExpiryTime {
+            from_ms: Some(3),
+            to_ms: 5,
+        },
         crate::trash::requested(Command::RemoveDeployment { name: deployment() }),
         Command::RaiseLevel {
             level: Level(2),
@@ -345,10 +353,11 @@ fn name(command: &Command) -> &'static str {
         Command::RecordReadBack { .. } => NAMES[76],
         Command::RecordClockStep { .. } => NAMES[77],
         Command::SupplyKey(_) => NAMES[78],
+        Command::SetExpiryTime { .. } => NAMES[79],
     }
 }
 
-pub const NAMES: [&str; 79] = [
+pub const NAMES: [&str; 80] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -428,4 +437,5 @@ pub const NAMES: [&str; 79] = [
     "RecordReadBack",
     "RecordClockStep",
     "SupplyKey",
+    "SetExpiryTime",
 ];

@@ -13,7 +13,7 @@ use crate::every_kind::every_kind;
 use crate::samples::{deployment, full};
 
 /// Commands that 0.1.0 does not know.
-const SINCE_0_2_0: [&str; 23] = [
+const SINCE_0_2_0: [&str; 24] = [
     "AlertReached",
     "Copy",
     "PublishRepair",
@@ -33,6 +33,7 @@ const SINCE_0_2_0: [&str; 23] = [
     "SetFilter",
     "SetHeadStop",
     "SetSource",
+    "SetExpiryTime",
     "SupplyKey",
     "RecordLocks",
     "Trash",

@@ -7,6 +7,7 @@ mod balancer;
 mod catalog;
 mod checkpoint_samples;
 mod checkpoints;
+mod clocks;
 mod deployments;
 mod every_kind;
 mod golden;

@@ -18,6 +18,7 @@ export const ALERT_KINDS = {
   copy_behind: { scope: "cluster", remedy: "stores" },
   copy_ended: { scope: "cluster", remedy: "in_text" },
   key_file_outdated: { scope: "cluster", remedy: "in_text" },
+  clock_jumped: { scope: "cluster", remedy: "in_text" },
   channel_failing: { scope: "cluster", remedy: "in_text" },
   space_low: { scope: "cluster", remedy: "in_text" },
   actor_failing: { scope: "cluster", remedy: "in_text" },

@@ -32,6 +32,19 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Lets backups expire by the leader's clock at once, however far that has jumped.
+    pub async fn accept_clock(&self) -> Result<ClusterView, RequestError> {
+        loop {
+            let from_ms = self.ctx.control.state().expiry_time_ms;
+            let to_ms = self.peers.leader_now_ms();
+            match submit(&self.ctx.control, Command::SetExpiryTime { from_ms, to_ms }).await {
+                // The leader has just made one of its own steps.
+                Err(error) if error.kind == RequestErrorKind::Stale => {}
+                outcome => return outcome.map(|_| self.cluster()),
+            }
+        }
+    }
+
     /// The nodes, as this one sees them.
     pub fn cluster(&self) -> ClusterView {
         let state = self.ctx.control.state();

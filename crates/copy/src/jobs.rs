@@ -108,7 +108,7 @@ impl Job {
         let images: Vec<_> = self.published.images(&set).cloned().collect();
         let work = async {
             let (pair, mut done) = (self.open(&set).await?, Maintained::default());
-            oplog::trim(&pair.copy, state, now_ms).await?;
+            oplog::trim(&pair.copy, state, reach.aged_ms.unwrap_or(0)).await?;
             let damaged = pair.scrub(&share, &mut done).await?;
             pair.groom(&images, tuning.groom.thresholds, &mut done).await?;
             done.condemned.extend(damaged);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use futures::stream::{self, StreamExt};
-use headwater_cluster::Command;
 use headwater_cluster::copies::{CopyCommand, Reach};
+use headwater_cluster::{Command, expiry_time};
 use headwater_model::{DeploymentName, Epoch, Feature, Incarnation, Optime, ReplicaSetId, Ts, WrappedKey, limits};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
@@ -47,36 +47,28 @@ struct Progress {
     copy_failed: bool,
     /// Whether a snapshot has entered or left since the last groom.
     has_changed: bool,
-    /// When [`Reach::aged_ms`] was last advanced.
-    aged: Option<Instant>,
 }
 
 impl Progress {
-    /// Applies the retention. Its time follows the clock as far as the source's clock confirms that, and beyond it at twice the
-    /// measured speed, so that it catches up after a pause.
+    /// Applies the retention.
     fn expire(
         &mut self,
         contents: &mut Contents,
         set: &ReplicaSetId,
         tips: &BTreeMap<Incarnation, Optime>,
-        now_ms: i64,
+        ctx: &NodeContext,
     ) {
-        let (reach, measured) = (
-            &mut self.reach,
-            self.aged
-                .replace(Instant::now())
-                .map(|at| at.elapsed())
-                .unwrap_or_default(),
-        );
-        let confirmed_ms = reach.restorable_to.map_or(0, |to| i64::from(to.seconds()) * 1000);
-        let advanced_ms = reach
-            .aged_ms
-            .map_or(now_ms, |aged_ms| aged_ms + 2 * measured.as_millis() as i64);
-        contents.expire(
-            set,
-            tips,
-            *reach.aged_ms.insert(advanced_ms.max(confirmed_ms).min(now_ms)),
-        );
+        let reach = &mut self.reach;
+        let mut now_ms = ctx.expiry_time_ms();
+        if !ctx.control.state().has(Feature::ExpiryTime) {
+            // Until the upgrade is complete, only the source can confirm the clock.
+            let confirmed_ms = reach.restorable_to.map(|to| i64::from(to.seconds()) * 1000);
+            now_ms = now_ms.min(confirmed_ms.max(reach.aged_ms).unwrap_or(0));
+        }
+
+        reach.aged_ms = Some(now_ms);
+        contents.expire(set, tips, now_ms);
+
         let (snapshots, newest) = (contents.images(set).count() as u64, contents.newest(set));
         self.has_changed |= (reach.snapshots, &reach.newest) != (snapshots, &newest);
         (reach.snapshots, reach.newest) = (snapshots, newest);
@@ -257,7 +249,8 @@ impl Writer {
         }
         // An older leader could not read a catalog with a newer tier.
         let retention = self.target.retention.readable_at(ctx.control.state().level);
-        contents.follow(first, directory, retention, ctx.now_ms());
+        let now_ms = expiry_time::start_of_period_ms(&ctx.control.state(), ctx.now_ms());
+        contents.follow(first, directory, retention, now_ms);
         let Some(key) = contents
             .state
             .deployments
@@ -310,7 +303,7 @@ impl Writer {
         progress.oplog_fault = Some(error.to_string());
         // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
         if matches!(error, StoreError::Full(_)) {
-            progress.expire(&mut self.catalog.contents, set, &BTreeMap::new(), self.ctx.now_ms());
+            progress.expire(&mut self.catalog.contents, set, &BTreeMap::new(), &self.ctx);
             progress.copy_failed = true;
             self.arrived.retain(|group| !group.members.contains_key(set));
         }
@@ -325,7 +318,7 @@ impl Writer {
             _ => None,
         };
         let mut tips = oplogs.tips();
-        progress.expire(contents, set, &oplogs.ends(), self.ctx.now_ms());
+        progress.expire(contents, set, &oplogs.ends(), &self.ctx);
         let reach = &mut progress.reach;
         reach.master_key = self.keys.get(set.deployment()).map(|key| key.master.clone());
         let incarnation = reach.newest.as_ref().map(|(incarnation, ..)| *incarnation);

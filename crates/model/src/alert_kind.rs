@@ -145,6 +145,8 @@ kinds! {
         "no daemon has a second copy in its settings any more";
     KeyFileOutdated = "key_file_outdated", Warning, Cluster, InText,
         "a key file of a daemon has an outdated API key";
+    ClockJumped = "clock_jumped", Warning, Cluster, InText,
+        "the leader's clock is far from the time by which backups expire";
     ChannelFailing = "channel_failing", Warning, Cluster, InText,
         "notifications to a channel fail";
     SpaceLow = "space_low", Warning, Cluster, InText,

@@ -137,6 +137,8 @@ features! {
     FIFTH {
         ReadBack: "A restore reads its target back, and the control state keeps its verdict.",
         ClockSteps: "The control state records the steps of each source's clock.",
+        ExpiryTime: "Backups expire by a time that follows no jump of a clock.",
+        CheckpointNumbers: "Checkpoints are numbered in the order in which they were opened.",
         KeyFiles: "The control state knows the key files of each node, and the keys that were replaced or revoked.",
         SkippedCollections: "A restore can bring only accounts and settings.",
     }

@@ -537,6 +537,14 @@ pub const HOLDS_KEPT: usize = 100;
 pub const RESTORE_LOSSES_KEPT: usize = 3;
 /// The steps of a source's clock that are kept. Each outage of the whole source is one, and a wrong clock makes two.
 pub const CLOCK_STEPS_KEPT: usize = 32;
+/// How much faster than the leader's running time the expiry time may advance. So it makes up for an outage in as long again.
+pub const EXPIRY_TIME_SPEED_MAX: i64 = 2;
+/// How often the expiry time advances: as often as retention looks for expired snapshots.
+pub const EXPIRY_TIME_STEP_MS: i64 = 10_000;
+/// A clock that is further from the expiry time is in doubt. A night without daemons, or a wrong time zone, is less.
+pub const EXPIRY_TIME_DOUBT_MS: i64 = 86_400_000;
+/// A recorded date that is further in the future comes from a wrong clock. Less only delays periodic work a little.
+pub const DATE_AHEAD_MAX_MS: i64 = 600_000;
 /// A longer pause between two oplog entries counts as a step of the clock: an idle server writes one within 20 seconds.
 pub const CLOCK_STEP_FORWARD_S: u32 = 30;
 /// An entry that is more than this older than the one before shows a step back. Less may come from a write that was held up.

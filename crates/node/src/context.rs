@@ -67,6 +67,11 @@ impl NodeContext {
         self.host.clock.now_ms()
     }
 
+    /// The time by which backups expire, in milliseconds since 1970. Whatever deletes uses it instead of the clock.
+    pub fn expiry_time_ms(&self) -> i64 {
+        headwater_cluster::expiry_time::now_ms(&self.control.state(), self.now_ms())
+    }
+
     /// How many of its usual intervals periodic work may wait if no backup depends on it. More than one only in large clusters.
     pub fn upkeep_intervals(&self) -> u32 {
         let sets = self.control.state().replica_sets.len();

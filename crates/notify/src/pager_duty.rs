@@ -189,6 +189,7 @@ mod tests {
             ("copy_behind", "warning"),
             ("copy_ended", "warning"),
             ("key_file_outdated", "warning"),
+            ("clock_jumped", "warning"),
             ("channel_failing", "warning"),
             ("space_low", "warning"),
             ("actor_failing", "warning"),

@@ -96,6 +96,7 @@ pub async fn cluster(live: &Live) -> Result<()> {
     let back = live.shows("cluster add", &[&node], "Cluster").await?;
     ensure!(back["nodes"][0]["draining"] == false, "{back}");
     live.shows("cluster drain", &[&node], "Cluster").await?;
+    live.shows("cluster accept-clock", &["--yes"], "Cluster").await?;
     let back = live.shows("cluster undrain", &[&node], "Cluster").await?;
     ensure!(back["nodes"][0]["draining"] == false, "{back}");
     for command in ["add", "status"] {

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 82] = [
+pub const ROUTES: [(&str, &str, &str); 83] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -66,6 +66,7 @@ pub const ROUTES: [(&str, &str, &str); 82] = [
     ("GET /api/v1/deployments/{name}/holds", "", "Holds"),
     ("POST /api/v1/deployments/{name}/holds", "HoldRequest", "Holds"),
     ("DELETE /api/v1/deployments/{name}/holds/{number}", "", "Holds"),
+    ("POST /api/v1/cluster/accept-clock", "", "Cluster"),
     ("POST /api/v1/store/reclaim", "ReclaimRequest", "Reclaimed"),
     ("GET /api/v1/trash", "", "Trash"),
     ("POST /api/v1/trash/{id}/restore", "TrashRestore", "TrashEntry"),

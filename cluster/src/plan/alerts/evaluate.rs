@@ -6,8 +6,8 @@ use headwater_model::limits::{MISSED_ALERT_NEWS_MS, SPACE_LOW_PERCENT};
 use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
 use serde::{Deserialize, Serialize};
 
-use super::key_files;
 use super::problem::Problem;
+use super::{clock_jump, key_files};
 use crate::plan::history;
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
@@ -156,6 +156,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     );
     found.extend(channel_failing(state, now_ms));
     found.extend(history::problems(state));
+    found.extend(clock_jump::problem(state, inputs.leader_now_ms.unwrap_or(now_ms)));
     found.extend(key_files::problems(state));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.

@@ -4,6 +4,7 @@
 //!
 //! The id of an alert consists of its cause and its subject, so that one problem has one alert.
 
+mod clock_jump;
 mod evaluate;
 mod key_files;
 mod plan;

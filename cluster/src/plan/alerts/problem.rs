@@ -135,6 +135,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::CopyBehind
         | AlertKind::CopyEnded
         | AlertKind::KeyFileOutdated
+        | AlertKind::ClockJumped
         | AlertKind::ChannelFailing
         | AlertKind::SpaceLow
         | AlertKind::ActorFailing

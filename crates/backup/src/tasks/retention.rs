@@ -63,7 +63,7 @@ impl RetentionActor {
     }
 
     async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
-        let now_ms = self.set.ctx.now_ms();
+        let now_ms = self.set.ctx.expiry_time_ms();
         let plan = retention::plan(state, &self.set.id, now_ms).unwrap_or_default();
         let goes = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
         for id in plan.dropped.into_iter().filter(goes) {
@@ -83,7 +83,7 @@ impl RetentionActor {
     /// Ends restores to an archive that no client fetches or reads any more. They would keep their image and its oplog
     /// permanently.
     async fn end_forgotten_archives(&mut self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
-        let now_ms = self.set.ctx.now_ms();
+        let now_ms = self.set.ctx.expiry_time_ms();
         let is_open = |restore: &Restore| {
             restore.replica_set == self.set.id && restore.state == RestoreState::Running && is_streamed(restore)
         };
@@ -104,7 +104,7 @@ impl RetentionActor {
             }
             let progress = RestoreProgress {
                 state: RestoreState::Failed,
-                ended_ms: end_time(state, now_ms),
+                ended_ms: end_time(state, self.set.ctx.now_ms()),
                 error: Some("the archive was not read for a day; start the restore again".to_owned()),
                 ..restore.progress()
             };
@@ -136,7 +136,7 @@ impl RetentionActor {
         let Some((start, _)) = oplog.range() else {
             return Ok(());
         };
-        let plan = retention::plan(state, &self.set.id, self.set.ctx.now_ms()).unwrap_or_default();
+        let plan = retention::plan(state, &self.set.id, self.set.ctx.expiry_time_ms()).unwrap_or_default();
         let mut floor = retention::oplog_floor(state, &self.set.id, record.incarnation);
         if let Some(needed) = plan.oplog_needed_from.filter(|needed| floor.unwrap_or(start) < *needed)
             && self.release_oplog(record, record.incarnation, needed).await?
@@ -170,7 +170,7 @@ impl RetentionActor {
                 epoch: record.epoch,
                 after,
                 until,
-                now_ms: self.set.ctx.now_ms(),
+                now_ms: self.set.ctx.expiry_time_ms(),
             };
             if self.submit(command).await? {
                 oplog.trim_between(deleted_after, until).await?;
@@ -219,7 +219,7 @@ impl RetentionActor {
             .map(|image| image.at)
             .max();
         let tip = range.map(|(_, tip)| tip).or(last_image).unwrap_or(Optime::ZERO);
-        if retention::is_over(state, &self.set.id, incarnation, tip, self.set.ctx.now_ms()) {
+        if retention::is_over(state, &self.set.id, incarnation, tip, self.set.ctx.expiry_time_ms()) {
             self.release_oplog(record, incarnation, tip).await
         } else {
             Ok(false)
@@ -237,7 +237,7 @@ impl RetentionActor {
             incarnation,
             epoch: record.epoch,
             keep_after,
-            now_ms: self.set.ctx.now_ms(),
+            now_ms: self.set.ctx.expiry_time_ms(),
         };
         self.submit(command).await
     }

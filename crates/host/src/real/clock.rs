@@ -1,6 +1,7 @@
 //! The system's clock.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::OnceLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::WallClock;
 
@@ -11,10 +12,16 @@ pub struct SystemClock;
 impl WallClock for SystemClock {
     #[expect(clippy::disallowed_methods, reason = "this is where the wall clock comes from")]
     fn now_ms(&self) -> i64 {
-        let ms = |duration: std::time::Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         match SystemTime::now().duration_since(UNIX_EPOCH) {
             Ok(since) => ms(since),
             Err(before) => -ms(before.duration()),
         }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is where the running time comes from")]
+    fn running_time(&self) -> Duration {
+        static BEGAN: OnceLock<Instant> = OnceLock::new();
+        BEGAN.get_or_init(Instant::now).elapsed()
     }
 }

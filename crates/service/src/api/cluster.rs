@@ -16,6 +16,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         delete("/api/v1/cluster/nodes/{id}", Administer, "cluster remove", "Removes a node from the cluster permanently.", remove),
         post("/api/v1/cluster/nodes/{id}/drain", Administer, "cluster drain", "Moves all replica sets away from a node.", drain),
         post("/api/v1/cluster/nodes/{id}/add", Administer, "cluster add", "Lets a drained node own replica sets again.", add),
+        post("/api/v1/cluster/accept-clock", Administer, "cluster accept-clock", "Lets backups expire by the leader's clock at once, however far that has jumped.", accept_clock),
         post("/api/v1/store/reclaim", Administer, "store reclaim", "Continues with a store that was set back, or takes a copy back from another cluster.", reclaim),
     ]
 }
@@ -55,6 +56,10 @@ async fn drain(request: Authorized) -> Answer<ClusterView> {
 
 async fn add(request: Authorized) -> Answer<ClusterView> {
     Ok(request.api.cluster.drain(request.number("id", "node")?, false).await?)
+}
+
+async fn accept_clock(request: Authorized) -> Answer<ClusterView> {
+    Ok(request.api.cluster.accept_clock().await?)
 }
 
 async fn reclaim(request: Authorized, wanted: ReclaimRequest) -> Answer<Reclaimed> {

@@ -327,6 +327,10 @@ async fn a_mongodb_store_opens_whichever_command_an_election_interrupts() -> Res
 struct Ahead;
 
 impl WallClock for Ahead {
+    fn running_time(&self) -> std::time::Duration {
+        SystemClock.running_time()
+    }
+
     fn now_ms(&self) -> i64 {
         SystemClock.now_ms() + 7_200_000
     }
