@@ -1,6 +1,12 @@
-//! Instants as text.
+//! Instants as text, and dates that a wrong clock has left.
 
+use headwater_model::limits::DATE_AHEAD_MAX_MS;
 use jiff::Timestamp;
+
+/// Whether the date of a past event lies in the future, since a clock is wrong or has been. No work may wait for such a date.
+pub fn is_misdated(date_ms: i64, now_ms: i64) -> bool {
+    date_ms.saturating_sub(now_ms) > DATE_AHEAD_MAX_MS
+}
 
 fn timestamp(ms: i64) -> Timestamp {
     Timestamp::from_millisecond(ms).unwrap_or(Timestamp::UNIX_EPOCH)

@@ -14,8 +14,8 @@ use crate::restore_point;
 pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
     let mut newest: BTreeMap<ReplicaSetId, _> = BTreeMap::new();
     for view in views.iter().filter(|view| view.complete && view.damaged.is_none()) {
-        let known = newest.entry(view.replica_set.clone()).or_insert(view.at);
-        *known = (*known).max(view.at);
+        // The daemon lists the newest last. After a wrong clock, an earlier incarnation may have later positions.
+        newest.insert(view.replica_set.clone(), view.at);
     }
     let goes = |view: &SnapshotView| {
         let is_old = view.at.is_some_and(|at| i64::from(at.t) * 1000 <= last_ms);
@@ -247,6 +247,7 @@ mod tests {
     fn the_old_ones_go_but_for_kept_ones_and_the_newest_sound_one() {
         let same = || serde_json::json!({});
         let all = vec![
+            snapshot("misdated", 9000, same()),
             snapshot("old", 10, same()),
             snapshot("kept", 11, serde_json::json!({ "keep": true })),
             snapshot("held", 9, serde_json::json!({ "kept_because": ["a hold keeps it"] })),

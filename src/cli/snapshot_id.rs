@@ -32,11 +32,9 @@ pub fn by_last_part(snapshots: &[SnapshotView], wanted: SnapshotId) -> Outcome<S
 }
 
 fn restorable(snapshots: &[SnapshotView], wanted: SnapshotId) -> Outcome<SnapshotId> {
-    let complete = snapshots.iter().filter(|snapshot| snapshot.complete);
+    let mut complete = snapshots.iter().filter(|snapshot| snapshot.complete);
     if wanted.as_str() == "latest" && !snapshots.iter().any(|snapshot| snapshot.id == wanted) {
-        let latest = complete
-            .filter(|snapshot| snapshot.damaged.is_none())
-            .max_by_key(|snapshot| snapshot.at.map(|at| (at.t, at.i)));
+        let latest = complete.rfind(|snapshot| snapshot.damaged.is_none());
         return Ok(latest.map_or(wanted, |snapshot| snapshot.id.clone()));
     }
     only(complete, wanted, |id, wanted| id.as_str().ends_with(wanted.as_str()))
@@ -84,6 +82,8 @@ mod tests {
     #[test]
     fn a_restore_finds_a_snapshot_by_its_end() {
         let snapshots = [
+            // Taken while the clocks were ahead, before a resync.
+            view("20270328T152332Z-ffff", 9000),
             view("20261218T152332Z-db3e", 5),
             view("20261218T162332Z-0b3e", 9),
             view("20261218T172332Z-aaaa", 0),

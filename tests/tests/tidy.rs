@@ -137,7 +137,7 @@ const FOLDERS: [(&str, Layers); 2] = [
             ("times", &[]),
             ("codec", &[]),
             ("persistent_map", &[]),
-            ("records", &["codec", "persistent_map", "text"]),
+            ("records", &["codec", "persistent_map", "text", "times"]),
             ("command", &["codec", "records"]),
             ("state", &["codec", "persistent_map", "records"]),
             ("queries", &["records", "state", "times"]),

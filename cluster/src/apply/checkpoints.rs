@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{DeploymentName, Epoch, ReplicaSetId, SnapshotId, Ts, limits};
+use headwater_model::{DeploymentName, Epoch, Feature, ReplicaSetId, SnapshotId, Ts, limits};
 
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
 use super::{integrity, snapshots};
@@ -66,6 +66,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
             BalancerState::Unneeded
         },
         doubt: None,
+        number: state.has(Feature::CheckpointNumbers).then(|| next_number(state, name)),
     };
     let all = state.checkpoints.entry(name.clone()).or_default();
     if reason != DEMAND {
@@ -76,15 +77,25 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
     Ok(Response::Done)
 }
 
+fn next_number(state: &State, name: &DeploymentName) -> u64 {
+    let known = state
+        .checkpoints
+        .get(name)
+        .into_iter()
+        .flat_map(|known| known.all.values());
+    let last = known.filter_map(|checkpoint| checkpoint.number).max();
+    last.unwrap_or(0).saturating_add(1)
+}
+
 /// Keeps only the newest few of the checkpoints that failed.
 fn forget_failed(all: &mut Checkpoints) {
     const REMEMBERED: usize = 8;
     let failed = |checkpoint: &Checkpoint| matches!(checkpoint.outcome, Outcome::Failed(_));
-    let mut oldest: Vec<(i64, SnapshotId)> = all
+    let mut oldest: Vec<_> = all
         .all
         .iter()
         .filter(|(_, checkpoint)| failed(checkpoint))
-        .map(|(id, checkpoint)| (checkpoint.asked_ms, id.clone()))
+        .map(|(id, checkpoint)| (checkpoint.sequence(), id.clone()))
         .collect();
     oldest.sort();
     for (_, id) in oldest.iter().rev().skip(REMEMBERED - 1) {

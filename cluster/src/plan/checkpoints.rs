@@ -8,6 +8,7 @@ use crate::command::Command;
 use crate::queries::checkpoints::{open_of, ready};
 use crate::records::checkpoints::{Checkpoint, Part, Stage};
 use crate::state::State;
+use crate::times::is_misdated;
 
 /// A checkpoint fails if a leader sees one attempt at it for this long, in milliseconds. So heads stand still for this
 /// long at most, or a little longer when leaders change.
@@ -32,7 +33,8 @@ pub fn plan(
             continue;
         }
         let last_ms = state.checkpoints.get(name).and_then(|all| all.last_ms);
-        let due = last_ms.is_none_or(|last| deployment.schedule.timetable.next_after(last) <= now_ms);
+        let due = last_ms
+            .is_none_or(|last| is_misdated(last, now_ms) || deployment.schedule.timetable.next_after(last) <= now_ms);
         if due
             && ready(state, name).is_ok()
             && let Some(id) = new_id()

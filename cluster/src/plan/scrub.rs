@@ -5,6 +5,7 @@
 //! scrub is due a day after the cycle began.
 
 use crate::records::integrity::{CheckKind, Comparison, Integrity, ScrubCycle};
+use crate::times::is_misdated;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -58,7 +59,9 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, rhythm: ScrubSchedule, 
     }
     let day = (now_ms - cycle.begun_ms).div_euclid(DAY_MS);
     let day_begins_ms = cycle.begun_ms + day * DAY_MS;
-    let read_today = cycle.last_scrub_ms.is_some_and(|last| last >= day_begins_ms);
+    let read_today = cycle
+        .last_scrub_ms
+        .is_some_and(|last| last >= day_begins_ms && !is_misdated(last, now_ms));
     if day < 1 || read_today {
         return ScrubStep::Wait {
             until_ms: day_begins_ms + DAY_MS,
@@ -75,25 +78,33 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, rhythm: ScrubSchedule, 
 }
 
 /// When the next replay check is due, milliseconds since 1970. `None`: never.
-pub fn verification_due(known: &Integrity, interval_s: u64) -> Option<i64> {
-    next_due(known, interval_s, |kind| {
+pub fn verification_due(known: &Integrity, interval_s: u64, now_ms: i64) -> Option<i64> {
+    next_due(known, interval_s, now_ms, |kind| {
         matches!(kind, CheckKind::RestoreVerification(_))
     })
 }
 
 /// When the next comparison with the source is due, milliseconds since 1970. `None`: never.
-pub fn comparison_due(known: &Integrity, interval_s: u64) -> Option<i64> {
-    next_due(known, interval_s, |kind| matches!(kind, CheckKind::Source { .. }))
+pub fn comparison_due(known: &Integrity, interval_s: u64, now_ms: i64) -> Option<i64> {
+    next_due(known, interval_s, now_ms, |kind| {
+        matches!(kind, CheckKind::Source { .. })
+    })
 }
 
 /// One interval after the last check of such a kind was requested, or after the scrub cycle began if there was none.
-fn next_due(known: &Integrity, interval_s: u64, is_wanted: impl Fn(&CheckKind) -> bool) -> Option<i64> {
+fn next_due(known: &Integrity, interval_s: u64, now_ms: i64, is_wanted: impl Fn(&CheckKind) -> bool) -> Option<i64> {
     if interval_s == 0 {
         return None;
     }
-    let checks = known.checks.values().filter(|check| is_wanted(&check.kind));
-    let last = checks.map(|check| check.asked_ms).max();
+    let last = known
+        .checks
+        .values()
+        .rfind(|check| is_wanted(&check.kind))
+        .map(|check| check.asked_ms);
     let last = last.or_else(|| known.scrub_cycle.as_ref().map(|cycle| cycle.begun_ms))?;
+    if is_misdated(last, now_ms) {
+        return Some(now_ms);
+    }
     Some(last.saturating_add(i64::try_from(interval_s.saturating_mul(1000)).unwrap_or(i64::MAX)))
 }
 
@@ -162,10 +173,10 @@ mod tests {
     #[test]
     fn a_restore_verification_is_due_an_interval_after_the_last() {
         let mut known = Integrity::default();
-        assert_eq!(verification_due(&known, 60), None, "nothing was looked at yet");
+        assert_eq!(verification_due(&known, 60, 0), None, "nothing was looked at yet");
         known.scrub_cycle = Some(cycle(0, false, None));
-        assert_eq!(verification_due(&known, 60), Some(61_000));
-        assert_eq!(verification_due(&known, 0), None);
+        assert_eq!(verification_due(&known, 60, 0), Some(61_000));
+        assert_eq!(verification_due(&known, 0, 0), None);
         for (number, asked_ms) in [(1, 90_000), (2, 70_000)] {
             let check = Check {
                 token: number,
@@ -176,7 +187,20 @@ mod tests {
             };
             known.checks.insert(number, check);
         }
-        assert_eq!(verification_due(&known, 60), Some(150_000));
+        assert_eq!(
+            verification_due(&known, 60, 0),
+            Some(130_000),
+            "the number decides which check is the last"
+        );
+
+        known.checks.get_mut(&2).unwrap().asked_ms = at(100);
+        assert_eq!(verification_due(&known, 60, at(1)), Some(at(1)), "the clock was ahead");
+    }
+
+    #[test]
+    fn a_scrub_with_a_date_in_the_future_holds_up_no_other() {
+        let step = due(Some(&cycle(0, false, Some(100))), 700, ScrubSchedule::default(), at(1));
+        assert_eq!(step, ScrubStep::Read { bytes: 100 });
     }
 
     #[test]

@@ -57,6 +57,9 @@ pub struct Checkpoint {
     pub quiet: BalancerState,
     /// Why the data of the members may not fit together.
     pub doubt: Option<String>,
+    /// Greater than that of every checkpoint that was there when it was opened. Since level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u64>,
 }
 
 /// The stage of an open checkpoint. The leader measures how long a stage lasts, because the clocks of nodes differ.
@@ -110,6 +113,11 @@ pub enum Outcome {
 }
 
 impl Checkpoint {
+    /// Its place in the order of opening. The date decides only among those that have no number.
+    pub fn sequence(&self) -> (Option<u64>, i64) {
+        (self.number, self.asked_ms)
+    }
+
     /// The checkpoint time; known once every member has its no-op entry.
     pub fn at(&self) -> Option<Ts> {
         let noops: Option<Vec<Ts>> = self.members.values().map(|part| part.noop).collect();

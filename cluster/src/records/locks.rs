@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::times::is_misdated;
+
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// The object locks of one store.
@@ -34,7 +36,10 @@ impl StoreLocks {
 
     /// Whether to extend the locks. Four times in a period leaves three quarters of it to notice an attack.
     pub fn is_due(&self, now_ms: i64) -> bool {
-        !self.is_extended || self.problem.is_some() || now_ms - self.since_ms >= self.period_ms() / 4
+        !self.is_extended
+            || self.problem.is_some()
+            || is_misdated(self.since_ms, now_ms)
+            || now_ms - self.since_ms >= self.period_ms() / 4
     }
 
     /// What a user has to fix: a rejection, or an extension that is as late as the time between two.
@@ -63,6 +68,10 @@ mod tests {
         );
         locks.is_extended = true;
         assert_eq!(locks.until_ms(), Some(29 * DAY_MS));
+        assert!(
+            locks.is_due(0),
+            "the last extension was dated by a clock that was ahead"
+        );
         let on = |day: i64| (locks.is_due(day * DAY_MS), locks.problem(day * DAY_MS).is_some());
         assert_eq!(
             [7, 8, 14, 15].map(on),

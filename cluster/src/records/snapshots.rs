@@ -82,6 +82,13 @@ impl Snapshot {
         self.image.as_ref().map_or(0, |image| image.coverage.missing)
     }
 
+    /// Its place among the snapshots of its replica set, whatever the clocks have shown. One that is only requested comes last.
+    /// The date decides only among snapshots of the same data.
+    pub fn sequence(&self) -> (Incarnation, Ts, i64) {
+        let at = self.image.as_ref().map_or(Ts::MAX, |image| image.at.ts);
+        (self.incarnation, at, self.asked_ms)
+    }
+
     /// Whether it belongs to the schedule. Other snapshots get the base tier only.
     pub(crate) fn is_scheduled(&self) -> bool {
         self.reason != DEMAND && self.reason != REPAIR

@@ -31,6 +31,8 @@ pub const INTERVAL_DEFAULT_S: u64 = 6 * 3600;
 
 const DAY_MS: i64 = 86_400_000;
 const DAY_S: u64 = 86_400;
+/// A change postpones the next snapshot by at most a day beyond the interval. The second day is for clocks that differ.
+const POSTPONED_MAX_MS: i64 = 2 * DAY_MS;
 /// Clocks change by an hour at most, so two snapshots that are further apart than this never swap places.
 const CLOCK_CHANGE_S: u64 = 3600;
 /// The longest name of a time zone in the IANA database has 32 characters; this is twice as much.
@@ -147,8 +149,18 @@ impl Timetable {
         Timetable { anchor_ms, ..self }
     }
 
-    /// When the first snapshot after `ms` is due; never before the anchor.
+    /// When the first snapshot after `ms` is due. That is never before the anchor, unless a wrong clock has set that.
     pub fn next_after(&self, ms: i64) -> i64 {
+        let wait_ms = self.anchor_ms.saturating_sub(ms);
+        if wait_ms > self.interval_ms().saturating_add(POSTPONED_MAX_MS) {
+            let anchor_ms = ms + wait_ms % self.interval_ms();
+            return Timetable {
+                anchor_ms,
+                ..self.clone()
+            }
+            .next_after(ms);
+        }
+
         let by_clock = self.zone().and_then(|zone| self.next_by_clock(&zone, ms));
         by_clock.unwrap_or_else(|| self.next_on_grid(ms))
     }

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use headwater_cluster::alerts::{AlertInputs, AlertKind, Thresholds, evaluate};
-use headwater_cluster::{Catalog, Command, Level, State, apply, expiry_time, retention};
+use headwater_cluster::timetable::{ReferenceTime, Timetable};
+use headwater_cluster::{Catalog, Command, Level, State, apply, checkpoints, expiry_time, retention};
 
+use crate::checkpoint_samples::{cluster, fail_checkpoint};
 use crate::samples::{
     complete_at, deployment, done, expire, image, recovery_image, request, routine, set, snapshot, trim,
 };
@@ -135,4 +137,37 @@ fn snapshots_that_were_taken_in_1970_outlive_the_correction_of_the_clock() {
         Some(ms(TODAY_S + 2 * DAY_S))
     );
     assert!(!has_alert(&state, AlertKind::ClockJumped, TODAY_S + 120));
+}
+
+#[test]
+fn a_snapshot_with_a_date_in_the_future_hides_no_missing_ones() {
+    let mut state = protected();
+    take(&mut state, "d", TODAY_S + 60, AHEAD_S);
+    assert!(!has_alert(&state, AlertKind::SnapshotLate, TODAY_S + 90));
+    assert!(has_alert(&state, AlertKind::SnapshotLate, TODAY_S + 3 * DAY_S));
+}
+
+#[test]
+fn a_schedule_that_was_set_by_a_clock_that_was_ahead_holds_today() {
+    let timetable = Timetable::changed(None, 3600, ReferenceTime::default(), ms(AHEAD_S)).unwrap();
+    for now_s in [TODAY_S, TODAY_S + 5] {
+        assert_eq!(timetable.next_after(ms(now_s)), ms(TODAY_S + 3600));
+    }
+}
+
+#[test]
+fn checkpoints_go_on_in_order_after_a_clock_was_ahead() {
+    let mut state = State {
+        level: Level::OWN,
+        ..cluster()
+    };
+    for (id, clock_s) in [("wrong", AHEAD_S), ("right", TODAY_S)] {
+        let plan = checkpoints::plan(&state, ms(clock_s), |_, _| 0, || Some(snapshot(id)));
+        assert_eq!(plan.len(), 1, "{id}");
+        done(&mut state, &plan[0]);
+        done(&mut state, &fail_checkpoint(id));
+    }
+
+    let all = &state.checkpoints[&deployment()].all;
+    assert!(all[&snapshot("right")].sequence() > all[&snapshot("wrong")].sequence());
 }

@@ -89,7 +89,7 @@ fn waits_for(checkpoint: &Checkpoint) -> Option<String> {
 /// stopped after a checkpoint.
 pub fn problems(state: &State) -> Vec<String> {
     let newest = state.checkpoints.iter().filter_map(|(name, all)| {
-        let (id, newest) = all.all.iter().max_by_key(|(_, checkpoint)| checkpoint.asked_ms)?;
+        let (id, newest) = all.all.iter().max_by_key(|(_, checkpoint)| checkpoint.sequence())?;
         match &newest.outcome {
             Outcome::Failed(why) => Some(format!("{name}: snapshot {id} failed: {why}")),
             Outcome::Sealed => {

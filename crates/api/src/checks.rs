@@ -116,7 +116,8 @@ impl Verification {
                 .as_ref()
                 .is_some_and(|verification| verification.agree)
         });
-        let verification_due = scrub::verification_due(&known, self.ctx.tuning.verification_interval_s).map(rfc3339);
+        let verification_due =
+            scrub::verification_due(&known, self.ctx.tuning.verification_interval_s, self.ctx.now_ms()).map(rfc3339);
         let (cycle, rhythm) = (known.scrub_cycle.as_ref(), self.ctx.tuning.scrub_schedule);
         Ok(CheckStatus {
             scrub: scrub(cycle, stored, rhythm, self.ctx.now_ms()),
@@ -307,7 +308,7 @@ pub(crate) fn damage_kind_text(kind: DamageKind) -> &'static str {
 /// When the last of the wanted checks ended.
 fn last_ended_ms(known: &state::Integrity, wanted: impl Fn(&state::Check) -> bool) -> Option<i64> {
     let all = known.checks.values().filter(|check| wanted(check));
-    all.filter_map(|check| check.standing.ended_ms).max()
+    all.rev().find_map(|check| check.standing.ended_ms)
 }
 
 /// When the last check of the whole backup ended that found no fault.

@@ -311,7 +311,8 @@ impl MetricsPage {
                 f64::from(at),
             );
         }
-        if let Some(ms) = of_set().filter_map(|(_, snapshot)| snapshot.completed_ms).max() {
+        let completions = of_set().filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
+        if let Some((_, ms)) = completions.max() {
             gauge(
                 "headwater_last_snapshot_timestamp_seconds",
                 "When the last snapshot was completed.",

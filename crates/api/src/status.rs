@@ -94,7 +94,21 @@ impl StatusViews {
             .collect();
         let mut views = checkpoints::joined(views, state);
         views.extend(checkpoints::open_views(state, name));
-        views.sort_by(|a, b| (a.0, &a.1.id).cmp(&(b.0, &b.1.id)));
+
+        // The members of a cluster share their positions, but each counts its own incarnations.
+        let is_sharded = state
+            .deployments
+            .get(name)
+            .is_some_and(|known| known.sharding.is_some());
+        views.sort_by_cached_key(|(asked_ms, view)| {
+            let incarnation = (!is_sharded).then_some(view.incarnation);
+            (
+                incarnation,
+                view.at.map_or(Ts::MAX, Ts::from),
+                *asked_ms,
+                view.id.clone(),
+            )
+        });
         views.into_iter().map(|(_, view)| view).collect()
     }
 

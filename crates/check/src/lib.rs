@@ -106,11 +106,13 @@ impl CheckActor {
         // Daemons below level 2 do not know this kind of check.
         let comparison = known
             .filter(|_| level.has(Feature::SourceComparison))
-            .and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s));
+            .and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s, now_ms));
         if comparison.is_some_and(|due_ms| due_ms <= now_ms) {
             self.ask_comparison(false).await?;
         }
-        match known.and_then(|known| scrub::verification_due(known, self.set.ctx.tuning.verification_interval_s)) {
+        match known
+            .and_then(|known| scrub::verification_due(known, self.set.ctx.tuning.verification_interval_s, now_ms))
+        {
             Some(due_ms) if due_ms <= now_ms => self.ask(CheckKind::RestoreVerification(None), now_ms).await,
             _ => Ok(()),
         }
@@ -245,10 +247,10 @@ impl Work for CheckActor {
             }
             let (tuning, now_ms) = (&self.set.ctx.tuning, self.set.ctx.now_ms());
             let due = known.into_iter().flat_map(|known| {
-                let comparison = scrub::comparison_due(known, tuning.comparison_interval_s);
+                let comparison = scrub::comparison_due(known, tuning.comparison_interval_s, now_ms);
                 comparison
                     .into_iter()
-                    .chain(scrub::verification_due(known, tuning.verification_interval_s))
+                    .chain(scrub::verification_due(known, tuning.verification_interval_s, now_ms))
             });
             let next_ms = due.filter(|ms| *ms > now_ms).min();
             return Ok(next_ms.map_or(NextStep::Idle, |ms| NextStep::after_ms(ms - now_ms)));

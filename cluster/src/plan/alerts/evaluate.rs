@@ -19,7 +19,7 @@ use crate::records::locks::StoreLocks;
 use crate::records::nodes::NodeId;
 use crate::records::trash::TrashEntry;
 use crate::state::State;
-use crate::times::rfc3339;
+use crate::times::{is_misdated, rfc3339};
 
 /// How long a problem lasts before it causes an alert, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -452,8 +452,10 @@ fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds
 }
 
 fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64) -> Option<Problem> {
-    let complete = state.snapshots_of(set);
-    let last = complete.filter_map(|(_, snapshot)| snapshot.completed_ms).max()?;
+    let completions = state
+        .snapshots_of(set)
+        .filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
+    let (_, last) = completions.filter(|(_, at_ms)| !is_misdated(*at_ms, now_ms)).max()?;
     let allowed = i64::try_from(interval_s.saturating_mul(2000)).unwrap_or(i64::MAX);
     let text = format!(
         "no snapshot was completed since {}: see `headwater status`",
@@ -479,7 +481,9 @@ fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now
             .as_ref()
             .is_some_and(|verification| verification.agree)
     });
-    let last = agreed.filter_map(|check| check.standing.ended_ms).max();
+    let last = agreed
+        .filter_map(|check| check.standing.ended_ms)
+        .rfind(|at_ms| !is_misdated(*at_ms, now_ms));
     let last = last.unwrap_or(cycle.begun_ms);
     let allowed = i64::try_from(limits.verification_interval_s.saturating_mul(3000)).unwrap_or(i64::MAX);
     let text = format!(

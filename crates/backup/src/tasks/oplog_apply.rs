@@ -413,7 +413,14 @@ impl OplogApplyActor {
         // The image may be what failed, so the head has recovered only once it has written one.
         let is_urgent =
             self.is_retry && is_caught_up || self.window.is_due(&self.set, self.head.incarnation, head.applied());
-        has_news.then(|| if is_urgent { 0 } else { due_ms - self.set.ctx.now_ms() })
+        let was_set_back = headwater_cluster::times::is_misdated(self.recovery_image_ms, ctx.now_ms());
+        has_news.then(|| {
+            if is_urgent || was_set_back {
+                0
+            } else {
+                due_ms - self.set.ctx.now_ms()
+            }
+        })
     }
 
     /// Looks for slices that a former owner has stored, if it is time to. Returns whether there are any.

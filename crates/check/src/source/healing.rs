@@ -74,7 +74,7 @@ fn of_blocks<'a>(state: &'a State, set: &ReplicaSetId) -> impl Iterator<Item = &
 }
 
 fn newest_snapshot<'a>(state: &'a State, set: &'a ReplicaSetId) -> Option<&'a SnapshotId> {
-    let newest = state.snapshots_of(set).max_by_key(|(_, snapshot)| snapshot.asked_ms);
+    let newest = state.snapshots_of(set).max_by_key(|(_, snapshot)| snapshot.sequence());
     newest.map(|((_, id), _)| id)
 }
 
