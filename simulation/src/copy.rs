@@ -212,7 +212,7 @@ async fn remove(world: &World, copy: &Store) -> Result<(), Violation> {
     let shown = shown(world).await;
     user_actions::ask(world, 0, UserRequest::RemoveDeployment(name)).await;
     sleep(SETTLES).await;
-    time::skip(Duration::from_hours(400 * 24));
+    time::jump_all(400 * 86_400_000);
     sleep(SETTLES / 2).await;
     if keeps_all(&world.parts.draw) {
         judge(world, (shown, save(world, copy).await.1)).await?;

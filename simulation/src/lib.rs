@@ -26,6 +26,7 @@ pub mod alarm;
 pub mod bit_rot;
 pub mod calendar;
 pub mod chaos;
+pub mod clock_jump;
 pub mod cluster_restores;
 pub mod copy;
 mod costs;

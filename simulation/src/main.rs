@@ -66,6 +66,9 @@ struct Flags {
     /// Remove the deployment, set the clocks forward, and take it back from the trash
     #[arg(long, group = "story")]
     trash: bool,
+    /// Set all clocks back and forward by months, and correct them
+    #[arg(long, group = "story")]
+    clock_jump: bool,
     /// Add a second copy that fails and lags, and restore from it
     #[arg(long, group = "story")]
     copy: bool,
@@ -155,6 +158,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.drill, Drill::Ransom),
         (flags.diverge, Drill::Divergence),
         (flags.trash, Drill::Trash),
+        (flags.clock_jump, Drill::ClockJump),
         (flags.copy, Drill::Copy),
         (flags.skew, Drill::Skew),
         (flags.alarm, Drill::Alarm),

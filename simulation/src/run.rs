@@ -20,9 +20,9 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, calendar, chaos, cluster_restores, copy, divergence, drill, entropy, failover, many_shards,
-    members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, time, trace, trash,
-    user_actions,
+    alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover,
+    many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, time, trace,
+    trash, user_actions,
 };
 
 /// The options of a run.
@@ -55,6 +55,8 @@ pub enum Drill {
     OldDamage,
     /// See [`trash::drill`].
     Trash,
+    /// See [`clock_jump`].
+    ClockJump,
     /// See [`copy`].
     Copy,
     /// See [`skew`].
@@ -141,6 +143,7 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::Ransom) => " --drill",
         Some(Drill::Divergence) => " --diverge",
         Some(Drill::Trash) => " --trash",
+        Some(Drill::ClockJump) => " --clock-jump",
         Some(Drill::Copy) => " --copy",
         Some(Drill::Skew) => " --skew",
         Some(Drill::Alarm) => " --alarm",
@@ -205,6 +208,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Divergence) => divergence::adapt(&mut draw),
         Some(Drill::Store | Drill::Uploads | Drill::HalfBegun | Drill::OldDamage) => store_drill::adapt(&mut draw),
         Some(Drill::Trash) => trash::adapt(&mut draw),
+        Some(Drill::ClockJump) => clock_jump::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Skew) => skew::adapt(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
@@ -230,6 +234,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::HalfBegun) => store_drill::begin_by_half(&world).await,
         Some(Drill::OldDamage) => store_drill::rot_the_past(&world).await,
         Some(Drill::Trash) => trash::drill(&world).await,
+        Some(Drill::ClockJump) => clock_jump::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Skew) => skew::drill(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,

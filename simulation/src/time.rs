@@ -13,6 +13,7 @@ use crate::entropy::BEGIN_SECONDS;
 thread_local! {
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
     static SKIPPED_MS: Cell<u64> = const { Cell::new(0) };
+    static JUMPED_MS: Cell<i64> = const { Cell::new(0) };
     static LATEST_SHOWN_MS: Cell<i64> = const { Cell::new(0) };
 }
 
@@ -20,12 +21,23 @@ thread_local! {
 pub fn begin() {
     BEGAN.set(Some(Instant::now()));
     SKIPPED_MS.set(0);
+    JUMPED_MS.set(0);
     LATEST_SHOWN_MS.set(0);
 }
 
-/// Sets every clock of the world forward; nothing happens in between.
+/// Lets time pass in which every process runs, and nothing happens.
 pub fn skip(span: Duration) {
     SKIPPED_MS.set(SKIPPED_MS.get() + u64::try_from(span.as_millis()).unwrap_or(0));
+}
+
+/// Sets every clock of the world forward or back, as a wrong time server does. No time passes.
+pub fn jump_all(by_ms: i64) {
+    JUMPED_MS.set(JUMPED_MS.get() + by_ms);
+}
+
+/// The time that the time server tells all machines, in milliseconds since 1970.
+pub fn served_ms() -> i64 {
+    true_ms() + JUMPED_MS.get()
 }
 
 /// Ends the virtual time of a world, which exists only within its runtime.
@@ -79,7 +91,7 @@ impl WallClock for Clock {
     fn now_ms(&self) -> i64 {
         let elapsed = i64::try_from(elapsed_ms()).unwrap_or(i64::MAX);
         let drift = elapsed / 1000 * self.0.drift_ppm.load(Ordering::Relaxed) / 1000;
-        let shown = true_ms() + drift + self.0.offset_ms.load(Ordering::Relaxed);
+        let shown = served_ms() + drift + self.0.offset_ms.load(Ordering::Relaxed);
         LATEST_SHOWN_MS.set(LATEST_SHOWN_MS.get().max(shown));
         shown
     }

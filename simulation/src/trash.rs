@@ -84,7 +84,7 @@ pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
     granted(world, UserRequest::Groom(name(), GroomRequest { dry_run: false })).await?;
     sleep(SETTLES).await;
     remove().await?;
-    time::skip(Duration::from_hours(30 * 24));
+    time::jump_all(30 * 86_400_000);
     sleep(SETTLES).await;
     take_all_back(world).await;
     for at in [At::Snapshot(first.id.clone()), At::Position(range.range.to)] {

@@ -62,6 +62,8 @@ pub enum UserRequest {
     Remove(u64),
     /// Continues with the first store or a copy as it is.
     Reclaim(ReclaimRequest),
+    /// Lets backups expire by the leader's clock.
+    AcceptClock,
     /// Restores a replica set into an archive.
     Restore(DeploymentName, Option<String>, At),
 }
@@ -100,6 +102,7 @@ impl UserRequest {
             UserRequest::Drain(id, true) => order(node(id, "/drain")),
             UserRequest::Drain(id, false) => order(node(id, "/add")),
             UserRequest::Remove(id) => delete(node(id, "")),
+            UserRequest::AcceptClock => order("/api/v1/cluster/accept-clock".to_owned()),
             UserRequest::Reclaim(request) => post("/api/v1/store/reclaim".to_owned(), request),
             UserRequest::Restore(name, set, at) => post(one(name, "/restores"), &archive(set.clone(), at.clone())),
         }

@@ -303,6 +303,16 @@ fn a_store_or_copy_that_is_set_back_and_a_clone_lose_no_snapshot_either() {
 }
 
 #[test]
+#[ignore = "takes half a minute on every core"]
+fn clocks_that_all_jump_cost_no_backup() {
+    let drill = Options {
+        drill: Some(Drill::ClockJump),
+        ..SWARM
+    };
+    none_failed(&all(0..4, drill));
+}
+
+#[test]
 fn a_deployment_returns_from_the_trash_and_leaves_the_store_only_after_the_delay() {
     let drill = Options {
         drill: Some(Drill::Trash),

@@ -11,7 +11,6 @@ use rand::{Rng, RngCore, SeedableRng};
 use tokio::time::Instant;
 
 use super::oplog::{Count, Effect, Oplog};
-use crate::entropy::BEGIN_SECONDS;
 use crate::{time, trace};
 
 /// What a replica set consists of.
@@ -168,7 +167,7 @@ impl Mongo {
 
     /// The primary writes an entry.
     pub fn write(&mut self, fields: bson::Document, effects: Vec<Effect>) -> Count {
-        let seconds = u32::try_from(BEGIN_SECONDS + (time::elapsed_ms() / 1000) as i64).unwrap_or(u32::MAX);
+        let seconds = u32::try_from(time::served_ms() / 1000).unwrap_or(u32::MAX);
         let seconds = seconds.saturating_add(self.draw.skew_s);
         let count = self.oplog.push(seconds, self.clock, self.term, fields, effects);
         self.members[self.primary].applied = count;
