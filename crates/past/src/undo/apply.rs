@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bson::{Document, doc};
 use bytes::Bytes;
-use headwater_model::Namespace;
+use headwater_model::{Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_point::naming::{Item, Kind};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -15,12 +15,16 @@ use headwater_restore::load::features::Features;
 use headwater_restore::load::target::majority;
 
 use super::catalog::Action;
-use super::merge::{Conflict, merge};
+use super::merge::{Conflict, Times, merge};
+use super::stamps::Period;
 use super::{Intent, UndoPlan, holds_views};
 use crate::Lines;
 use crate::live::LiveDatabase;
 use crate::writer::plan::Write;
 use crate::writer::{Outcome, Purpose, Session};
+
+/// The writes that a run meets are at most this much newer than its plan.
+const RUN_SECONDS: u32 = 86_400;
 
 impl UndoPlan {
     /// Requires that the collections of the server have the UUIDs of the backup. If the plan has only dropped
@@ -89,6 +93,16 @@ impl UndoPlan {
         let mut undoing = Undoing {
             intent,
             is_alone,
+            times: Times {
+                selected: Period {
+                    first: self.since,
+                    last: self.until,
+                },
+                kept: Period {
+                    first: self.end,
+                    last: Ts::new(self.end.seconds().saturating_add(RUN_SECONDS), 0),
+                },
+            },
             view,
             out,
         };
@@ -158,6 +172,7 @@ impl Action {
 struct Undoing<'a> {
     intent: &'a Intent,
     is_alone: &'a (dyn Fn() -> bool + Sync),
+    times: Times,
     view: &'a mut UndoView,
     out: &'a Lines,
 }
@@ -170,6 +185,7 @@ impl Purpose for Undoing<'_> {
     fn reconcile(&self, write: &Write, live: Option<&Bytes>) -> Result<Option<Bytes>, Conflict> {
         let key = DocumentKey::of_document(write.document());
         let mut rules = key.map(|key| self.intent.rules(&key)).unwrap_or_default();
+        rules.times = Some(self.times);
         if !(self.is_alone)() {
             // The other run may have corrected a counter already. The next run sees in the oplog whether it has.
             rules.counters = &[];

@@ -11,7 +11,8 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::ConflictKind;
 
 use super::Intent;
-use super::merge::{Conflict, Rules, merge, with_field_of};
+use super::merge::{Conflict, Rules, Times, merge, with_field_of};
+use super::stamps::Period;
 use crate::journal::Step;
 use crate::replay::Origin;
 use crate::runs::{Run, RunId};
@@ -172,6 +173,21 @@ impl<'a> Course<'a> {
             return;
         };
         let run = self.intent.run_of(origin);
+        self.rules.times = Some(Times {
+            selected: Period {
+                first: selected_at,
+                last: self.last_selected,
+            },
+            // A run puts the stamp of an earlier write back.
+            kept: if run.is_some() {
+                Period {
+                    first: selected_at,
+                    last: at,
+                }
+            } else {
+                Period::at(at)
+            },
+        });
         if run.is_some_and(|run| run.reverts.iter().any(|id| self.repairs.contains(id))) {
             // The undo of an undo makes the mistake again.
             return self.skip(after);

@@ -10,13 +10,14 @@ use bytes::Bytes;
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_protocol::undo::{ConflictKind, Preference};
 
+use super::stamps::{Period, are_stamps};
 use crate::json;
 
 /// The largest whole number up to which a double has every whole number.
 const EXACT_DOUBLES: i128 = 1 << 53;
 
 /// The type and the bytes of a value.
-type Value<'a> = (u8, &'a [u8]);
+pub(super) type Value<'a> = (u8, &'a [u8]);
 type Merged<'a> = Option<(u8, Cow<'a, [u8]>)>;
 
 /// What the caller knows beyond the three documents.
@@ -27,6 +28,15 @@ pub(super) struct Rules<'a> {
     pub prefer: Option<Preference>,
     /// Whether an earlier undo of the same changes made this one, so that reaching the wanted value is no coincidence.
     pub is_repair: bool,
+    /// Without them, a time stamp is a value like any other.
+    pub times: Option<Times>,
+}
+
+/// When the two sides of a merge were written.
+#[derive(Clone, Copy)]
+pub(super) struct Times {
+    pub selected: Period,
+    pub kept: Period,
 }
 
 /// Why a document stays as it is.
@@ -87,6 +97,7 @@ impl<'a> Merger<'a> {
             ] => self.fields([b, a, w]),
             [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => appended([b, a, w]),
             _ if self.rules.counters.contains(&path) => counted(values),
+            [Some(selected), Some(kept), _] if self.is_stamp(selected, kept) => return same(after),
             _ => None,
         };
         match (combined, self.rules.prefer) {
@@ -98,6 +109,13 @@ impl<'a> Merger<'a> {
                 self.conflict.get_or_insert_with(|| conflict(path, values));
                 same(wanted)
             }
+        }
+    }
+
+    fn is_stamp(&self, selected: Value<'_>, kept: Value<'_>) -> bool {
+        match (self.path.last(), self.rules.times) {
+            (Some(name), Some(times)) => are_stamps(name, &[(selected, times.selected), (kept, times.kept)]),
+            _ => false,
         }
     }
 
@@ -266,6 +284,7 @@ pub(super) fn with_field_of(wanted: &[u8], source: &[u8], path: &str) -> Vec<u8>
 #[cfg(test)]
 mod tests {
     use ConflictKind::*;
+    use headwater_model::Ts;
 
     use super::*;
 
@@ -321,6 +340,78 @@ mod tests {
                 ..Rules::default()
             };
             assert_eq!(merged("{a:1,b:1} {a:2,b:2} {a:3,b:2,c:3}", rules), Ok(document(wanted)));
+        }
+    }
+
+    #[test]
+    fn the_later_time_stamp_stays_in_every_form_and_other_times_are_data() {
+        // The mistake is at 08:00 on 15 January 2027, and the later write at 08:20.
+        let times = Times {
+            selected: Period::at(Ts::new(1_800_000_000, 1)),
+            kept: Period::at(Ts::new(1_800_001_200, 1)),
+        };
+        let rules = Rules {
+            times: Some(times),
+            ..Rules::default()
+        };
+
+        for (field, selected, kept, is_stamp) in [
+            (
+                "t",
+                "ISODate('2027-01-15T07:59:58Z')",
+                "ISODate('2027-01-15T08:20:00Z')",
+                true,
+            ),
+            (
+                "t",
+                "ISODate('2027-01-15T13:30:00Z')",
+                "ISODate('2027-01-15T13:50:00Z')",
+                true,
+            ),
+            (
+                "t",
+                "'2027-01-15T09:00:00.123+01:00'",
+                "'2027-01-15T08:20:00.456Z'",
+                true,
+            ),
+            ("t", "'2027-01-15 03:00:00.000001'", "'2027-01-15 03:20:00'", true),
+            (
+                "t",
+                "'Fri, 15 Jan 2027 08:00:00 GMT'",
+                "'Fri, 15 Jan 2027 08:20:00 GMT'",
+                true,
+            ),
+            ("t", "1800000000", "1800001200.5", true),
+            (
+                "t",
+                "NumberLong('1800000000000')",
+                "NumberLong('1800001200000000')",
+                true,
+            ),
+            ("t", "Timestamp(1800000000,1)", "Timestamp(1800001200,1)", true),
+            ("_etag", "'5f0c'", "'9b7d'", true),
+            ("t", "'5f0c'", "'9b7d'", false),
+            ("t", "1800003600", "1800004800", false),
+            (
+                "t",
+                "ISODate('2027-01-15T08:00:00Z')",
+                "ISODate('2027-01-15T09:20:00Z')",
+                false,
+            ),
+            (
+                "t",
+                "ISODate('2027-02-15T08:00:00Z')",
+                "ISODate('2027-01-15T08:20:00Z')",
+                false,
+            ),
+            ("t", "ISODate('2027-01-15T08:00:00Z')", "null", false),
+        ] {
+            let state = |a: u8, stamp: &str| document(&format!("{{a:{a},meta:{{{field}:{stamp}}}}}"));
+            let states = [state(2, selected), state(2, kept), state(1, "0")];
+            let (result, conflict) = merge(states.each_ref().map(Option::as_ref), rules);
+
+            assert_eq!(conflict.is_none(), is_stamp, "{selected}, {kept}");
+            assert_eq!(result == state(1, kept), is_stamp, "{selected}, {kept}");
         }
     }
 

@@ -14,6 +14,7 @@ mod expiry;
 mod leftovers;
 mod merge;
 mod plan;
+mod stamps;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -80,6 +81,7 @@ impl Intent {
                 .prefer
                 .filter(|_| self.preferred.is_empty() || self.preferred.contains(key)),
             is_repair: false,
+            times: None,
         }
     }
 
