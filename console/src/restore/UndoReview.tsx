@@ -134,7 +134,8 @@ function Counts({ report: { view, conflicts, remarks }, label }: { report: Repor
         large
         of={{
           [label]: formatCount(view.write),
-          "Already correct": formatCount(view.already_right),
+          "Already correct": formatCount(view.already_right - (view.superseded ?? 0)),
+          ...(view.superseded ? { "Superseded by later writes": formatCount(view.superseded) } : {}),
           Conflicts: <Detailed detail="stay as they are">{formatCount(conflictsOf(view))}</Detailed>,
         }}
       />

@@ -107,6 +107,9 @@ pub struct UndoView {
     pub merged: u64,
     /// Documents that need no write.
     pub already_right: u64,
+    /// Those of them that are not as before the selected changes, because a later write or deletion stays.
+    #[serde(default)]
+    pub superseded: u64,
     /// Documents that stay as they are, each with a line `conflict`.
     pub conflicts: u64,
     /// Documents that are written.
@@ -122,6 +125,13 @@ pub struct UndoView {
     pub example: Option<DocumentDiff>,
     /// The id of this run, for `written_by`; null before the first write.
     pub run: Option<String>,
+}
+
+impl UndoView {
+    /// Whether no damage stays, which exit code 0 promises.
+    pub fn is_complete(&self) -> bool {
+        self.conflicts + self.definition_conflicts == 0 && self.left.is_empty()
+    }
 }
 
 /// Something that an undo leaves as it is. Long values are shortened.

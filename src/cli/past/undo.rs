@@ -135,7 +135,7 @@ impl Undo {
         }
         format.print(&report, |report| report.text(&self.name))?;
         let conflicts = report.view.conflicts + report.view.definition_conflicts;
-        if conflicts == 0 && report.view.left.is_empty() || self.writing.dry_run {
+        if report.view.is_complete() || self.writing.dry_run {
             return Ok(());
         }
         if conflicts == 0 {
@@ -256,7 +256,16 @@ impl Report {
                 format!("{}, of which {} with later changes", documents(view.write), view.merged),
             ),
         });
-        lines.push(("already correct", view.already_right.to_string()));
+        lines.push((
+            "already correct",
+            view.already_right.saturating_sub(view.superseded).to_string(),
+        ));
+        if view.superseded > 0 {
+            lines.push((
+                "superseded",
+                format!("{}, left as later writes or deletions made them", view.superseded),
+            ));
+        }
         lines.push(("conflicts", (view.conflicts + view.definition_conflicts).to_string()));
         for ((namespace, kind, path), (count, first)) in &self.groups {
             let kind = json!(kind).as_str().unwrap_or_default().replace('_', " ");

@@ -9,7 +9,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_point::naming::{Item, Kind};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::PastLine;
-use headwater_protocol::undo::{ConflictKind, UndoView};
+use headwater_protocol::undo::{ConflictKind, Preference, UndoView};
 use headwater_restore::load::create::making;
 use headwater_restore::load::features::Features;
 use headwater_restore::load::target::majority;
@@ -208,6 +208,7 @@ impl Purpose for Undoing<'_> {
             Outcome::AlreadyRight => {
                 self.view.write -= 1;
                 self.view.already_right += 1;
+                self.view.superseded += u64::from(self.intent.prefer == Some(Preference::Later));
                 return Ok(());
             }
             Outcome::Changed(conflict) => conflict,

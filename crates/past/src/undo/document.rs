@@ -8,9 +8,10 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
-use headwater_protocol::undo::ConflictKind;
+use headwater_protocol::undo::{ConflictKind, Preference};
 
 use super::Intent;
+use super::damage::{Condition, Damage};
 use super::merge::{Conflict, Rules, Times, merge, with_field_of};
 use super::stamps::Period;
 use crate::journal::Step;
@@ -53,6 +54,10 @@ pub(super) struct Course<'a> {
     checkpoints: BTreeMap<RunId, Checkpoint>,
     /// The number of changes that only the filters leave out.
     pub filtered: u64,
+    /// What the selected changes did, before each run and after the last.
+    damages: Vec<Damage>,
+    /// The wanted document before the last kept change that found one.
+    last_wanted: Option<Bytes>,
 }
 
 impl<'a> Course<'a> {
@@ -75,6 +80,8 @@ impl<'a> Course<'a> {
             repairs: BTreeSet::new(),
             checkpoints: BTreeMap::new(),
             filtered: 0,
+            damages: Vec::new(),
+            last_wanted: None,
         }
     }
 
@@ -132,6 +139,17 @@ impl<'a> Course<'a> {
         }
         self.last_selected = at;
         self.skip(after);
+
+        self.damages.pop_if(|damage| !damage.has_run);
+        self.damages.push(Damage {
+            sound: self.wanted.clone(),
+            damaged: self.present.clone(),
+            period: Period {
+                first: self.selected_at.unwrap_or(at),
+                last: at,
+            },
+            has_run: false,
+        });
     }
 
     /// Follows a change that is taken back, except for the fields that stay.
@@ -173,6 +191,12 @@ impl<'a> Course<'a> {
             return;
         };
         let run = self.intent.run_of(origin);
+        if let Some(damage) = self.damages.last_mut() {
+            damage.has_run |= run.is_some();
+        }
+        if self.wanted.is_some() {
+            self.last_wanted = self.wanted.clone();
+        }
         self.rules.times = Some(Times {
             selected: Period {
                 first: selected_at,
@@ -236,6 +260,34 @@ impl<'a> Course<'a> {
         (self.wanted, self.present) = (wanted, after);
     }
 
+    /// Decides about damage that has returned since a run. Call it after the last change.
+    pub fn finish(&mut self) {
+        let counters = self.rules.counters;
+        for damage in self.damages.iter().filter(|damage| damage.has_run) {
+            let Some(relapse) = damage.condition(self.wanted.as_ref(), counters).conflict() else {
+                continue;
+            };
+
+            let last = self.wanted.clone().or_else(|| self.last_wanted.clone());
+            let conflict = match (self.rules.prefer, last) {
+                (Some(Preference::Later), _) => None,
+                (Some(Preference::Earlier), Some(last)) => {
+                    let (wanted, conflict) = damage.removed_from(&last, counters);
+                    self.wanted = wanted;
+                    conflict
+                }
+                _ => Some(relapse),
+            };
+            self.conflict = self.conflict.take().or(conflict);
+        }
+    }
+
+    /// Whether the source has everything that the selected changes destroyed.
+    pub fn is_sound(&self) -> bool {
+        let condition = |damage: &Damage| damage.condition(self.present.as_ref(), self.rules.counters);
+        self.damages.iter().all(|damage| condition(damage) == Condition::Sound)
+    }
+
     /// Why the document cannot be written, after its last change.
     pub fn conflict(&self) -> Option<Conflict> {
         let detail = "the oplog does not explain the document; several shards may have this _id";
@@ -265,5 +317,93 @@ fn in_order(steps: Vec<Step>, mut exists: bool) -> Vec<Step> {
         };
         exists = step.operation != Operation::Delete;
         ordered.push(step);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runs::{Footprint, Runs};
+
+    fn document(text: &str) -> Option<Bytes> {
+        (text != "-").then(|| headwater_query::parse_document(text).unwrap().into_bytes().into())
+    }
+
+    /// `history` has the sound document and the mistake. An undo follows, and then the other states. Returns what the same undo
+    /// wants now, and whether it finds the document sound.
+    fn repeated(history: &str, prefer: Option<Preference>) -> Result<(Option<Bytes>, bool), ConflictKind> {
+        let request =
+            serde_json::json!({ "selection": {}, "uri": "", "dry_run": true, "prefer": prefer, "counters": ["n"] });
+        let mut intent = Intent::new(&serde_json::from_value(request).unwrap()).unwrap();
+        let origin = Origin {
+            session: 7 << 64,
+            number: 1,
+            is_transaction: true,
+        };
+        intent.runs = Runs::from_iter([Run {
+            id: RunId::of(origin.session),
+            since: Ts(0),
+            until: Ts(1),
+            planned: Ts(1),
+            reverts: Vec::new(),
+            footprint: Footprint::default(),
+            node: None,
+            is_complete: true,
+        }]);
+
+        let states: Vec<_> = history.split(' ').map(document).collect();
+        let mut course = Course::new(&intent, &DocumentKey(Bytes::new()), states[0].as_slice());
+        course.select(Ts(1), states[1].clone());
+        course.keep(Ts(2), Some(origin), states[0].clone());
+        for (at, state) in (3..).zip(&states[2..]) {
+            course.keep(Ts(at), None, state.clone());
+        }
+        course.finish();
+
+        match course.conflict() {
+            Some(conflict) => Err(conflict.kind),
+            None => Ok((course.wanted.clone(), course.is_sound())),
+        }
+    }
+
+    #[test]
+    fn damage_that_returns_after_an_undo_is_a_conflict_that_a_preference_decides() {
+        for (history, kind, repaired) in [
+            ("{a:1} - {a:1,b:2} -", ConflictKind::DeletedLater, "{a:1,b:2}"),
+            ("{a:1} {a:2} {a:2} -", ConflictKind::DeletedLater, "{a:1}"),
+            (
+                "{d:{a:1}} {d:{a:2}} {d:{a:2,b:3}}",
+                ConflictKind::ChangedAgain,
+                "{d:{a:1,b:3}}",
+            ),
+            ("{a:1,n:1} {n:2} {n:2}", ConflictKind::ChangedAgain, "{a:1,n:2}"),
+            ("- {a:1} {a:1}", ConflictKind::InsertedAgain, "-"),
+        ] {
+            let last = document(history.rsplit(' ').next().unwrap());
+            assert_eq!(repeated(history, None), Err(kind), "{history}");
+            assert_eq!(
+                repeated(history, Some(Preference::Earlier)),
+                Ok((document(repaired), false)),
+                "{history}"
+            );
+            assert_eq!(
+                repeated(history, Some(Preference::Later)),
+                Ok((last, false)),
+                "{history}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_document_is_sound_only_with_the_values_that_the_mistake_destroyed() {
+        for (history, is_sound) in [
+            ("{a:1} {a:2} {a:1,b:2}", true),
+            ("{a:1} - {a:3}", true),
+            ("{n:1} {n:2} {n:2}", true),
+            ("{a:1} {a:2} {a:3}", false),
+        ] {
+            let last = document(history.rsplit(' ').next().unwrap());
+            assert_eq!(repeated(history, None), Ok((last, is_sound)), "{history}");
+        }
     }
 }

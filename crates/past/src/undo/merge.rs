@@ -155,13 +155,13 @@ impl<'a> Merger<'a> {
     }
 }
 
-struct Fields<'a> {
+pub(super) struct Fields<'a> {
     names: Vec<&'a [u8]>,
-    values: BTreeMap<&'a [u8], Value<'a>>,
+    pub values: BTreeMap<&'a [u8], Value<'a>>,
 }
 
 impl<'a> Fields<'a> {
-    fn of(document: &'a [u8]) -> Option<Fields<'a>> {
+    pub fn of(document: &'a [u8]) -> Option<Fields<'a>> {
         let all: Vec<Element<'a>> = raw::elements(document).collect::<Result<_, _>>().ok()?;
         let fields = Fields {
             names: all.iter().map(|field| field.name).collect(),

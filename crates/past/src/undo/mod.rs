@@ -9,6 +9,7 @@
 
 mod apply;
 mod catalog;
+mod damage;
 mod document;
 mod expiry;
 mod leftovers;

@@ -274,6 +274,7 @@ impl Draft<'_> {
         }
         if course.present == course.wanted {
             self.view.already_right += 1;
+            self.view.superseded += u64::from(!course.is_sound());
             return Ok(());
         }
         self.replaced += u64::from(course.is_replaced);
@@ -445,6 +446,7 @@ pub(super) async fn follow(
         course.commit(steps)?;
     }
     drops.for_each(|(dropped, after)| course.drop_at(dropped.at, dropped.is_selected, after.clone()));
+    course.finish();
     Ok(())
 }
 

@@ -1,0 +1,119 @@
+//! Compares a document with what the selected changes did to it, whatever was written in between. Pure.
+//!
+//! After an earlier undo, the merge takes every write for a good one. But the mistake may have been made again, or a TTL index may
+//! have deleted the document once more.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_oplog::raw::kind;
+use headwater_protocol::undo::{ConflictKind, Preference};
+
+use super::merge::{Conflict, Fields, Rules, Value, merge, with_field_of};
+use super::stamps::{Period, are_stamps};
+
+/// What selected changes did to a sound document.
+pub(super) struct Damage {
+    pub sound: Option<Bytes>,
+    pub damaged: Option<Bytes>,
+    pub period: Period,
+    /// Whether an undo or a rewind has written the document since.
+    pub has_run: bool,
+}
+
+/// How a document relates to its damage, from best to worst.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    Sound,
+    /// A damaged field has a third value.
+    Overwritten,
+    /// This path has the value of the mistake.
+    Damaged(String),
+    /// The mistake inserted it.
+    Surplus,
+    Missing,
+}
+
+impl Condition {
+    /// The conflict of a document that an earlier run has written.
+    pub fn conflict(self) -> Option<Conflict> {
+        let (kind, path, what) = match self {
+            Condition::Sound | Condition::Overwritten => return None,
+            Condition::Damaged(path) => (ConflictKind::ChangedAgain, Some(path), "has the value of the mistake"),
+            Condition::Surplus => (ConflictKind::InsertedAgain, None, "exists"),
+            Condition::Missing => (ConflictKind::DeletedLater, None, "is missing"),
+        };
+        let detail = format!("{what} despite an earlier undo");
+        Some(Conflict { kind, path, detail })
+    }
+}
+
+impl Damage {
+    /// Counters and time stamps move on in a sound document too, so they are not compared.
+    pub fn condition(&self, now: Option<&Bytes>, counters: &[String]) -> Condition {
+        match (&self.sound, &self.damaged, now) {
+            (Some(_), _, None) => Condition::Missing,
+            (None, Some(_), Some(_)) => Condition::Surplus,
+            (Some(sound), Some(damaged), Some(now)) => {
+                self.of_fields([&sound[..], &damaged[..], &now[..]], "", counters)
+            }
+            _ => Condition::Sound,
+        }
+    }
+
+    fn of_fields(&self, documents: [&[u8]; 3], prefix: &str, counters: &[String]) -> Condition {
+        let [Some(sound), Some(damaged), Some(now)] = documents.map(Fields::of) else {
+            // Repeated names cannot be paired.
+            return if documents[0] == documents[2] {
+                Condition::Sound
+            } else {
+                Condition::Overwritten
+            };
+        };
+
+        let names: BTreeSet<&[u8]> = sound.values.keys().chain(damaged.values.keys()).copied().collect();
+        let conditions = names.into_iter().map(|name| {
+            let values = [&sound, &damaged, &now].map(|fields| fields.values.get(name).copied());
+            self.of_value(name, values, prefix, counters)
+        });
+        conditions.max().unwrap_or(Condition::Sound)
+    }
+
+    fn of_value(&self, name: &[u8], values: [Option<Value<'_>>; 3], prefix: &str, counters: &[String]) -> Condition {
+        let [sound, damaged, now] = values;
+        if sound == damaged || sound == now {
+            return Condition::Sound;
+        }
+
+        let path = format!("{prefix}{}", String::from_utf8_lossy(name));
+        match values {
+            [
+                Some((kind::DOCUMENT, sound)),
+                Some((kind::DOCUMENT, damaged)),
+                Some((kind::DOCUMENT, now)),
+            ] => self.of_fields([sound, damaged, now], &format!("{path}."), counters),
+            // A time where there was none, as in `deletedAt`, is the damage itself.
+            [Some(old), Some(new), _] if old.0 == new.0 && are_stamps(name, &[(new, self.period)]) => Condition::Sound,
+            _ if counters.contains(&path) => Condition::Sound,
+            _ if now == damaged => Condition::Damaged(path),
+            _ => Condition::Overwritten,
+        }
+    }
+
+    /// The last version of a document, without this damage.
+    pub fn removed_from(&self, last: &Bytes, counters: &[String]) -> (Option<Bytes>, Option<Conflict>) {
+        let (Some(sound), Some(damaged)) = (&self.sound, &self.damaged) else {
+            return (self.sound.is_some().then(|| last.clone()), None);
+        };
+
+        let rules = Rules {
+            prefer: Some(Preference::Later),
+            ..Rules::default()
+        };
+        let (mut repaired, conflict) = merge([damaged, last, sound].map(Some), rules);
+        for path in counters {
+            repaired = repaired.map(|document| with_field_of(&document, last, path).into());
+        }
+        (repaired, conflict)
+    }
+}
