@@ -6,6 +6,7 @@ mod columns;
 pub mod diff;
 mod incidents;
 mod listing;
+mod next_command;
 pub mod open;
 pub mod query;
 pub mod rewind;

@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::answer::{Answer, Facts};
+use super::next_command::{self, Arguments};
 use super::selection::Selecting;
 use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable};
@@ -148,10 +149,10 @@ impl Undo {
             (_, true) => format!("everything is reverted except for {conflicts}"),
             (_, false) => format!("the selected changes are reverted except for {conflicts}, and more damage is left"),
         };
-        Err(CommandError::new(Exit::Incomplete, message).help(format!(
-            "--conflicts FILE lists them, and --prefer, --counter and --keep-field resolve field conflicts; {}",
-            again(&report.facts)
-        )))
+        let shown = report.groups.values().flat_map(|(_, first)| first);
+        let known: Vec<_> = shown.chain(&report.conflict_list).collect();
+        let advice = next_command::advice(Arguments::of_process(), &self.name, &report.facts, &known);
+        Err(CommandError::new(Exit::Incomplete, message).help(advice))
     }
 }
 

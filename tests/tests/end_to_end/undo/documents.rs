@@ -10,6 +10,7 @@ async fn a_mistake_is_taken_back_and_every_other_write_stays() -> Result<()> {
     let shop = Shop::start(&env, 1).await?;
     let site = Site::of(&shop);
     conflicts_are_named_and_can_be_decided(&site, &env).await?;
+    the_printed_command_repairs_what_was_lost_again(&site).await?;
     counters_are_corrected_once(&site).await?;
     wider_selections_lose_nothing(&site).await?;
     a_transaction_is_taken_back_whole(&site).await?;
@@ -84,6 +85,34 @@ async fn conflicts_are_named_and_can_be_decided(site: &Site<'_>, env: &TestEnvir
     );
     let wanted = "{_id:1,tier:'gold',logins:1} {_id:2,tier:'gold',logins:0} {_id:3,tier:'silver',logins:0} {_id:5,tier:'gold',logins:0}";
     site.has("club.members", wanted).await
+}
+
+async fn the_printed_command_repairs_what_was_lost_again(site: &Site<'_>) -> Result<()> {
+    let delete = "{delete: 'pages', deletes: [{q: {_id: 1}, limit: 1}]}";
+    let edit = |field: &str| {
+        format!(
+            "{{update: 'pages', updates: [{{q: {{_id: 2}}, u: {{$inc: {{{field}: 1}}, $currentDate: {{at: true}}}}}}]}}"
+        )
+    };
+    site.run("wiki", "{insert: 'pages', documents: [{_id: 1}, {_id: 2}]}")
+        .await?;
+    let mistake = site.mistake("wiki", &format!("{delete}\n{}", edit("hidden"))).await?;
+    site.run("wiki", &edit("likes")).await?;
+    assert_eq!(site.undo(&mistake).await?["written"], 2, "a time stamp is no conflict");
+
+    site.run("wiki", delete).await?;
+    let line = site.line(&format!("{mistake} --yes"));
+    let ended = site.headwater.run(line.split_whitespace()).await?;
+    ensure!(ended.code == 12, "{ended:?}");
+
+    let mut commands = ended
+        .stderr
+        .lines()
+        .filter_map(|line| line.strip_prefix("  headwater "));
+    let next = commands.find(|line| line.ends_with("earlier")).context("no command")?;
+    text(site.headwater, &next.replace('\'', "")).await?;
+    assert_eq!(site.bytes("wiki.pages").await?.len(), 2);
+    Ok(())
 }
 
 async fn wider_selections_lose_nothing(site: &Site<'_>) -> Result<()> {
