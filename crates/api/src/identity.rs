@@ -120,7 +120,7 @@ impl SourceIdentity {
         first(None).cloned()
     }
 
-    /// Rejects a server that is not the source of the deployment, unless the user allows that.
+    /// Rejects a server that takes no writes, and one that is not the source of the deployment, unless the user allows that.
     pub(crate) async fn require_source(
         &self,
         name: &DeploymentName,
@@ -128,7 +128,18 @@ impl SourceIdentity {
         allows_other: bool,
         out: &Lines,
     ) -> Result<ServerView, RequestError> {
-        let (server, mut is_source) = (live.server().await?, false);
+        let server = live.server().await?;
+        if !server.is_writable {
+            let message = format!(
+                "the server at --to-uri ({}) takes no writes; pass the address of the primary, or the members with \
+                 ?replicaSet={} and without directConnection",
+                server.view(),
+                server.set.as_deref().unwrap_or("NAME")
+            );
+            return Err(RequestError::new(RequestErrorKind::Conflict, message));
+        }
+
+        let mut is_source = false;
         if let Some(set) = witness(&self.ctx.control.state(), name, &server) {
             let proof = self.is_source(&set, live.target(), &server).await;
             is_source = match proof {

@@ -15,7 +15,25 @@ async fn a_mistake_is_taken_back_and_every_other_write_stays() -> Result<()> {
     wider_selections_lose_nothing(&site).await?;
     a_transaction_is_taken_back_whole(&site).await?;
     writes_after_the_plan_are_merged(&site).await?;
-    bad_requests_are_rejected(&site).await
+    bad_requests_are_rejected(&site).await?;
+    a_secondary_gets_no_plan(&site, &shop.source.member(0).address()).await
+}
+
+/// This leaves the source without a primary.
+async fn a_secondary_gets_no_plan(site: &Site<'_>, address: &str) -> Result<()> {
+    site.run(
+        "admin",
+        "{replSetStepDown: 600, secondaryCatchUpPeriodSecs: 0, force: true}",
+    )
+    .await?;
+    for command in [
+        "undo default --since latest",
+        "rewind default --ns club.members --to latest",
+    ] {
+        let line = format!("{command} --dry-run --to-uri mongodb://{address}/?directConnection=true");
+        refused(site.headwater, &line, 5, "takes no writes").await?;
+    }
+    Ok(())
 }
 
 async fn conflicts_are_named_and_can_be_decided(site: &Site<'_>, env: &TestEnvironment) -> Result<()> {
