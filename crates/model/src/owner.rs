@@ -15,6 +15,9 @@ const STATE: &str = "enxcol_.";
 /// The kind of state that a compaction works on. It stays until the next compaction if that one is interrupted.
 pub const COMPACTING: &str = "ecoc.compact";
 
+/// The field in which the server keeps the tags by which encrypted queries find a document.
+pub const SEARCH_TAGS: &str = "__safeContent__";
+
 /// What a collection is to its owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role<'a> {

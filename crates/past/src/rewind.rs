@@ -118,6 +118,16 @@ impl Rewind {
                  {restore}"
             ));
         }
+        if wanted.uuid() != present.uuid()
+            && [wanted, present]
+                .iter()
+                .any(|one| has(one.options(), "encryptedFields"))
+        {
+            return conflict(format!(
+                "{name} uses Queryable Encryption and was replaced since, so its queries would miss the earlier documents; \
+                 {restore}"
+            ));
+        }
         // What a repair corrected looks like a change at the source, and undoing it would destroy sound documents there.
         if let Some(doubt) = self.wanted.doubts.first().filter(|_| self.only != [Operation::Delete]) {
             return conflict(format!(

@@ -13,7 +13,7 @@ use headwater_oplog::raw;
 use self::arguments::Command;
 pub use self::handshake::Peer;
 use crate::cursors::within;
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result, unsupported};
 use crate::message::Request;
 use crate::server::Server;
 
@@ -49,6 +49,13 @@ pub async fn answer(server: &Server, peer: &mut Peer, request: &Request<'_>) -> 
 }
 
 async fn authorized(command: &Command<'_>) -> Result<RawDocumentBuf> {
+    if command.is_encrypted_query() {
+        return Err(unsupported(
+            "a query on a field with Queryable Encryption",
+            "filter by other fields",
+        ));
+    }
+
     let server = command.server;
     match command.name {
         "find" | "aggregate" => reads::documents(command).await,

@@ -373,6 +373,8 @@ impl<'a> Planner<'a> {
                 Some("it was sharded")
             }
             _ if !successors.iter().all(is_new) => Some("another collection was renamed to its name"),
+            // The tags of its documents fit only the state collections that it had.
+            _ if is_encrypted(old) || present.as_ref().is_some_and(is_encrypted) => Some(ENCRYPTED),
             Some(present) => unwritable(present),
             _ => None,
         };
@@ -517,9 +519,11 @@ impl<'a> Planner<'a> {
             }
             let holder = chain.last().map_or(*uuid, |(_, last)| *last);
             let present = self.present(holder)?;
-            let obstacle = present
-                .as_ref()
-                .map_or(Some("it was dropped, replaced or resharded later"), unwritable);
+            let obstacle = match &present {
+                None => Some("it was dropped, replaced or resharded later"),
+                Some(present) if is_encrypted(present) && holder != *uuid => Some(ENCRYPTED),
+                Some(present) => unwritable(present),
+            };
             let fate = Fate {
                 expiry: present.as_ref().map(Expiry::of).unwrap_or_default(),
                 name: present.map_or_else(|| first.clone(), |present| present.namespace),
@@ -634,7 +638,7 @@ fn unwritable(collection: &PointInTimeCollection) -> Option<&'static str> {
     let reasons = [
         (collection.is_capped(), "it is capped"),
         (has("timeseries"), "it is a time series"),
-        (is_encrypted(collection) || name.encrypted_owner().is_some(), ENCRYPTED),
+        (name.encrypted_owner().is_some(), ENCRYPTED),
         (!is_users(name) && !holds_views(name), "it is a system collection"),
     ];
     reasons

@@ -12,7 +12,7 @@ use headwater_protocol::undo::{ConflictKind, Preference};
 
 use super::Intent;
 use super::damage::{Condition, Damage};
-use super::merge::{Conflict, Rules, Times, merge, with_field_of};
+use super::merge::{Conflict, Rules, Times, differ_in_tags, merge, with_field_of};
 use super::stamps::Period;
 use crate::journal::Step;
 use crate::replay::Origin;
@@ -155,6 +155,9 @@ impl<'a> Course<'a> {
     /// Follows a change that is taken back, except for the fields that stay.
     fn skip(&mut self, after: Option<Bytes>) {
         if let (Some(wanted), Some(after)) = (&mut self.wanted, &after) {
+            if !self.intent.keep_fields.is_empty() && differ_in_tags(wanted, after) {
+                self.conflict = Some(Conflict::of_encrypted_fields());
+            }
             for path in &self.intent.keep_fields {
                 *wanted = with_field_of(wanted, after, path).into();
             }

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use headwater_model::owner::SEARCH_TAGS;
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_protocol::undo::{ConflictKind, Preference};
 
@@ -48,6 +49,11 @@ pub(crate) struct Conflict {
 }
 
 impl Conflict {
+    pub fn of_encrypted_fields() -> Conflict {
+        let detail = "encrypted fields of two versions cannot be merged; `headwater rewind` writes whole documents";
+        Conflict::new(ConflictKind::Definition, detail)
+    }
+
     pub fn new(kind: ConflictKind, detail: impl Into<String>) -> Conflict {
         Conflict {
             kind,
@@ -59,6 +65,14 @@ impl Conflict {
 
 /// Merges `[before, after, wanted]`. Where there is a conflict the result has the wanted value, and the first one is returned.
 pub(super) fn merge(states: [Option<&Bytes>; 3], rules: Rules<'_>) -> (Option<Bytes>, Option<Conflict>) {
+    if let [Some(before), Some(after), Some(wanted)] = states
+        && [(before, wanted), (before, after), (after, wanted)]
+            .iter()
+            .all(|(one, other)| differ_in_tags(one, other))
+    {
+        return (Some(wanted.clone()), Some(Conflict::of_encrypted_fields()));
+    }
+
     let mut merger = Merger {
         rules,
         path: Vec::new(),
@@ -69,6 +83,11 @@ pub(super) fn merge(states: [Option<&Bytes>; 3], rules: Rules<'_>) -> (Option<By
         merged.map(|(_, document)| document.into_owned().into()),
         merger.conflict,
     )
+}
+
+/// Whether two versions differ in a field with Queryable Encryption. Queries would miss a mixture of their fields and tags.
+pub(super) fn differ_in_tags(one: &[u8], other: &[u8]) -> bool {
+    raw::find(one, SEARCH_TAGS) != raw::find(other, SEARCH_TAGS)
 }
 
 struct Merger<'a> {
@@ -324,6 +343,10 @@ mod tests {
             ("{a:1} - {a:1}", Err(InsertedAgain)),
             ("- {a:1} {a:2}", Err(ChangedLater)),
             ("- {a:1} -", Ok("-")),
+            (
+                "{__safeContent__:[1]} {__safeContent__:[2]} {__safeContent__:[2,3]}",
+                Err(Definition),
+            ),
         ] {
             assert_eq!(merged(history, rules), wanted.map(document), "{history}");
         }

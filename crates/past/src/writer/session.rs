@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bson::{Bson, Document, RawDocumentBuf};
 use bytes::Bytes;
 use headwater_model::Namespace;
+use headwater_model::owner::SEARCH_TAGS;
 use headwater_mongo::message;
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -189,9 +190,10 @@ impl<'a> Session<'a> {
                 Ok(reply) => first_error(reply).and_then(|error| error.get_i32("code").ok()),
                 Err(error) => error_code(error),
             };
+            let needs_bypass = failure == Some(FAILED_VALIDATION) || reply.as_ref().is_ok_and(rejects_search_tags);
             // Documents can be older than their validator. Bypassing it needs a right of its own, so that is tried only now.
             let bypass = match (failure, self.bypasses.get(&to.name)) {
-                (Some(FAILED_VALIDATION), None) => Some(true),
+                (_, None) if needs_bypass => Some(true),
                 (Some(code), Some(true)) if OF_BYPASSING.contains(&code) => Some(false),
                 _ => None,
             };
@@ -210,7 +212,7 @@ impl<'a> Session<'a> {
                 }
             });
             match reply.and_then(|reply| check(&reply, &command)) {
-                Err(TransactionError::Rejected(reason, number)) if failure == Some(FAILED_VALIDATION) => {
+                Err(TransactionError::Rejected(reason, number)) if needs_bypass => {
                     let fix = "a user with the right bypassDocumentValidation, as in the role dbAdmin, can write it";
                     return Err(TransactionError::Rejected(format!("{reason}; {fix}"), number));
                 }
@@ -236,6 +238,12 @@ impl<'a> Session<'a> {
 
 fn first_error(reply: &Document) -> Option<&Document> {
     reply.get_array("writeErrors").ok()?.first()?.as_document()
+}
+
+/// The tags of an encrypted document are the server's own, unless validation is bypassed.
+fn rejects_search_tags(reply: &Document) -> bool {
+    let message = first_error(reply).and_then(|error| error.get_str("errmsg").ok());
+    message.is_some_and(|message| message.contains(SEARCH_TAGS))
 }
 
 fn written(reply: &Document) -> Option<usize> {

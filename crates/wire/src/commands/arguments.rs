@@ -16,6 +16,8 @@ use crate::server::Server;
 
 /// Documents in the first reply unless the client says otherwise, as in MongoDB.
 const FIRST_BATCH: u64 = 101;
+/// The subtype of binary data that a client has encrypted.
+const ENCRYPTED: u8 = 6;
 
 #[derive(Clone, Copy)]
 pub struct Command<'a> {
@@ -44,6 +46,25 @@ impl<'a> Command<'a> {
         raw::find(self.fields.as_bytes(), name)
             .ok()?
             .filter(|field| field.kind != kind::NULL)
+    }
+
+    /// Whether it has a token that a server looks up in the state of an encrypted collection. As a value, it would match nothing.
+    pub fn is_encrypted_query(&self) -> bool {
+        let has_schema = |command: &Command<'_>| command.get("encryptionInformation").is_some();
+        if !has_schema(self) && !self.nested("explain").is_ok_and(|inner| has_schema(&inner)) {
+            return false;
+        }
+
+        let mut unread = vec![self.fields.as_bytes()];
+        while let Some(document) = unread.pop() {
+            for field in raw::elements(document).map_while(|field| field.ok()) {
+                if field.kind == kind::BINARY && field.value.get(4) == Some(&ENCRYPTED) {
+                    return true;
+                }
+                unread.extend(field.document().or(field.array()));
+            }
+        }
+        false
     }
 
     fn needs(&self, name: &str, what: &str) -> Error {

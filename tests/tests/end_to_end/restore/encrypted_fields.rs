@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use bson::doc;
 use headwater_tests::Ended;
-use headwater_tests::opened::output_of;
+use headwater_tests::opened::{Opened, output_of};
 use headwater_tests::verification::until_complete;
 
 use crate::setup::case::{Case, names, says};
@@ -176,6 +176,40 @@ impl Clinics {
         self.finds("g.patients", 10).await
     }
 
+    async fn deleted_documents_return_after_a_compaction(&self) -> Result<()> {
+        let delete = doc! { "delete": "patients", "deletes": [{ "q": {}, "limit": 0 }] };
+        let at = self.open("i").await?;
+        self.0.run("i", delete.clone()).await?;
+        let until = self.0.stored().await?;
+        self.application("i.patients", "compact").await?;
+
+        let undo = format!("undo default --ns i.patients --since {at} --until {until}");
+        says(&self.run(&undo).await?, 0, &[])?;
+        self.finds("i.patients", 10).await?;
+
+        self.0.run("i", delete).await?;
+        says(
+            &self.run(&format!("rewind default --ns i.patients --to {at}")).await?,
+            0,
+            &[],
+        )?;
+        self.finds("i.patients", 10).await
+    }
+
+    async fn open_rejects_an_encrypted_query(&self) -> Result<()> {
+        let opened = Opened::start(&self.0.headwater, "default --at latest").await?;
+        let client = xtask::tools::encrypting_pymongo(include_str!("encrypting_client.py"))?;
+        let found = output_of(client, &[&opened.uri, "a.patients", "find"]).await;
+
+        ensure!(
+            found
+                .as_ref()
+                .is_err_and(|error| error.to_string().contains("with Queryable Encryption")),
+            "{found:?}"
+        );
+        Ok(())
+    }
+
     async fn the_name_of_a_series_selects_its_buckets(&self) -> Result<()> {
         self.0
             .run("h", doc! { "create": "pulse", "timeseries": { "timeField": "t" } })
@@ -200,10 +234,10 @@ impl Clinics {
 async fn an_encrypting_client_finds_every_document_whatever_was_selected() -> Result<()> {
     let case = Case::on("8.0").await?;
     let mut add = format!(
-        "deployment add default --uri {} --ns-include filtered.patients",
+        "deployment add default --uri {} --ns-include filtered.patients --ns-include vault.keys",
         case.source.uri()
     );
-    add.extend(('a'..='h').map(|db| format!(" --ns-include {db}.*")));
+    add.extend(('a'..='i').map(|db| format!(" --ns-include {db}.*")));
     says(&case.headwater.run(add.split(' ')).await?, 0, &[])?;
     until_complete(&case.headwater).await?;
 
@@ -217,6 +251,8 @@ async fn an_encrypting_client_finds_every_document_whatever_was_selected() -> Re
         clinics.state_without_its_owner_replaces_none_that_has_one().await,
         clinics.the_advice_about_rules_works().await,
         clinics.an_undo_leaves_the_parts_together().await,
+        clinics.deleted_documents_return_after_a_compaction().await,
+        clinics.open_rejects_an_encrypted_query().await,
         clinics.the_name_of_a_series_selects_its_buckets().await,
     ];
     let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
