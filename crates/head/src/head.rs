@@ -218,7 +218,9 @@ impl Head {
 
     fn is_live(&self, collection: &Collection) -> bool {
         let is_purged = |purges: &Purges| purges(collection.namespace());
-        collection.is_users() && !collection.is_partial && !self.purges.as_ref().is_some_and(is_purged)
+        // A compaction empties and drops the state of an encrypted collection.
+        let is_state = collection.namespace().encrypted_owner().is_some();
+        collection.is_users() && !is_state && !collection.is_partial && !self.purges.as_ref().is_some_and(is_purged)
     }
 
     /// Counts of the users' data at the source, without collections that they empty on purpose.

@@ -74,6 +74,13 @@ impl Live {
     }
 }
 
+impl Collection {
+    /// Its share of [`Live::documents`].
+    pub fn live_documents(&self) -> u64 {
+        if self.is_live { documents_of(self) } else { 0 }
+    }
+}
+
 /// The documents that count: none of a capped collection, where the server removes documents by itself.
 fn documents_of(collection: &Collection) -> u64 {
     if collection.is_capped() {

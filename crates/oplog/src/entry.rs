@@ -147,6 +147,20 @@ impl<'a> Entry<'a> {
         self.op == Op::Noop && self.ns.is_empty() && self.filter.is_none()
     }
 
+    /// The operations within an `applyOps`, or else the entry itself. This ignores whether a transaction has committed.
+    pub fn operations(self) -> impl Iterator<Item = Entry<'a>> {
+        let inner = match self.op {
+            Op::Command => self.command().ok().filter(|command| command.name == b"applyOps"),
+            _ => None,
+        };
+        let elements = inner
+            .and_then(|inner| inner.array())
+            .into_iter()
+            .flat_map(raw::elements);
+        let operations = elements.map_while(|element| Entry::read(element.ok()?.document()?).ok());
+        inner.is_none().then_some(self).into_iter().chain(operations)
+    }
+
     /// The name of a command: the first field of `o`.
     pub fn command(&self) -> Result<Element<'a>, BsonError> {
         raw::elements(self.o).next().ok_or(BsonError::NoField("o"))?

@@ -7,6 +7,7 @@
 //! * [`naming`]: what is restored and under which name (pure).
 //! * [`accounts`]: which users and roles are restored.
 //! * [`rules`]: filters and masks, as a source around a source.
+//! * [`expiry`]: when a TTL index deletes a document (pure).
 //! * [`search`]: search and vector indexes.
 //! * [`timeseries`]: time-series collections as their users see them (pure).
 //! * [`routing`]: which shard of a cluster owns what, and a whole cluster as one source.
@@ -15,6 +16,7 @@
 
 pub mod accounts;
 pub mod definitions;
+pub mod expiry;
 pub mod materialize;
 pub mod naming;
 pub mod plan;

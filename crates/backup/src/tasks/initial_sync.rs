@@ -147,7 +147,7 @@ impl SyncActor {
                 }
                 return Ok(false);
             };
-            apply_slice(head, &slice, until.ts, None)?;
+            apply_slice(head, &slice, until.ts)?;
             head.flush_if_needed().await?;
             self.set.live_status.set_applied(self.incarnation, head.head.applied());
         }

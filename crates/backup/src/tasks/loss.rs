@@ -106,7 +106,7 @@ pub struct LossWatch {
     documents: Peaks,
     collections: Peaks,
     databases: Peaks,
-    /// Documents that arrived from other shards since the last [`LossWatch::take`], minus those that moved there.
+    /// Documents that arrived from other shards since the last [`LossWatch::take`], minus those that moved there or expired.
     moved: i64,
     /// The continuing loss: the last instant before it, and the percentage that was reported.
     reported: Option<(Ts, u64)>,
@@ -132,6 +132,11 @@ impl LossWatch {
         }
         self.collections.observe(at, live.collections, within_s);
         self.databases.observe(at, live.databases.len() as u64, within_s);
+    }
+
+    /// Allows for documents that have expired, before the counts that show it are observed.
+    pub fn excuse(&mut self, documents: u64) {
+        self.moved -= documents as i64;
     }
 
     /// Allows for collections that have left or entered the backup, before the counts that show it are observed.

@@ -2,7 +2,9 @@
 
 mod clock_watch;
 mod ddl_in_progress;
+mod expiry_watch;
 pub mod groom;
+mod head_losses;
 pub mod head_store;
 pub mod initial_sync;
 pub mod initial_sync_merge;
@@ -11,4 +13,5 @@ pub mod oplog_apply;
 pub mod retention;
 pub mod snapshot;
 pub mod source_watch;
+mod vanished;
 pub mod window_images;

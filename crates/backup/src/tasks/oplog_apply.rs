@@ -146,11 +146,19 @@ impl OplogApplyActor {
         self.window.keep_if_due(&self.set).await
     }
 
+    async fn apply_watched(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {
+        let head = &mut self.head.head;
+        for entry in slice.entries(head.applied().ts, until)? {
+            self.watch.apply(&entry, head).await?;
+        }
+        Ok(())
+    }
+
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {
         let is_plain_noop = |entry| Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
         self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
-        let outcome = apply_slice(&mut self.head, slice, until, Some(&mut self.watch));
+        let outcome = self.apply_watched(slice, until).await;
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
         let stop = match &outcome {
@@ -443,18 +451,9 @@ impl OplogApplyActor {
 }
 
 /// Applies a slice, up to and including `until`; entries at or before the head's position are ignored.
-pub fn apply_slice(
-    head: &mut HeadStore,
-    slice: &OplogSlice,
-    until: Ts,
-    mut watch: Option<&mut SourceWatch>,
-) -> Result<(), WorkError> {
+pub fn apply_slice(head: &mut HeadStore, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {
     for entry in slice.entries(head.head.applied().ts, until)? {
-        let before = head.head.applied();
-        head.head.apply(entry.clone())?;
-        if let Some(watch) = &mut watch {
-            watch.observe(before, &entry, &mut head.head);
-        }
+        head.head.apply(entry)?;
     }
     Ok(())
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_cluster::{HoldCause, State};
 use headwater_head::live::is_users;
-use headwater_head::{Collection, Head};
+use headwater_head::{ApplyError, Collection, Head};
 use headwater_model::readable::some_of;
-use headwater_model::{Incarnation, NamespaceFilter, Optime, Ts};
+use headwater_model::{Incarnation, NamespaceFilter, Ts};
 use headwater_oplog::raw;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::holds::matcher;
 use crate::replica_set::live_status::Uncovered;
 use crate::tasks::clock_watch::ClockWatch;
-use crate::tasks::loss::LossWatch;
+use crate::tasks::head_losses::HeadLosses;
 
 /// With more collections than this, their names are compared only once in [`NAMES_EVERY`], since that takes milliseconds.
 const MANY_COLLECTIONS: usize = 1000;
@@ -35,7 +35,7 @@ struct Event {
 /// Watches the changes that a head applies.
 pub struct SourceWatch {
     set: Arc<ReplicaSetContext>,
-    losses: LossWatch,
+    losses: HeadLosses,
     clock: ClockWatch,
     /// The position of the head when it was opened.
     began: Ts,
@@ -52,7 +52,7 @@ pub struct SourceWatch {
 impl SourceWatch {
     /// Begins with the present state of the head.
     pub fn new(set: Arc<ReplicaSetContext>, incarnation: Incarnation, head: &mut Head) -> Self {
-        let losses = LossWatch::new(set.ctx.tuning.loss);
+        let losses = HeadLosses::new(set.ctx.tuning.loss, head);
         let mut watch = SourceWatch {
             set,
             losses,
@@ -67,7 +67,6 @@ impl SourceWatch {
         if let Ok((state, _)) = watch.set.record() {
             watch.follow(&state, head);
         }
-        watch.losses.observe(head.applied(), head.live(), false);
         watch
     }
 
@@ -81,8 +80,7 @@ impl SourceWatch {
             self.purges = purges;
             // Collections that are no longer counted have not disappeared.
             head.take_coverage_change();
-            self.losses = LossWatch::new(self.set.ctx.tuning.loss);
-            self.losses.observe(head.applied(), head.live(), false);
+            self.losses.begin_again(head);
         }
         let filter = state.filter_of(self.set.id.deployment());
         self.set
@@ -104,12 +102,15 @@ impl SourceWatch {
         }
     }
 
-    /// Records what an entry has changed; `before` is the optime of the entry before it.
-    pub fn observe(&mut self, before: Optime, entry: &Bytes, head: &mut Head) {
+    /// Applies an entry, and records what it has changed.
+    pub async fn apply(&mut self, entry: &Bytes, head: &mut Head) -> Result<(), ApplyError> {
+        let before = head.applied();
+        let outlook = self.losses.before(entry, head).await;
+        head.apply(entry.clone())?;
+
         let is_true = |element: Option<raw::Element<'_>>| element.is_some_and(|element| element.is_true());
         let is_move = self.is_shard && is_true(raw::find(entry, "fromMigrate").ok().flatten());
-        self.losses.shift(head.take_coverage_change());
-        self.losses.observe(head.applied(), head.live(), is_move);
+        self.losses.after(outlook, entry, head, is_move);
         self.clock.observe(entry, head.applied().ts);
         let unknown = head.take_unknown();
         if !unknown.is_empty() && !self.has_unlogged {
@@ -122,6 +123,7 @@ impl SourceWatch {
                 );
             }
         }
+        Ok(())
     }
 
     /// Reports an oplog entry that changes something that the backup does not have.
@@ -148,7 +150,7 @@ impl SourceWatch {
         for name in head.take_unknown_options() {
             self.set.live_status.record_unknown_option(&name);
         }
-        if let Some(loss) = self.losses.take() {
+        if let Some(loss) = self.losses.take(head) {
             tracing::warn!(before = %loss.before, "{}", loss.reason);
             self.events.retain(|event| event.cause != HoldCause::Loss);
             // If the head was opened during a loss, it has seen only the rest of it, so the instant of the first report counts.

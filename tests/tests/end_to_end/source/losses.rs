@@ -50,7 +50,7 @@ async fn an_emptied_source_is_noticed_and_what_it_held_comes_back() -> Result<()
     let text = alert["text"].as_str().unwrap_or_default();
     let position = format!("{},{}", before.seconds(), before.ordinal());
     ensure!(
-        text.contains("of 500 documents") && text.contains(&position),
+        text.contains("of 500 documents") && text.contains("from shop.orders") && text.contains(&position),
         "{text} instead of {position}"
     );
     let held = holds(&headwater).await?;

@@ -1,0 +1,188 @@
+//! Tells which deletions are ordinary expiry, and so no loss: the document was due, by a rule and a date that nobody changed.
+//!
+//! The oplog does not say who deleted, and has only the `_id`. So the document is read before the head forgets it. In doubt, a
+//! deletion counts as lost.
+
+use std::collections::BTreeMap;
+
+use headwater_head::{Collection, Head};
+use headwater_model::CollectionUuid;
+use headwater_oplog::entry::{Entry, Op};
+use headwater_oplog::key::DocumentKey;
+use headwater_oplog::raw;
+use headwater_point::expiry::Expiry;
+
+/// A read can cost a request to the store. So one document stands for as many deletions as make this fraction of all documents.
+const SAMPLES: u64 = 200;
+/// The server looks for expired documents once a minute.
+const OVERDUE_SECONDS: i64 = 120;
+
+/// A collection whose documents expire.
+#[derive(Default)]
+struct Expiring {
+    expiry: Expiry,
+    /// The documents that it had when the watch began, less the deletions since.
+    inherited: u64,
+    /// The same for the last change of its rule.
+    older_than_rule: u64,
+    /// The updates that made a document due soon, and the time by which the server has deleted those.
+    hastened: u64,
+    hastened_until: i64,
+    /// Whether the last document that was read had expired, and for how many more deletions it stands.
+    was_expired: bool,
+    unread: u64,
+}
+
+/// Follows the rules of expiry of a head.
+pub(super) struct ExpiryWatch {
+    collections: BTreeMap<CollectionUuid, Expiring>,
+    /// The collection whose definition the last entry may have changed.
+    redefined: Option<CollectionUuid>,
+    began: i64,
+    /// An update that makes a document due within this time is the cause of its deletion.
+    soon_s: i64,
+}
+
+fn expiry_of(collection: &Collection) -> Expiry {
+    Expiry::of(collection.options(), collection.indexes())
+}
+
+impl ExpiryWatch {
+    pub fn new(head: &Head, soon_s: u32) -> ExpiryWatch {
+        let all = head.collections().map(|collection| {
+            let expiring = Expiring {
+                expiry: expiry_of(collection),
+                inherited: collection.live_documents(),
+                ..Expiring::default()
+            };
+            (collection.uuid(), expiring)
+        });
+
+        ExpiryWatch {
+            collections: all.filter(|(_, expiring)| !expiring.expiry.is_empty()).collect(),
+            redefined: None,
+            began: head.applied().ts.seconds().into(),
+            soon_s: soon_s.into(),
+        }
+    }
+
+    /// The number of documents that expire with the entry that the head applies next.
+    pub async fn expired_by(&mut self, entry: &[u8], head: &Head) -> u64 {
+        if let Some(uuid) = self.redefined.take() {
+            self.follow_rule(uuid, head);
+        }
+        let Some(entry) = self.of_interest(entry) else {
+            return 0;
+        };
+        if entry.op == Op::Command {
+            self.redefined = entry.collection;
+        }
+        if self.collections.is_empty() || entry.from_migrate {
+            return 0;
+        }
+
+        let now = i64::from(entry.position.ts.seconds());
+        let has_session = entry.lsid.is_some();
+        let mut deletions = Vec::new();
+        for operation in entry.operations() {
+            match (operation.op, operation.collection) {
+                (Op::Update, Some(uuid)) => self.follow_update(uuid, operation.o, now),
+                (Op::Delete, Some(uuid)) if !has_session => deletions.push((uuid, operation.o)),
+                _ => {}
+            }
+        }
+
+        let mut expired = 0;
+        for (uuid, id) in deletions {
+            expired += u64::from(self.has_expired(uuid, id, now, head).await);
+        }
+        expired
+    }
+
+    /// Most entries need not be read a second time.
+    fn of_interest<'a>(&self, entry: &'a [u8]) -> Option<Entry<'a>> {
+        match raw::find(entry, "op").ok()??.text()? {
+            b"c" => Entry::read(entry).ok(),
+            b"u" | b"d" if !self.collections.is_empty() => Entry::read(entry).ok(),
+            _ => None,
+        }
+    }
+
+    fn follow_rule(&mut self, uuid: CollectionUuid, head: &Head) {
+        let collection = head.collection(uuid);
+        let expiry = collection.map(expiry_of).unwrap_or_default();
+
+        if expiry.is_empty() {
+            self.collections.remove(&uuid);
+        } else if self.collections.get(&uuid).is_none_or(|known| known.expiry != expiry) {
+            let older_than_rule = collection.map_or(0, Collection::live_documents);
+            self.collections.insert(
+                uuid,
+                Expiring {
+                    expiry,
+                    older_than_rule,
+                    ..Expiring::default()
+                },
+            );
+        }
+    }
+
+    fn follow_update(&mut self, uuid: CollectionUuid, body: &[u8], now: i64) {
+        let Some(known) = self.collections.get_mut(&uuid) else {
+            return;
+        };
+        if known
+            .expiry
+            .due_after_update(body)
+            .is_none_or(|due| due > now + self.soon_s)
+        {
+            return;
+        }
+
+        if now > known.hastened_until {
+            known.hastened = 0;
+        }
+        known.hastened += 1;
+        known.hastened_until = now + 2 * self.soon_s + OVERDUE_SECONDS;
+    }
+
+    async fn has_expired(&mut self, uuid: CollectionUuid, id: &[u8], now: i64, head: &Head) -> bool {
+        let Some(known) = self.collections.get_mut(&uuid) else {
+            return false;
+        };
+        let is_inherited = take_one(&mut known.inherited);
+        let is_counted = head.collection(uuid).is_some_and(|found| found.live_documents() > 0);
+        if !is_counted
+            || take_one(&mut known.older_than_rule)
+            || now <= known.hastened_until && take_one(&mut known.hastened)
+        {
+            return false;
+        }
+
+        if !take_one(&mut known.unread) {
+            let Ok(key) = DocumentKey::of_document(id) else {
+                return false;
+            };
+            // Damage in the store must not stop the head.
+            let document = head.get(uuid, &key).await.ok().flatten();
+            let due = document.and_then(|document| known.expiry.due(&document));
+
+            // If it was long overdue when the watch began, its rule or its date had just changed.
+            let earliest = if is_inherited {
+                self.began - OVERDUE_SECONDS
+            } else {
+                i64::MIN
+            };
+            known.was_expired = due.is_some_and(|due| (earliest..=now).contains(&due));
+            known.unread = head.live().documents / SAMPLES;
+        }
+        known.was_expired
+    }
+}
+
+/// Counts down, and returns whether there was one to take.
+fn take_one(count: &mut u64) -> bool {
+    let had_one = *count > 0;
+    *count -= u64::from(had_one);
+    had_one
+}

@@ -1,0 +1,86 @@
+//! Remembers which collections have shrunk lately, so that a loss can name them. Pure.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use headwater_head::live::is_users;
+use headwater_model::readable::some_of;
+use headwater_model::{Namespace, Ts};
+use headwater_oplog::entry::{Entry, Op};
+use headwater_oplog::raw;
+
+#[derive(Debug, Default)]
+struct Shrinkage {
+    /// The deletions that no insert has made up for; at least one for a drop.
+    documents: u64,
+    last: Ts,
+}
+
+/// By the names that the oplog has.
+#[derive(Debug, Default)]
+pub(super) struct Vanished(BTreeMap<Vec<u8>, Shrinkage>);
+
+impl Vanished {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Takes an entry that has changed the counts of the head, which has `fewer` documents now.
+    pub fn observe(&mut self, entry: &[u8], fewer: u64) {
+        let Ok(entry) = Entry::read(entry) else { return };
+        let at = entry.position.ts;
+
+        for operation in entry.operations() {
+            match operation.op {
+                Op::Delete => self.add(operation.ns.to_vec(), 1, at),
+                Op::Insert => {
+                    if let Some(shrinkage) = self.0.get_mut(operation.ns) {
+                        shrinkage.documents = shrinkage.documents.saturating_sub(1);
+                    }
+                }
+                Op::Command => {
+                    if let Some(name) = dropped_by(&operation) {
+                        self.add(name, fewer.max(1), at);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn add(&mut self, name: Vec<u8>, documents: u64, at: Ts) {
+        let shrinkage = self.0.entry(name).or_default();
+        shrinkage.documents += documents;
+        shrinkage.last = at;
+    }
+
+    /// Forgets the collections that have recovered, or have lost nothing since a second.
+    pub fn forget_before(&mut self, second: u32) {
+        self.0
+            .retain(|_, shrinkage| shrinkage.documents > 0 && shrinkage.last.seconds() >= second);
+    }
+
+    /// The collections that have shrunk after a position, the greatest loss first.
+    pub fn names(&self, after: Ts) -> Option<String> {
+        let mut shrunk = Vec::from_iter(self.0.iter().filter(|(_, one)| one.documents > 0 && one.last > after));
+        shrunk.sort_by_key(|(_, shrinkage)| Reverse(shrinkage.documents));
+
+        let names = shrunk
+            .iter()
+            .filter_map(|(name, _)| Namespace::parse(&String::from_utf8_lossy(name)));
+        let names = Vec::from_iter(names.filter(is_users));
+        (!names.is_empty()).then(|| some_of(names.iter().map(Namespace::as_users_see), names.len()))
+    }
+}
+
+fn dropped_by(entry: &Entry<'_>) -> Option<Vec<u8>> {
+    let command = entry.command().ok()?;
+    match command.name {
+        b"drop" => Some([entry.ns.strip_suffix(b"$cmd")?, command.text()?].concat()),
+        b"renameCollection" => {
+            raw::find(entry.o, "dropTarget").ok()??.uuid()?;
+            Some(raw::find(entry.o, "to").ok()??.text()?.to_vec())
+        }
+        _ => None,
+    }
+}
