@@ -281,7 +281,7 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped data
   await user.next("What");
   assert.ok(await user.find("checkbox", "events").isChecked());
 
-  const [before] = loss.text.match(/\d{10},\d+/) ?? [];
+  const [before] = loss.text.match(/(?<=--at )\d{10},\d+/) ?? [];
   await user.open("alerts");
   await user.open("deployments/shop/restore?ns=shop.orders");
   await user.next("What");

@@ -70,6 +70,12 @@ pub struct Holds {
 }
 
 impl Hold {
+    /// Where a search for the cause of a loss begins. That can come before the counts fall, as a wrong TTL index does.
+    pub fn search_from(&self) -> Ts {
+        const LEAD_SECONDS: u32 = 120;
+        Ts::new(self.at.seconds().saturating_sub(LEAD_SECONDS), 1)
+    }
+
     /// Whether it still keeps anything: it has not been released.
     pub fn is_active(&self) -> bool {
         self.released_ms.is_none()

@@ -11,7 +11,7 @@ export const ALERT_KINDS = {
   history_differs: { scope: "cluster", remedy: "in_text" },
   stopped: { scope: "deployment", remedy: "deployment" },
   proof_late: { scope: "deployment", remedy: "checks" },
-  loss: { scope: "deployment", remedy: "holds" },
+  loss: { scope: "deployment", remedy: "changes" },
   clocks_differ: { scope: "deployment", remedy: "in_text" },
   trash: { scope: "deployment", remedy: "trash" },
   lock_expiring: { scope: "cluster", remedy: "stores" },

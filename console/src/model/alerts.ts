@@ -13,7 +13,7 @@ const REMEDIES: Record<KindFacts["remedy"], Remedy | undefined> = {
   in_text: undefined,
   checks: { label: "Show the checks", tab: "maintenance" },
   snapshots: { label: "Show the snapshots", tab: "snapshots" },
-  holds: { label: "Show the holds", tab: "holds" },
+  changes: { label: "Show the changes", tab: "timeline" },
   deployment: { label: "Show the deployment", tab: "settings" },
   trash: { label: "Show the trash", page: "trash" },
   agents: { label: "Show the agents", page: "agents" },

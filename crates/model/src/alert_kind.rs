@@ -39,8 +39,8 @@ pub enum Remedy {
     Checks,
     /// Its snapshots.
     Snapshots,
-    /// Its holds.
-    Holds,
+    /// Its changes.
+    Changes,
     /// Its settings.
     Deployment,
     /// The trash.
@@ -131,7 +131,7 @@ kinds! {
         "a user stopped a deployment";
     VerificationLate = "proof_late", Warning, Deployment, Checks,
         "no replay check succeeded for three times the interval";
-    Loss = "loss", Critical, Deployment, Holds,
+    Loss = "loss", Critical, Deployment, Changes,
         "much of the data disappeared at the source, or its oplog does not say what changed there";
     ClocksDiffer = "clocks_differ", Warning, Deployment, InText,
         "the clocks of the source, the agent and the daemon differ";

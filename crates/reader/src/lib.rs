@@ -8,6 +8,7 @@
 
 pub mod answer;
 mod changes;
+mod reach;
 pub mod reading;
 mod recent;
 mod search;

@@ -24,6 +24,7 @@ use headwater_restorer::members::refused;
 use headwater_restorer::plan::plan_at;
 use headwater_store::oplog_store::Selection;
 
+use crate::reach::Reach;
 use crate::reading::{Reading, Uuids};
 
 /// An idle server writes an empty entry at least this often.
@@ -153,7 +154,8 @@ impl Reading {
         )))
     }
 
-    /// Chooses what is searched, and finds its gaps. Without `since` the search covers the last `seconds`.
+    /// Chooses what is searched, and finds its gaps. Without `since` the search covers the last `seconds`, and without
+    /// `until` too any open loss.
     pub(crate) async fn window(
         &self,
         since: Option<&At>,
@@ -176,7 +178,23 @@ impl Reading {
         };
         let begin = match since {
             Some(at) => self.begin_at(at, newest, &mut remarks).await?,
-            None => Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0),
+            None => {
+                let usual = Ts::new(end.min(newest).seconds().saturating_sub(seconds), 0);
+                // The config servers come first, and no shard's history counts without theirs.
+                let unbroken = stored
+                    .first()
+                    .and_then(|(_, bases, ranges)| restorable(bases, ranges).pop());
+                let oldest = unbroken.map_or(usual, |range| range.from);
+                let loss = if until.is_none() {
+                    self.subject.anchor().search_for_loss(oldest)
+                } else {
+                    None
+                };
+
+                let reach = Reach::new(usual, oldest, loss);
+                remarks.extend(reach.remarks);
+                reach.begin
+            }
         };
         if begin > end {
             return Err(RequestError::invalid("--since is later than --until; swap them"));
@@ -186,7 +204,7 @@ impl Reading {
             .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
             .collect();
         let mut coverage = coverage(&window, &self.eras(&window).await)?;
-        coverage.time_doubts = remarks;
+        coverage.time_remarks = remarks;
         Ok((window, coverage))
     }
 
@@ -244,15 +262,15 @@ pub(crate) struct Coverage {
     pub to: Ts,
     /// The description of each oplog that has gaps.
     pub gaps: Vec<String>,
-    /// Why the times that the user typed may mean other positions.
-    time_doubts: Vec<String>,
+    /// Why the times that the user typed may mean other positions, or how the begin was chosen.
+    time_remarks: Vec<String>,
 }
 
 impl Coverage {
     /// The lines that tell the user.
     pub fn lines(self) -> Vec<PastLine> {
         let mut lines = vec![PastLine::From(self.from.into()), PastLine::To(self.to.into())];
-        lines.extend(self.time_doubts.into_iter().chain(self.gaps).map(PastLine::Remark));
+        lines.extend(self.time_remarks.into_iter().chain(self.gaps).map(PastLine::Remark));
         lines
     }
 }
@@ -267,7 +285,7 @@ fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Coverage, RequestError>
         from,
         to,
         gaps: Vec::new(),
-        time_doubts: Vec::new(),
+        time_remarks: Vec::new(),
     };
     for (set, stretches) in window {
         let mut bounds = vec![from];

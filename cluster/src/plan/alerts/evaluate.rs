@@ -354,9 +354,11 @@ fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Problem {
     // The text has no time of day: a reader in a hurry would type that, and the loss may lie within the same second.
     let before = hold.at;
     let text = format!(
-        "{}. The last point in time before the loss is {before}; it stays restorable until `headwater hold release \
-         {name} {number}`. To restore it: `headwater restore {name} --at {before} --to-uri URI`",
+        "{}. To see what happened and what can be undone: `headwater changes {name} --since {}`. The last point in time \
+         before the loss is {before}; to restore it: `headwater restore {name} --at {before} --to-uri URI`. After the \
+         repair, `headwater hold release {name} {number}` ends this alert and lets that point expire",
         hold.reason.trim_end_matches('.'),
+        hold.search_from(),
     );
     Problem {
         key: Some(format!("{name}:{number}")),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_cluster::{Command, Hold, HoldCause, State};
+use headwater_cluster::{Command, Hold, HoldCause, State, holds};
 use headwater_model::{Namespace, Ts};
 use headwater_node::submit::submit;
 use headwater_point::naming::Pattern;
@@ -50,6 +50,13 @@ impl ReplicaSetContext {
         let losses = holds.values().filter(|hold| hold.cause == HoldCause::Loss);
         let is_near = |known: &Ts| *known <= at && at.seconds() - known.seconds() <= self.ctx.tuning.loss.within_s;
         losses.map(|hold| hold.at).filter(is_near).max()
+    }
+
+    /// Where a search for the oldest open loss of the deployment begins, of those from a position on.
+    pub fn search_for_loss(&self, from: Ts) -> Option<Ts> {
+        let state = self.ctx.control.state();
+        let losses = holds::losses(&state, self.id.deployment()).filter(|(_, hold)| hold.at >= from);
+        losses.map(|(_, hold)| hold.search_from()).min()
     }
 
     /// The patterns of collections that users empty on purpose.

@@ -53,6 +53,12 @@ async fn an_emptied_source_is_noticed_and_what_it_held_comes_back() -> Result<()
         text.contains("of 500 documents") && text.contains("from shop.orders") && text.contains(&position),
         "{text} instead of {position}"
     );
+    let first_command = text.split('`').nth(1).context("a command")?;
+    let found = headwater.run(first_command.split(' ').skip(1)).await?;
+    ensure!(
+        found.stdout.contains("headwater undo default"),
+        "{first_command}: {found:?}"
+    );
     let held = holds(&headwater).await?;
     ensure!(held.len() == 1 && held[0]["cause"] == "loss", "{held:?}");
 
