@@ -81,12 +81,12 @@ async fn holds(source: &Source, after: Optime) -> Result<(), StreamError> {
     let deadline = tokio::time::Instant::now() + CATCH_UP_WITHIN;
     loop {
         let detail = match locate(source, after, false).await? {
-            ResumePoint::At(_) => return Ok(()),
+            ResumePoint::At(_) | ResumePoint::AtPeer { .. } => return Ok(()),
             ResumePoint::Wait(detail) if tokio::time::Instant::now() < deadline => detail,
             // If the primary has the entry, it only waits for a majority, as the tail would: after a restart that can
             // take minutes.
             ResumePoint::Wait(_) if source.foremost().await?.0.has(after).await? => return Ok(()),
-            ResumePoint::Wait(detail) | ResumePoint::Lost(detail) => {
+            ResumePoint::Wait(detail) | ResumePoint::Unknown(detail) | ResumePoint::Lost(detail) => {
                 return Err(StreamError::Fault(StreamProblem::OplogLost { detail }));
             }
         };

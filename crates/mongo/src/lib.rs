@@ -26,7 +26,7 @@ use mongodb::Client;
 use mongodb::options::{ClientOptions, Tls};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-pub use member::{is_direct, member_uri};
+pub use member::{direct_uri, is_direct, member_uri};
 pub use password::{lacks_password, with_login, with_password};
 pub use pieces::MALFORMED;
 pub use reading::Reading;

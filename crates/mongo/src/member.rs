@@ -12,6 +12,15 @@ const OF_THE_CLUSTER: [&str; 5] = [
 /// The connection string of a cluster's member: login and options of the cluster, other hosts. If the cluster is found
 /// by a DNS record (`mongodb+srv`), its members are reached by TLS, which is the default for such strings.
 pub fn member_uri(uri: &str, set: &str, hosts: &[String]) -> String {
+    with_hosts(uri, &hosts.join(","), format!("replicaSet={set}"))
+}
+
+/// The same for a direct connection to one server.
+pub fn direct_uri(uri: &str, host: &str) -> String {
+    with_hosts(uri, host, "directConnection=true".to_owned())
+}
+
+fn with_hosts(uri: &str, hosts: &str, topology_option: String) -> String {
     let (scheme, rest) = uri.split_once("://").unwrap_or(("mongodb", uri));
     let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, db) = rest.split_once('/').unwrap_or((rest, ""));
@@ -30,8 +39,8 @@ pub fn member_uri(uri: &str, set: &str, hosts: &[String]) -> String {
     if scheme.ends_with("+srv") && !has_tls {
         kept.push("tls=true".to_owned());
     }
-    kept.push(format!("replicaSet={set}"));
-    format!("mongodb://{login}{}/{db}?{}", hosts.join(","), kept.join("&"))
+    kept.push(topology_option);
+    format!("mongodb://{login}{hosts}/{db}?{}", kept.join("&"))
 }
 
 /// Whether a connection string asks that no other member is read.

@@ -34,6 +34,11 @@ pub trait Servers: Send + Sync {
     /// Whether only one server is read: the connection string asks for that, or the other members cannot be reached.
     fn is_direct(&self) -> bool;
 
+    /// A direct connection to another server, with the same login and options.
+    async fn connect_beside(&self, address: &str) -> Result<Arc<dyn Servers>, SourceError> {
+        Err(SourceError::Lost(format!("there is no direct connection to {address}")))
+    }
+
     /// Runs a command whose reply is small.
     async fn command(&self, to: &Target, db: &str, command: Document) -> Result<Document, SourceError>;
 

@@ -33,6 +33,8 @@ pub struct Driver;
 
 struct Deployment {
     client: Client,
+    /// With credentials: never to be logged.
+    uri: String,
     direct: bool,
     reading: Reading,
     /// Set once members with the requested tags have had time to answer.
@@ -71,6 +73,7 @@ impl Connect for Driver {
         let direct = pinned.is_some() || options.direct_connection == Some(true);
         Ok(Arc::new(Deployment {
             client,
+            uri: uri.to_owned(),
             direct,
             reading: parsed.reading().clone(),
             tags_detected: OnceCell::new(),
@@ -120,6 +123,10 @@ impl Deployment {
 impl Servers for Deployment {
     fn is_direct(&self) -> bool {
         self.direct
+    }
+
+    async fn connect_beside(&self, address: &str) -> Result<Arc<dyn Servers>, SourceError> {
+        Driver.connect(&headwater_mongo::direct_uri(&self.uri, address)).await
     }
 
     async fn command(&self, to: &Target, db: &str, command: Document) -> Result<Document, SourceError> {

@@ -1,5 +1,6 @@
 //! One server of the source, and commands to it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,17 +125,41 @@ impl Member {
         Ok(names.filter(|name| Namespace::is_backed_up_database(name)).collect())
     }
 
+    /// The configuration of its replica set; empty if the server does not tell this user.
+    async fn configuration(&self) -> Result<Document, SourceError> {
+        match self.command("admin", doc! { "replSetGetConfig": 1 }).await {
+            Err(error @ SourceError::Server { .. }) if !error.is_server_gone() => Ok(Document::new()),
+            reply => Ok(reply?.get_document("config").cloned().unwrap_or_default()),
+        }
+    }
+
     /// The `replicaSetId` in hexadecimal; `None` if the server does not tell this user.
     pub async fn set_id(&self) -> Result<Option<String>, SourceError> {
-        let reply = match self.command("admin", doc! { "replSetGetConfig": 1 }).await {
-            Err(error @ SourceError::Server { .. }) if !error.is_server_gone() => return Ok(None),
-            reply => reply?,
-        };
-        let settings = reply
-            .get_document("config")
-            .and_then(|config| config.get_document("settings"));
+        let configuration = self.configuration().await?;
+        let settings = configuration.get_document("settings");
         let id = settings.and_then(|settings| settings.get_object_id("replicaSetId"));
         Ok(id.ok().map(|id| id.to_hex()))
+    }
+
+    /// The addresses of the other members with data. Only the configuration names the hidden ones.
+    pub async fn peers(&self, hello: &Hello) -> Result<BTreeSet<String>, SourceError> {
+        let configuration = self.configuration().await?;
+        let members = configuration.get_array("members").into_iter().flatten();
+        let configured = members
+            .filter_map(Bson::as_document)
+            .filter(|member| !member.get_bool("arbiterOnly").unwrap_or(false))
+            .filter_map(|member| member.get_str("host").ok());
+        let announced = hello.members.iter().map(String::as_str);
+
+        let mut peers: BTreeSet<String> = configured.chain(announced).map(str::to_lowercase).collect();
+        peers.remove(self.address());
+        Ok(peers)
+    }
+
+    /// Whichever server answers at another address. The caller must prove what that is.
+    pub async fn connect_beside(&self, address: &str) -> Result<Member, SourceError> {
+        let servers = self.servers.connect_beside(address).await?;
+        Ok(Member::new(servers, Target::Only, address, self.timeout))
     }
 
     /// Whether a client has lately used the session with this id on this server. The role `clusterMonitor` may ask.

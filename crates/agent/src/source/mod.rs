@@ -138,6 +138,24 @@ impl Source {
         primary.reach(at).await.map(|newest| (primary, newest))
     }
 
+    /// The version that the source runs now, if no member runs `known` any more. During a rolling change the answer would
+    /// otherwise depend on the member that happens to be asked.
+    pub async fn changed_version(&self, known: &str) -> Result<Option<String>, SourceError> {
+        let (node, hello) = self.reader().await?;
+        let version = node.version().await?;
+        if version == known {
+            return Ok(None);
+        }
+
+        for address in &hello.members {
+            let answer = tokio::time::timeout(ANSWERS_WITHIN, self.member(address).version()).await;
+            if matches!(answer, Ok(Ok(other)) if other == known) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(version))
+    }
+
     /// Whether the connection string asks for this one server only.
     pub fn is_direct(&self) -> bool {
         self.servers.is_direct()

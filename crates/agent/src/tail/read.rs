@@ -20,7 +20,6 @@ use super::resume_point::{self, ResumeCheck, ResumePoint};
 use crate::capacity;
 use crate::context::{StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
-use crate::source::member::numbers;
 use crate::source::oplog::{self, ReadConcern};
 use crate::source::{Member, SourceError};
 
@@ -34,6 +33,9 @@ const TROUBLE_AFTER: u32 = 3;
 /// Failures in a row before the source is connected to again. The driver forgets a member that left the set for a
 /// moment, and if it knows none any more, it never looks for them again.
 const RECONNECT_AFTER: u32 = 3;
+/// How long entries do not count as lost while a peer that may have them cannot be asked. It covers a restart of that peer. A
+/// firewall may hide it for good, and nothing is backed up meanwhile.
+const PEERS_ANSWER_WITHIN: Duration = Duration::from_secs(300);
 
 /// How long to gather entries: what the service asks for, within the limits for how far a backup may be behind.
 pub fn slice_age(asked_ms: Option<u64>) -> Duration {
@@ -52,6 +54,7 @@ pub async fn run(
         ctx,
         last: after,
         has_announced: false,
+        awaits_peers_since: None,
         cutter: RunSplitter::new(slice_age),
         out,
     };
@@ -67,12 +70,13 @@ pub async fn run(
             backoff.reset();
         }
         let why = match paused {
+            Ok(Pause::GapFilled) => continue,
             Ok(Pause::Behind(why)) => why,
             Ok(Pause::Overtaken(why)) => {
                 primary_first = true;
                 why
             }
-            Ok(Pause::Upgraded(version)) => {
+            Ok(Pause::OtherVersion(version)) => {
                 return Err(StreamError::Reopen(format!("the source runs MongoDB {version} now")).into());
             }
             Ok(Pause::Replaced) => return Err(StreamError::Reopen("the source has another id now".to_owned()).into()),
@@ -96,6 +100,8 @@ pub async fn run(
 
 /// Why reading a cursor paused.
 enum Pause {
+    /// A peer has supplied what the only member of a direct connection lacks.
+    GapFilled,
     /// No server has the entry to continue from yet.
     Behind(String),
     /// The primary has newer entries than this server.
@@ -105,7 +111,7 @@ enum Pause {
     /// The source has another `replicaSetId` than when the stream was opened.
     Replaced,
     /// The source has another version than when the stream was opened. The version decides how collections are read.
-    Upgraded(String),
+    OtherVersion(String),
 }
 
 /// Whether an entry changes the feature compatibility version, which is the last step of an upgrade: all members run the
@@ -124,6 +130,8 @@ struct Reader<'a> {
     last: Optime,
     /// Whether an entry has carried the filter. The entries before may be those of an agent with another one.
     has_announced: bool,
+    /// Since when only a peer that cannot be asked may have `last`.
+    awaits_peers_since: Option<Instant>,
     cutter: RunSplitter,
     out: mpsc::Sender<Run>,
 }
@@ -136,11 +144,28 @@ impl Reader<'_> {
                 return Ok(Pause::Replaced);
             }
         }
-        let node = match resume_point::locate(&self.ctx.source, self.last, primary_first).await? {
-            ResumePoint::At(node) => node,
-            ResumePoint::Wait(why) => return Ok(Pause::Behind(why)),
-            ResumePoint::Lost(detail) => return Ok(Pause::Lost(detail)),
-        };
+
+        let awaits_peers_since = self.awaits_peers_since.take().unwrap_or_else(Instant::now);
+        match resume_point::locate(&self.ctx.source, self.last, primary_first).await? {
+            ResumePoint::At(node) => self.read(node, None).await,
+            ResumePoint::AtPeer { peer, until } => {
+                tracing::info!(
+                    set = %self.ctx.set, peer = peer.address(), after = %self.last, %until,
+                    "the member in the connection string lacks oplog entries: reading them from another one"
+                );
+                self.read(peer, Some(until)).await
+            }
+            ResumePoint::Wait(why) => Ok(Pause::Behind(why)),
+            ResumePoint::Unknown(why) if awaits_peers_since.elapsed() < PEERS_ANSWER_WITHIN => {
+                self.awaits_peers_since = Some(awaits_peers_since);
+                Ok(Pause::Behind(why))
+            }
+            ResumePoint::Unknown(detail) | ResumePoint::Lost(detail) => Ok(Pause::Lost(detail)),
+        }
+    }
+
+    /// Reads from one server, at most up to the entry `until`.
+    async fn read(&mut self, node: Member, until: Option<Optime>) -> Result<Pause, SourceError> {
         let mut batches = node.tail(self.last.ts).await?;
         let mut joined = false;
         let (mut heard, mut compared) = (Instant::now(), Instant::now());
@@ -185,11 +210,10 @@ impl Reader<'_> {
                         self.last
                     )));
                 }
-                if changes_compatibility(entry) {
-                    let version = self.ctx.source.reader().await?.0.version().await?;
-                    if numbers(&version) != numbers(&self.ctx.server_version) {
-                        return Ok(Pause::Upgraded(version));
-                    }
+                if changes_compatibility(entry)
+                    && let Some(version) = self.ctx.source.changed_version(&self.ctx.server_version).await?
+                {
+                    return Ok(Pause::OtherVersion(version));
                 }
                 taken = true;
                 let entry = self.filtered(entry.as_bytes()).map_err(SourceError::answer)?;
@@ -199,6 +223,9 @@ impl Reader<'_> {
                 self.last = at;
                 if let Some(run) = self.cutter.add(at, &entry) {
                     self.send(Some(run)).await;
+                }
+                if until == Some(at) {
+                    return Ok(Pause::GapFilled);
                 }
             }
             if taken {
@@ -214,6 +241,10 @@ impl Reader<'_> {
                 // Without a primary to compare with, no better server is known.
                 if let Ok(Some(why)) = self.lags(&node).await {
                     return Ok(Pause::Overtaken(why));
+                }
+                // A downgrade changes the programs after the compatibility version, and a patch release writes no entry at all.
+                if let Ok(Some(version)) = self.ctx.source.changed_version(&self.ctx.server_version).await {
+                    return Ok(Pause::OtherVersion(version));
                 }
                 compared = Instant::now();
             }

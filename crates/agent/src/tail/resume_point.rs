@@ -3,6 +3,7 @@
 
 use headwater_model::Optime;
 
+use super::peers;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, Source, SourceError};
 
@@ -29,8 +30,8 @@ pub fn judge(after: Optime, first: Option<Optime>, newest: Option<Optime>) -> Re
             first.ts, first.term, after.term
         )),
         Some(first) => ResumeCheck::Gone(format!(
-            "expected the entry {after}, but the next one is {first}: the oplog was truncated or rolled back; a \
-             larger oplog keeps entries longer"
+            "expected the entry {after}, but the next one is {first}: the oplog was truncated or rolled back, or \
+             the member was synced again; a larger oplog keeps entries longer"
         )),
         None => match newest {
             // `newest` was read later. So a view that ends after the position may have advanced past it in between.
@@ -47,13 +48,22 @@ pub fn judge(after: Optime, first: Option<Optime>, newest: Option<Optime>) -> Re
 pub enum ResumePoint {
     /// At this server.
     At(Member),
+    /// At a member that a direct connection does not name.
+    AtPeer {
+        /// That member.
+        peer: Member,
+        /// The entry at which the named one can take over again.
+        until: Optime,
+    },
+    /// The only member of a direct connection has lost the entry, and a peer that may have it cannot be asked.
+    Unknown(String),
     /// At no server now, for this reason.
     Wait(String),
     /// At no server ever: the primary and every server that answers have lost the entry.
     Lost(String),
 }
 
-async fn read_around(node: &Member, after: Optime) -> Result<ResumeCheck, SourceError> {
+pub(super) async fn read_around(node: &Member, after: Optime) -> Result<ResumeCheck, SourceError> {
     let first = node.entry_from(after.ts).await?;
     let newest = if first.is_none() {
         Some(node.newest(ReadConcern::Majority).await?)
@@ -82,6 +92,13 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
         ResumeCheck::Behind => format!("{} is not yet at {after}", preferred.address()),
         ResumeCheck::Gone(ref detail) => format!("at {}: {detail}", preferred.address()),
     };
+    if source.is_direct() {
+        return match first_look {
+            ResumeCheck::Gone(_) => peers::locate(&preferred, &hello, after, detail).await,
+            _ => Ok(ResumePoint::Wait(detail)),
+        };
+    }
+
     let mut primary_lost = hello.primary && matches!(first_look, ResumeCheck::Gone(_));
     for address in hello
         .members
@@ -98,9 +115,7 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
             Err(error) => tracing::warn!(member = %address, "cannot be asked for the oplog position: {error}"),
         }
     }
-    // With a direct connection only one server is known, so what it has lost is lost.
-    let lost = primary_lost || source.is_direct() && matches!(first_look, ResumeCheck::Gone(_));
-    Ok(if lost {
+    Ok(if primary_lost {
         ResumePoint::Lost(detail)
     } else {
         ResumePoint::Wait(detail)

@@ -132,3 +132,33 @@ async fn a_restarted_agent_finds_a_set_whose_members_were_all_replaced() -> Resu
         .await
         .map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn syncing_the_only_member_again_costs_no_initial_sync() -> Result<()> {
+    let case = Case::new().await?;
+    let mut member = case.add_member(hidden()).await?;
+    case.protect_at(&member.uri()).await?;
+
+    member.kill()?;
+    std::fs::remove_dir_all(member.data())?;
+    std::fs::create_dir(member.data())?;
+    fill(case.source.client(), "orders", 0..100).await?;
+    let during = case.source.mark("during the chore").await?.to_string();
+    fill(case.source.client(), "orders", 100..200).await?;
+    member.start_again().await?;
+    wait_for_role(&member, Role::Secondary).await?;
+
+    case.stored().await?;
+    let status = case.until_status("a status", |_| true).await?;
+    ensure!(status["incarnation"] == 1, "{status:#}");
+    let query = ["query", "default", "shop.orders", "--at", &during, "--count"];
+    let counted = case.headwater.json(&query).await?;
+    ensure!(counted["count"] == 100, "{counted:#}");
+
+    until("the agent to tail the hidden member again", || async {
+        let tails = doc! { "currentOp": 1, "appName": "headwater-agent", "op": "getmore", "ns": "local.oplog.rs" };
+        let reply = run(member.client(), "admin", tails).await?;
+        Ok((!reply.get_array("inprog")?.is_empty()).then_some(()))
+    })
+    .await
+}

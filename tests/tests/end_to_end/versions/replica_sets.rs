@@ -73,6 +73,25 @@ async fn a_backup_follows_upgrades_from_7_0_to_8_3_and_goes_back_on_request() ->
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs several versions of MongoDB"]
+async fn the_status_follows_a_downgrade() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    // The compatibility version stays 7.0, as it is before the last step of a downgrade.
+    let mut source = env.replica_set(single("7.0")).await?;
+    source.member_mut(0).spec_mut().release = "8.0".to_owned();
+    source.restart_member(0).await?;
+    let mut headwater = protected(&env, &source.uri()).await?;
+    until_status_has(&headwater, "MongoDB 8.0").await?;
+
+    // An agent that saw an outage would open a new stream. A rolling downgrade has none.
+    headwater.agent()?.freeze()?;
+    source.member_mut(0).spec_mut().release = "7.0".to_owned();
+    source.restart_member(0).await?;
+    headwater.agent()?.resume()?;
+    until_status_has(&headwater, "MongoDB 7.0").await
+}
+
 /// 8.3 has the time series of 9.0 behind feature flags, and converts them when its compatibility version changes.
 fn viewless() -> ReplicaSetSpec {
     single("8.3")

@@ -1,0 +1,67 @@
+//! Looks among the other members for the entries that the only member of a direct connection lacks, as after it was synced again.
+//!
+//! Their names may lead anywhere from here, and a clone has the same `replicaSetId`. So a peer must also have both ends of the gap:
+//! the last entry of the backup, and the first one of that member.
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use headwater_model::Optime;
+
+use super::resume_point::{ResumeCheck, ResumePoint, read_around};
+use crate::source::{Hello, Member, SourceError};
+
+/// What a peer must have.
+struct Gap {
+    set_id: Option<String>,
+    after: Optime,
+    until: Optime,
+}
+
+/// Where the tail continues if `only` has lost the entry `after`, as `detail` describes.
+pub(super) async fn locate(
+    only: &Member,
+    hello: &Hello,
+    after: Optime,
+    detail: String,
+) -> Result<ResumePoint, SourceError> {
+    let until = only.oldest().await?;
+    if until.ts <= after.ts {
+        // The member has another history, to which no entries lead.
+        return Ok(ResumePoint::Lost(detail));
+    }
+
+    let set_id = only.set_id().await?;
+    let gap = Gap { set_id, after, until };
+    let addresses = only.peers(hello).await?;
+    let mut answers = FuturesUnordered::new();
+    for address in &addresses {
+        answers.push(ask(only, address, &gap));
+    }
+
+    let mut outcome = ResumePoint::Lost(detail.clone());
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(Some(peer)) => return Ok(ResumePoint::AtPeer { peer, until }),
+            Ok(None) => {}
+            Err(error) => outcome = ResumePoint::Unknown(format!("{detail}; another member cannot be asked: {error}")),
+        }
+    }
+    Ok(outcome)
+}
+
+/// The peer at an address if it can fill the gap, and `None` if it never will.
+async fn ask(only: &Member, address: &str, gap: &Gap) -> Result<Option<Member>, SourceError> {
+    let peer = only.connect_beside(address).await?;
+    if peer.set_id().await? != gap.set_id {
+        return Ok(None);
+    }
+
+    for end in [gap.after, gap.until] {
+        match read_around(&peer, end).await? {
+            ResumeCheck::Here => {}
+            ResumeCheck::Gone(_) => return Ok(None),
+            ResumeCheck::Behind => return Err(SourceError::Lost(format!("{address} is not yet at {end}"))),
+        }
+    }
+    Ok(Some(peer))
+}
