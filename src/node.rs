@@ -1,5 +1,6 @@
 //! Wires everything together: settings become a running node or a running agent.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,8 +139,9 @@ fn store_folders(settings: &Settings) -> impl Iterator<Item = &PathBuf> {
 pub fn directories(settings: &Settings) -> Measure {
     let stores = store_folders(settings).cloned();
     let mut folders: Vec<PathBuf> = [settings.dir.clone()].into_iter().chain(stores).collect();
-    // By default the store is within the node's folder, which is measured already.
-    folders.dedup_by(|next, first| next.starts_with(first));
+    // By default the store is within the node's folder, which is measured already, unless another volume is mounted there.
+    let device = |folder: &Path| folder.metadata().ok().map(|found| found.dev());
+    folders.dedup_by(|next, first| next.starts_with(&*first) && (!next.exists() || device(next) == device(first)));
     let measure = move || {
         let measured = folders.iter().filter_map(|folder| {
             let (free_bytes, total_bytes) = disk_space(folder)?;
@@ -254,5 +256,32 @@ mod tests {
             drop(kv);
             assert_eq!(has_joined(&settings).await.unwrap(), !founder);
         }
+    }
+
+    #[test]
+    fn a_volume_within_the_directory_of_the_node_is_measured_too() {
+        let dir = tempfile::tempdir().unwrap();
+        let volume = tempfile::tempdir_in("/dev/shm").unwrap();
+        let flags = vec![(
+            headwater_config::keys::NODE_DIR,
+            "--dir",
+            dir.path().display().to_string(),
+        )];
+        let sources = Sources {
+            flags,
+            env: &|_| None,
+            exists: &|_| false,
+            file: None,
+        };
+        let settings = Settings::resolve(&sources).unwrap();
+        let measured = || directories(&settings).0.unwrap()().len();
+
+        let store = dir.path().join("store");
+        std::fs::create_dir(&store).unwrap();
+        assert_eq!(measured(), 1);
+
+        std::fs::remove_dir(&store).unwrap();
+        std::os::unix::fs::symlink(volume.path(), &store).unwrap();
+        assert_eq!(measured(), 2);
     }
 }

@@ -128,7 +128,7 @@ impl MoveStore {
                 oplog_uri: moving.destination().oplog.as_ref().map(ToString::to_string),
                 sync_uri: moving.destination().sync.as_ref().map(ToString::to_string),
             },
-            left_behind: moving.left_behind(),
+            left_behind: moving.planned_to_leave(),
         };
         if self.dry_run {
             return global.output.print(&report, text);
@@ -141,6 +141,7 @@ impl MoveStore {
         );
         confirm::typed(&about, &moving.cluster, self.yes)?;
         report.bytes += moving.finish().await.map_err(failure_of)?;
+        report.left_behind = moving.left_behind().await;
         report.done = true;
         global.output.print(&report, text)?;
         if global.output == Format::Table {

@@ -180,7 +180,12 @@ impl Ingest {
                 format!("deployment {} is stopped", set.deployment()),
             ));
         }
-        source_guard::check_source(set.set(), &request.members, &self.ctx.tuning.backing_sets)?;
+        source_guard::check_source(
+            set.set(),
+            &request.members,
+            request.source_id.as_deref(),
+            &self.ctx.tuning.backing_sets,
+        )?;
         sharding::check_belongs(&state, deployment, set)?;
         let known = state.replica_sets.get(set).map(|record| &record.source_version);
         // A source can be upgraded in place. For a replica set that is known, the command changes only the version.

@@ -51,8 +51,13 @@ pub fn check_uri(uri: &str, sets: &[BackingSet]) -> Result<(), RequestError> {
 }
 
 /// Refuses a source that turns out to be a backing store, whichever addresses were used to reach it.
-pub fn check_source(name: &str, hosts: &[String], sets: &[BackingSet]) -> Result<(), RequestError> {
-    let is_it = |set: &&BackingSet| set.name == name && meets(set, hosts.iter().map(|host| normal(host)));
+///
+/// Names such as `localhost:27017` repeat between machines, so another `replicaSetId` clears a source. The same one alone proves
+/// nothing, since a clone has it too.
+pub fn check_source(name: &str, hosts: &[String], id: Option<&str>, sets: &[BackingSet]) -> Result<(), RequestError> {
+    let has_other_id = |set: &BackingSet| set.id.as_deref().zip(id).is_some_and(|(own, found)| own != found);
+    let is_it =
+        |set: &&BackingSet| set.name == name && !has_other_id(set) && meets(set, hosts.iter().map(|host| normal(host)));
     sets.iter().find(is_it).map_or(Ok(()), |set| Err(refusal(set)))
 }
 
@@ -64,6 +69,7 @@ mod tests {
     fn a_backing_store_is_known_by_its_members() {
         let sets = [BackingSet {
             name: "store".into(),
+            id: None,
             hosts: vec!["A.example".into(), "b:1".into()],
         }];
         for (uri, refused) in [
@@ -78,10 +84,22 @@ mod tests {
         }
         for (name, host, refused) in [("store", "b:1", true), ("store", "d:1", false), ("rs0", "b:1", false)] {
             assert_eq!(
-                check_source(name, &[host.to_owned()], &sets).is_err(),
+                check_source(name, &[host.to_owned()], None, &sets).is_err(),
                 refused,
                 "{name} {host}"
             );
         }
+    }
+
+    #[test]
+    fn a_source_with_the_names_of_the_store_is_told_apart_by_its_id() {
+        let hosts = vec!["localhost:27017".to_owned()];
+        let sets = [BackingSet {
+            name: "rs0".into(),
+            hosts: hosts.clone(),
+            id: Some("01".into()),
+        }];
+        let is_accepted = |id| check_source("rs0", &hosts, id, &sets).is_ok();
+        assert_eq!([Some("02"), Some("01"), None].map(is_accepted), [true, false, false]);
     }
 }

@@ -14,7 +14,7 @@
 
 mod past;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,11 +65,6 @@ impl MoveEndpoint {
     async fn open(places: StoreUris, host: &Host) -> Outcome<MoveEndpoint> {
         let opened = open::open(&places, open::Access::Write, host).await?;
         Ok(MoveEndpoint { places, opened })
-    }
-
-    fn stores(&self) -> BTreeMap<String, (&StoreUri, &Arc<dyn Objects>)> {
-        let stores = self.opened.stores.iter();
-        stores.map(|(uri, objects)| (uri.to_string(), (uri, objects))).collect()
     }
 
     fn has(&self, uri: &StoreUri) -> bool {
@@ -158,8 +153,8 @@ impl Move {
 
     /// The claim on the old stores from step 3 on.
     fn moved(&self) -> String {
-        let new: Vec<String> = self.to.stores().into_keys().collect();
-        ownership::moved_to(&self.cluster, &new.join(" and "))
+        let new: BTreeSet<String> = self.to.opened.stores.iter().map(|(uri, _)| uri.to_string()).collect();
+        ownership::moved_to(&self.cluster, &Vec::from_iter(new).join(" and "))
     }
 
     /// Whether the old store has the record that this same move brought the part to its new store.
@@ -216,7 +211,7 @@ impl Move {
                 return Err(conflict(format!("{to} already contains {part} slices"), None));
             }
         }
-        for (name, (uri, objects)) in self.to.stores() {
+        for (uri, objects) in &self.to.opened.stores {
             if self.from.has(uri) {
                 continue;
             }
@@ -224,10 +219,10 @@ impl Move {
                 Some(claimed) if claimed == begun => {}
                 // Step 6 of this same move claimed it, and was interrupted before the last claim.
                 Some(claimed) if self.goes_on && claimed == self.cluster => {}
-                Some(claimed) if self.expired && claimed == self.cluster => return Err(self.is_there(&name)),
-                Some(claimed) => return Err(conflict(format!("{name} belongs to cluster {claimed}"), None)),
+                Some(claimed) if self.expired && claimed == self.cluster => return Err(self.is_there(&uri.to_string())),
+                Some(claimed) => return Err(conflict(format!("{uri} belongs to cluster {claimed}"), None)),
                 None if objects.list_part("", Part::Live).await?.is_empty() => {}
-                None => return Err(conflict(format!("{name} is not empty"), Some("choose an empty store"))),
+                None => return Err(conflict(format!("{uri} is not empty"), Some("choose an empty store"))),
             }
         }
         Ok(())
@@ -264,7 +259,7 @@ impl Move {
 
     /// Copies while the daemons work, until little is left.
     pub async fn copy_beside(&self) -> Outcome<u64> {
-        for (_, (uri, objects)) in self.to.stores() {
+        for (uri, objects) in &self.to.opened.stores {
             if !self.from.has(uri) {
                 let begun = ownership::moving_from(&self.cluster);
                 ownership::take_over(objects.as_ref(), &begun).await?;
@@ -336,12 +331,30 @@ impl Move {
         &self.to.places
     }
 
-    /// Old stores that are not among the new ones.
-    pub fn left_behind(&self) -> Vec<String> {
-        let left = self.from.stores().into_iter();
-        left.filter(|(_, (uri, _))| !self.to.has(uri))
-            .map(|(name, _)| name)
-            .collect()
+    /// The old stores whose addresses are not among the new ones, each once.
+    fn leaving(&self) -> Vec<&StoreUri> {
+        let old = self.from.opened.stores.iter().map(|(uri, _)| uri);
+        let mut leaving: Vec<_> = old.filter(|uri| !self.to.has(uri)).collect();
+        leaving.dedup();
+        leaving
+    }
+
+    /// The stores that the move is expected to leave.
+    pub fn planned_to_leave(&self) -> Vec<String> {
+        self.leaving().iter().map(ToString::to_string).collect()
+    }
+
+    /// The stores that a finished move has left, and that a user may remove. Their claim proves it: an old address may be another
+    /// way to a store that stays in use.
+    pub async fn left_behind(&self) -> Vec<String> {
+        let mut left = Vec::new();
+        for uri in self.leaving() {
+            let claim = ownership::owner(self.from.opened.at(uri).as_ref()).await;
+            if claim.is_ok_and(|claim| claim == Some(self.moved())) {
+                left.push(uri.to_string());
+            }
+        }
+        left
     }
 }
 

@@ -1,5 +1,6 @@
 //! A move that is interrupted anywhere continues when the command is repeated. A finished move is not repeated.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use bytes::Bytes;
@@ -182,4 +183,35 @@ async fn a_move_that_came_to_its_end_is_not_gone_on_with_under_other_names() {
     }
     assert!(world.store(&new.blocks).contents().contains_key(newer));
     world.is_moved(&old, &new).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_address_of_a_store_in_use_is_not_offered_for_removal() {
+    let world = World::with(&places("old")).await;
+    let store = world.store(&uri("old"));
+    world.0.lock().unwrap().insert(uri("link").to_string(), store);
+
+    let from = world.side(&places("old link syncs"));
+    let to = world.side(&places("old new new"));
+    let moving = Move::between(from, to).await.unwrap();
+    moving.copy_beside().await.unwrap();
+    moving.finish().await.unwrap();
+    assert_eq!(moving.left_behind().await, ["file:/syncs"]);
+}
+
+#[tokio::test]
+async fn buckets_of_one_name_at_two_services_are_both_inspected() {
+    let world = World::with(&places("old")).await;
+    ownership::write_owner(&world.store(&uri("taken")), "other")
+        .await
+        .unwrap();
+    let mut to = world.side(&places("taken empty"));
+    for ((address, _), service) in to.opened.stores.iter_mut().zip(["one", "two"]) {
+        *address = format!("s3://backups?endpoint=https://{service}.example")
+            .parse()
+            .unwrap();
+    }
+
+    let rejected = Move::between(world.side(&places("old")), to).await.err().unwrap();
+    assert!(rejected.to_string().contains("belongs to cluster other"), "{rejected}");
 }

@@ -36,6 +36,8 @@ pub struct BackingSet {
     pub name: String,
     /// Its members, `host:port`, as named in its own configuration and in the connection string.
     pub hosts: Vec<String>,
+    /// Its `replicaSetId` in hexadecimal, if the user of the store may read that.
+    pub id: Option<String>,
 }
 
 fn refused(shown: &str, detail: impl ToString) -> StoreError {
@@ -112,6 +114,7 @@ async fn prepared(
     if access == Access::Read {
         return Ok((opened, set));
     }
+    set.id = set_id(&opened).await;
     let listing = IndexModel::builder()
         .keys(doc! { "_id": 1, "size": 1 })
         .options(IndexOptions::builder().name(LISTING.to_owned()).build())
@@ -174,6 +177,13 @@ async fn options(place: &MongodbStore, password: Option<&str>, shown: &str) -> R
     Ok(options)
 }
 
+async fn set_id(opened: &MongodbObjects) -> Option<String> {
+    let admin = opened.database.client().database("admin");
+    let reply = admin.run_command(doc! { "replSetGetConfig": 1 }).await.ok()?;
+    let settings = reply.get_document("config").ok()?.get_document("settings").ok()?;
+    Some(settings.get_object_id("replicaSetId").ok()?.to_hex())
+}
+
 fn backing_set(hello: &Document) -> Result<BackingSet, String> {
     let name = hello
         .get_str("setName")
@@ -181,6 +191,7 @@ fn backing_set(hello: &Document) -> Result<BackingSet, String> {
     let hosts = hello.get_array("hosts").into_iter().flatten();
     Ok(BackingSet {
         name: name.to_owned(),
+        id: None,
         hosts: hosts.filter_map(|host| host.as_str().map(str::to_owned)).collect(),
     })
 }
