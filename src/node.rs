@@ -13,7 +13,9 @@ use headwater_client::transport::HttpTransport;
 use headwater_cluster::Identity;
 use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
-use headwater_host::real::{Authorities, SledKv, TlsAcceptor, disk_space, raise_open_files, warn_of_open};
+use headwater_host::real::{
+    Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, raise_open_files, warn_of_open,
+};
 use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::{KeyRole, StoreUri};
 use headwater_node::settings::{Measure, Tuning};
@@ -91,6 +93,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
     };
     let complete = |tuning| Tuning {
         directories: directories(settings),
+        ballast_directory: Some(settings.dir.clone()),
         machine: Some(Arc::new(machine)),
         channels,
         keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),
@@ -172,6 +175,12 @@ pub fn control_folder(dir: &Path) -> PathBuf {
 
 /// Opens the local database with the control state of the node in the folder `dir`.
 pub async fn open_disk(host: &Host, dir: &Path) -> anyhow::Result<Arc<dyn Kv>> {
+    if control_folder(dir).exists() {
+        // Opening the database writes to it, and the last run may have ended on a full disk.
+        let dir = dir.to_owned();
+        host.blocking(move || adjust_ballast(&dir)).await;
+    }
+
     let (folder, blocking) = (control_folder(dir), host.blocking.clone());
     let kv = host.blocking(move || SledKv::open(&folder, blocking)).await?;
     Ok(Arc::new(FlushLimit::new(Arc::new(kv), host.exit.clone())))

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::block_id::BlockNaming;
-use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError, size_by_listing};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, size_by_listing};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -531,7 +531,7 @@ impl Objects for FaultyStore {
         Ok(())
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
         self.put_new(key, bytes).await
     }
 

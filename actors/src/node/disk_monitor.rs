@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_host::real::adjust_ballast;
 use headwater_node::work::{NextStep, Work, WorkError};
 
 use crate::node::failure_detector::Peers;
@@ -27,6 +28,9 @@ impl Supervised for DiskMonitor {
 impl Work for DiskMonitor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let ctx = &self.0.member.ctx;
+        if let Some(directory) = ctx.tuning.ballast_directory.clone() {
+            ctx.host.blocking(move || adjust_ballast(&directory)).await;
+        }
         if let Some(measure) = ctx.tuning.directories.0.clone() {
             // In a blocking task, since a file system on the network may take long.
             self.0

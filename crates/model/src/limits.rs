@@ -3,6 +3,8 @@
 //! Limits are in bytes unless the name says otherwise. A limit that users can change is a default here, and a field of
 //! the Settings in `config`.
 
+pub mod disk;
+
 /// One mebibyte.
 pub const MIB: usize = 1 << 20;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_store::block_id::BlockNaming;
-use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
 use tokio::time::Instant;
 
@@ -113,8 +113,8 @@ impl Objects for TimedObjects {
         self.timed("put", self.inner.put_new(key, bytes)).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.timed("put", self.inner.put_new_uncached(key, bytes)).await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        self.timed("put", self.inner.put_new_uncached(key, bytes, room)).await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

@@ -13,7 +13,7 @@ use headwater_host::real::disk_space;
 use headwater_model::{DeploymentName, limits, readable};
 use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::block_id::BlockNaming;
-use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use parking_lot::Mutex;
 
 /// The bytes that were written to each temporary directory, by deployment. Cheap to clone.
@@ -89,8 +89,10 @@ impl Objects for Counted {
         self.inner.put_new(key, self.admitted(bytes).await?).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.inner.put_new_uncached(key, self.admitted(bytes).await?).await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        self.inner
+            .put_new_uncached(key, self.admitted(bytes).await?, room)
+            .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

@@ -79,6 +79,8 @@ pub struct Tuning {
     pub thresholds: Thresholds,
     /// Measures the directories that this node writes to.
     pub directories: Measure,
+    /// The directory in which this node holds spare disk space; `None` if it has no disk.
+    pub ballast_directory: Option<std::path::PathBuf>,
     /// Tests and describes the machine of this node; `None` in a simulation.
     pub machine: Option<Arc<dyn Machine>>,
     /// Where durations and failures are recorded.
@@ -131,6 +133,7 @@ impl Default for Tuning {
             loss: LossLimits::default(),
             thresholds: Thresholds::default(),
             directories: Measure::default(),
+            ballast_directory: None,
             machine: None,
             metrics: Metrics::default(),
             channels: Channels::default(),

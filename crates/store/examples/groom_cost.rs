@@ -17,7 +17,7 @@ use headwater_model::{BlockId, Epoch, limits};
 use headwater_store::backend::directory::DirectoryObjects;
 use headwater_store::block_id::BlockNaming;
 use headwater_store::blocks::Blocks;
-use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use headwater_store::pack::groom::{self, Thresholds};
 use headwater_store::pack::{PackSettings, PackStore};
 
@@ -59,7 +59,7 @@ impl Objects for Counted {
         self.inner.delete(key).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
         self.put_new(key, bytes).await
     }
 

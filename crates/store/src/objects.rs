@@ -200,6 +200,15 @@ impl Part<'_> {
     }
 }
 
+/// Which space a write may take. Only a directory knows how much is left, and keeps a reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// That for backups.
+    Ordinary,
+    /// The reserve too, because the write allows deleting more than it adds.
+    Reserve,
+}
+
 /// A backing store. Keys are `/`-separated, each part of `[A-Za-z0-9._-]`, none beginning with a dot; no key is also a
 /// folder of another (`a` and `a/b` never exist together). Other keys are [`StoreError::Refused`].
 ///
@@ -215,7 +224,7 @@ pub trait Objects: Send + Sync + 'static {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError>;
     /// Like [`Objects::put_new`] for a large object that is not about to be read. A directory writes it past the page cache, and
     /// without a copy if it begins at a multiple of [`crate::aligned::ALIGNMENT`].
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError>;
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError>;
     /// Writes an object, replacing an existing one: readers see either the old or the new bytes, whole.
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError>;
     /// Reads a whole object.

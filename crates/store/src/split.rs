@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::block_id::BlockNaming;
 use crate::layout::{StoreSelector, is_in_one_store};
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 
 /// A backing store that consists of up to three others.
 pub struct SplitObjects {
@@ -38,8 +38,8 @@ impl Objects for SplitObjects {
         self.of(key).put_new(key, bytes).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.of(key).put_new_uncached(key, bytes).await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        self.of(key).put_new_uncached(key, bytes, room).await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

@@ -1,5 +1,6 @@
 //! The real environment. Only this module accesses the system's clock, entropy, threads and disk directly.
 
+mod ballast;
 mod clock;
 mod disk_space;
 mod entropy;
@@ -14,6 +15,7 @@ mod tls;
 mod watched;
 mod write_checksum;
 
+pub use ballast::adjust_ballast;
 pub use clock::SystemClock;
 pub use disk_space::disk_space;
 pub use entropy::OsEntropy;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::block_id::BlockNaming;
 use crate::objects::{
-    ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, check_range, size_by_listing,
+    ObjectMeta, Objects, Part, Put, Room, StoreError, check_key, check_prefix, check_range, size_by_listing,
 };
 
 /// The methods of [`Objects`].
@@ -184,7 +184,7 @@ impl Objects for MemoryObjects {
         })
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
         self.put_new(key, bytes).await
     }
 

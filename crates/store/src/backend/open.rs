@@ -156,7 +156,7 @@ async fn open_one(
     let objects: Arc<dyn Objects> = match uri {
         StoreUri::File(folder) => Arc::new(match access {
             Access::Read => DirectoryObjects::open_to_read(folder, blocking).await?,
-            Access::Write => DirectoryObjects::open(folder, blocking).await?,
+            Access::Write => DirectoryObjects::open_with_reserve(folder, blocking).await?,
         }),
         StoreUri::S3(place) => of_bucket(bucket::amazon(place, access, host).await?),
         StoreUri::Google(place) => of_bucket(bucket::google(place, access, host).await?),

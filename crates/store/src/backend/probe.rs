@@ -86,6 +86,7 @@ mod tests {
     use super::*;
     use crate::backend::memory::MemoryObjects;
     use crate::block_id::BlockNaming;
+    use crate::objects::Room;
     use crate::objects::{ObjectMeta, Part};
 
     /// Ignores conditions.
@@ -112,7 +113,7 @@ mod tests {
             self.0.delete(key).await
         }
 
-        async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+        async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
             self.put_new(key, bytes).await
         }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 
 /// Passes reads on, and nothing else.
 pub struct ReadOnly(pub Arc<dyn Objects>);
@@ -51,7 +51,7 @@ impl Objects for ReadOnly {
         self.0.bills_requests(key)
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
         self.put_new(key, bytes).await
     }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use answers::{Answers, End, Kind};
 use space::Space;
 
@@ -145,9 +145,14 @@ impl Objects for Monitored {
         self.create(key, bytes.len(), self.objects.put_new(key, bytes)).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.create(key, bytes.len(), self.objects.put_new_uncached(key, bytes))
-            .await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        let size = bytes.len();
+        let request = self.objects.put_new_uncached(key, bytes, room);
+        match room {
+            Room::Ordinary => self.create(key, size, request).await,
+            // Its success does not show that there is space for backups.
+            Room::Reserve => self.health.watched((key, Kind::Write, size as u64), request).await,
+        }
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

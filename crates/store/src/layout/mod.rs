@@ -33,6 +33,7 @@ pub const MARKERS: &str = "markers/";
 pub(crate) const KNOCK: &str = "knock";
 /// What a temporary store has in place of the [`prefix`] of a replica set.
 pub const SCRATCH: &str = "scratch/";
+const PROBES: &str = "probe/";
 const LEFT: &str = "left-";
 
 fn number(digits: &str) -> Option<u64> {
@@ -41,7 +42,7 @@ fn number(digits: &str) -> Option<u64> {
 
 /// An object that tests the store, and is deleted at once.
 pub fn probe(run: u64, step: impl Display) -> String {
-    format!("probe/{run:016x}-{step}")
+    format!("{PROBES}{run:016x}-{step}")
 }
 
 /// The record that says where a part, `oplog` or `sync`, was moved.
@@ -66,6 +67,19 @@ pub(crate) fn is_revision_of(key: &str, object: &str) -> bool {
 /// Whether an object describes the store itself and is no part of a backup.
 pub(crate) fn describes_store(key: &str) -> bool {
     is_revision_of(CLAIM, key) || key.starts_with(LEFT)
+}
+
+/// Whether an object is one of the few small records that a daemon needs to start, to restore and to delete.
+pub(crate) fn is_bookkeeping(key: &str) -> bool {
+    if !key.starts_with(REPLICA_SETS) {
+        // A probe stands for the backups.
+        return !key.starts_with(PROBES);
+    }
+
+    is_of_part(key, fences::NAME)
+        || is_of_part(key, cursors::NAME)
+        || oplog::is_manifest(key)
+        || is_of_part(key, sync::NAME) && key.ends_with(sync::REMOVED)
 }
 
 /// Whether an object can change without changing its length. Almost all keys are written only once.

@@ -233,6 +233,7 @@ impl LiveBlockScan {
             living.entry(at.pack).or_default().push((id, at));
         }
         let mut copied = 0;
+        let mut moved = Vec::new();
         for pack in packs {
             let Some(living) = living.remove(&pack.number) else {
                 continue;
@@ -248,14 +249,23 @@ impl LiveBlockScan {
                     StoreError::damaged(&pack.key, fault)
                 })?;
                 copied += stored.len() as u64;
-                inner.state().add_again(id, stored);
+                moved.push((id, stored));
             }
         }
-        // Packs without a living block need no write, so a full store can lose them. A repair that has failed, though, may have
-        // left the blocks of a pack in memory only.
-        if copied > 0 || packs.iter().any(|pack| inner.state().drained.contains(&pack.key)) {
-            self.store.flush().await?;
+
+        // Packs without a living block need no write, so even a store without a reserve can lose them.
+        if copied > 0 {
+            inner.state().close_moved(moved);
+            self.store.flush_moved().await?;
         }
+        // A repair that has failed may have left the blocks of a pack among those of the head, and in memory only.
+        let is_drained = packs.iter().any(|pack| inner.state().drained.contains(&pack.key));
+        let is_emptied = inner.state().are_empty_now(&numbers(packs));
+        if is_emptied && !is_drained {
+            return Ok(copied);
+        }
+
+        self.store.flush().await?;
         if inner.state().are_empty_now(&numbers(packs)) {
             Ok(copied)
         } else {

@@ -378,6 +378,17 @@ impl PackStore {
         }
     }
 
+    /// Writes the packs of grooms alone. A full store may have room for these, and none for those of the head.
+    async fn flush_moved(&self) -> Result<(), StoreError> {
+        let _no_other_flush = self.in_flight.lock().await;
+        let mut closed = self.inner.state().closed_numbers();
+        closed.retain(|number| self.inner.state().is_of_groom(*number));
+        for number in closed {
+            write::write(&self.inner, number).await?;
+        }
+        Ok(())
+    }
+
     /// Waits for all writes, then writes the packs that are still not durable.
     async fn flush_pending(&self) -> Result<(), StoreError> {
         let mut in_flight = self.in_flight.lock().await;

@@ -29,6 +29,8 @@ struct Closed {
     blocks: Vec<BlockId>,
     /// The sequence number of its key, or of the last attempt to write it.
     sequence: u64,
+    /// Whether it has only blocks that a groom moves.
+    is_of_groom: bool,
 }
 
 /// The state. Maps by block id are for lookup only; the order of blocks comes from the vectors.
@@ -103,7 +105,7 @@ impl State {
         })
     }
 
-    /// Adds a block of a condemned or damaged pack to the open pack, so that it is stored again.
+    /// Adds a block of a damaged pack to the open pack, so that it is stored again.
     pub(super) fn add_again(&mut self, id: BlockId, stored: Bytes) {
         // An earlier attempt that failed has added it already.
         if self.pending.contains_key(&id) {
@@ -164,21 +166,40 @@ impl State {
 
     /// Closes the open pack, unless it is empty.
     pub fn close(&mut self) -> Option<u64> {
-        if self.open.is_empty() {
+        let blocks = std::mem::take(&mut self.open);
+        self.open_bytes = 0;
+        self.add_closed(blocks, false)
+    }
+
+    /// Makes a closed pack of the blocks that a groom moves, without those that are pending already.
+    pub(super) fn close_moved(&mut self, mut moved: Vec<(BlockId, Bytes)>) {
+        moved.retain(|(id, _)| !self.pending.contains_key(id));
+        self.add_closed(moved.iter().map(|(id, _)| *id).collect(), true);
+        self.pending.extend(moved);
+    }
+
+    fn add_closed(&mut self, blocks: Vec<BlockId>, is_of_groom: bool) -> Option<u64> {
+        if blocks.is_empty() {
             return None;
         }
+
         let number = self.next_closed;
         self.next_closed += 1;
         let sequence = self.take_sequence();
         self.closed.insert(
             number,
             Closed {
-                blocks: std::mem::take(&mut self.open),
+                blocks,
                 sequence,
+                is_of_groom,
             },
         );
-        self.open_bytes = 0;
         Some(number)
+    }
+
+    /// Whether a closed pack is one of [`State::close_moved`].
+    pub(super) fn is_of_groom(&self, number: u64) -> bool {
+        self.closed.get(&number).is_some_and(|closed| closed.is_of_groom)
     }
 
     /// A sequence number that no pack of this process has.

@@ -6,7 +6,7 @@ use headwater_model::{BlockId, Epoch};
 
 use super::{Inner, format};
 use crate::layout::packs;
-use crate::objects::{Objects, Put, StoreError};
+use crate::objects::{Objects, Put, Room, StoreError};
 
 /// When the blocks of a pack will be read.
 #[derive(Clone, Copy)]
@@ -15,6 +15,8 @@ enum Use {
     Soon,
     /// The merge of an initial sync reads few of its leaves, and they would displace everything else in the page cache.
     Later,
+    /// A groom has moved them, and nobody waits to read them.
+    Moved,
 }
 
 /// Makes the closed pack durable, unless it is already. After an error it is still pending.
@@ -26,10 +28,12 @@ pub async fn write(inner: &Inner, number: u64) -> Result<(), StoreError> {
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
     drop(blocks);
     inner.state().gathered(&pack, &entries);
-    let key = store(inner, &pack, Use::Soon, sequence, || {
-        inner.state().next_sequence(number)
-    })
-    .await?;
+    let usage = if inner.state().is_of_groom(number) {
+        Use::Moved
+    } else {
+        Use::Soon
+    };
+    let key = store(inner, &pack, usage, sequence, || inner.state().next_sequence(number)).await?;
     inner.state().written(number, key, &entries);
     Ok(())
 }
@@ -57,7 +61,18 @@ async fn store(
         let key = packs::key(&inner.folder, inner.epoch.unwrap_or(Epoch(0)), sequence);
         let put = match usage {
             Use::Soon => inner.objects.put_new(&key, pack.clone()).await?,
-            Use::Later => inner.objects.put_new_uncached(&key, pack.clone()).await?,
+            Use::Later => {
+                inner
+                    .objects
+                    .put_new_uncached(&key, pack.clone(), Room::Ordinary)
+                    .await?
+            }
+            Use::Moved => {
+                inner
+                    .objects
+                    .put_new_uncached(&key, pack.clone(), Room::Reserve)
+                    .await?
+            }
         };
         if put == Put::Created || is_ours(inner.objects.as_ref(), &key, pack).await? {
             return Ok(key);

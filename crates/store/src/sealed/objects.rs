@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::format::{self, CHUNK, SALT, SealError, Span};
 use super::secret::DataKey;
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, check_key};
 
 /// The most lengths that are remembered, in about 40 bytes each; then all are forgotten and requested again.
 const LENGTHS_MAX: usize = 1 << 20;
@@ -104,9 +104,13 @@ impl Objects for SealedObjects {
         Ok(self.created(key, sealed.len(), self.objects.put_new(key, sealed).await?))
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
         let sealed = self.seal(key, &bytes)?;
-        Ok(self.created(key, sealed.len(), self.objects.put_new_uncached(key, sealed).await?))
+        Ok(self.created(
+            key,
+            sealed.len(),
+            self.objects.put_new_uncached(key, sealed, room).await?,
+        ))
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {

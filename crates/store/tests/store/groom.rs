@@ -245,3 +245,16 @@ async fn a_reader_finds_blocks_that_were_moved_since_it_was_opened() {
     store.flush().await.unwrap();
     assert_eq!(reader.get(late).await.unwrap(), block(777), "written since");
 }
+
+#[tokio::test]
+async fn a_groom_spends_no_space_on_the_pending_blocks_of_the_head() {
+    let objects = MemoryObjects::new();
+    let (store, ids) = filled(&objects, 60).await;
+    let pending = store.put(block(1000)).await.unwrap();
+
+    groom_to_a_third(&store, &ids).await.unwrap();
+    assert_eq!(store.stats().pending_blocks, 1);
+
+    store.flush().await.unwrap();
+    assert_eq!(open(&objects, 2).await.get(pending).await.unwrap(), block(1000));
+}

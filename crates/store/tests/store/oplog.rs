@@ -11,7 +11,7 @@ use bytes::Bytes;
 use headwater_model::Optime;
 use headwater_store::backend::memory::{Fault, MemoryObjects, Method};
 use headwater_store::block_id::BlockNaming;
-use headwater_store::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use headwater_store::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use headwater_store::oplog_store::{KeysOf, MergeSettings, OplogStore, SliceError, Walked};
 
 async fn open(objects: &MemoryObjects) -> Result<Arc<OplogStore>, StoreError> {
@@ -400,8 +400,8 @@ impl Objects for Torn {
         self.objects.delete(key).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.objects.put_new_uncached(key, bytes).await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        self.objects.put_new_uncached(key, bytes, room).await
     }
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {

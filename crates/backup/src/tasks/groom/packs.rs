@@ -10,7 +10,7 @@
 //! being closed, and none is opened meanwhile.
 //!
 //! In a full store the head cannot write that image, and fails. The groom then takes its place too, and begins with the packs that
-//! have no live block, which needs no write.
+//! have no live block, which needs no write. For the others, a directory keeps a reserve.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ pub use s3::S3Bucket;
 pub use versions::{Histories, Version, VersionListing};
 
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, check_range};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, check_key, check_prefix, check_range};
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
 const CONFLICTS: usize = 5;
@@ -224,7 +224,7 @@ impl Objects for BucketObjects {
         true
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
         self.put_new(key, bytes).await
     }
 

@@ -7,6 +7,7 @@
 mod direct;
 mod disk;
 mod leftovers;
+mod reserve;
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -20,8 +21,9 @@ use bytes::Bytes;
 use headwater_host::{Blocking, blocking};
 
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, check_key, check_prefix};
 use disk::Disk;
+use reserve::Reserve;
 
 /// The pause before a read is repeated after an I/O error. It is short, because a network file system has already
 /// waited for its server before it returned the error, and waits as long the second time.
@@ -30,6 +32,7 @@ const MEDIUM_PAUSE: Duration = Duration::from_secs(1);
 /// A directory. Several processes may use it at once.
 pub struct DirectoryObjects {
     disk: Arc<Disk>,
+    reserve: Option<Arc<Reserve>>,
     blocking: Arc<dyn Blocking>,
 }
 
@@ -38,6 +41,13 @@ impl DirectoryObjects {
     /// file access goes through `blocking`.
     pub async fn open(root: &Path, blocking: Arc<dyn Blocking>) -> Result<DirectoryObjects, StoreError> {
         Self::open_by(Disk::open, root, blocking).await
+    }
+
+    /// Like [`DirectoryObjects::open`] for backups, which must not fill the file system.
+    pub async fn open_with_reserve(root: &Path, blocking: Arc<dyn Blocking>) -> Result<DirectoryObjects, StoreError> {
+        let mut opened = Self::open(root, blocking).await?;
+        opened.reserve = Some(Arc::new(Reserve::new(root)));
+        Ok(opened)
     }
 
     /// Opens an existing directory, and changes nothing in it.
@@ -54,6 +64,7 @@ impl DirectoryObjects {
         let disk = blocking::run(blocking.as_ref(), move || open(&root)).await?;
         Ok(DirectoryObjects {
             disk: Arc::new(disk),
+            reserve: None,
             blocking,
         })
     }
@@ -66,6 +77,21 @@ impl DirectoryObjects {
         check_key(key)?;
         let (disk, key) = (self.disk.clone(), key.to_owned());
         blocking::run(self.blocking.as_ref(), move || work(&disk, &key)).await
+    }
+
+    async fn write<T: Send + 'static>(
+        &self,
+        key: &str,
+        bytes: usize,
+        room: Room,
+        work: impl FnOnce(&Disk, &str) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let reserve = self.reserve.clone();
+        self.run(key, move |disk, key| match reserve {
+            Some(reserve) => reserve.admit(key, bytes as u64, room, || work(disk, key)),
+            None => work(disk, key),
+        })
+        .await
     }
 
     async fn read<T: Send + 'static>(
@@ -97,17 +123,22 @@ async fn twice<T, F: Future<Output = io::Result<T>>>(read: impl Fn() -> F) -> io
 #[async_trait]
 impl Objects for DirectoryObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.run(key, move |disk, key| disk.put_new(key, &bytes, File::write_all))
-            .await
+        self.write(key, bytes.len(), Room::Ordinary, move |disk, key| {
+            disk.put_new(key, &bytes, File::write_all)
+        })
+        .await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.run(key, move |disk, key| disk.put_new(key, &bytes, direct::write_all))
-            .await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        self.write(key, bytes.len(), room, move |disk, key| {
+            disk.put_new(key, &bytes, direct::write_all)
+        })
+        .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.run(key, move |disk, key| disk.put(key, &bytes)).await
+        self.write(key, bytes.len(), Room::Ordinary, move |disk, key| disk.put(key, &bytes))
+            .await
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {

@@ -41,7 +41,7 @@ use mongodb::{Client, Collection, Database};
 pub use connect::{BackingSet, connect};
 
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, check_key, check_prefix, size_by_listing};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, check_key, check_prefix, size_by_listing};
 
 /// The length of a chunk. A block is read with one or two of them; a pack is written with dozens.
 pub const CHUNK_BYTES: usize = 256 << 10;
@@ -154,7 +154,7 @@ impl Objects for MongodbObjects {
         self.within(key, self.remove(key)).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
         self.put_new(key, bytes).await
     }
 

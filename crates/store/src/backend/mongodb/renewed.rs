@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{MongodbObjects, connect};
 use crate::block_id::BlockNaming;
-use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError};
+use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 
 /// A store that connects again when one of its files changes.
 pub struct RenewedObjects {
@@ -72,8 +72,8 @@ impl Objects for RenewedObjects {
         self.current().await.delete(key).await
     }
 
-    async fn put_new_uncached(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.current().await.put_new_uncached(key, bytes).await
+    async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
+        self.current().await.put_new_uncached(key, bytes, room).await
     }
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
