@@ -5,8 +5,11 @@
  * a tenth of the processor time of an initial sync. So each arena keeps 64 MiB, the size of one of its heaps. With more than
  * four arenas that would be too much memory, and such a machine has processor time to spare.
  *
+ * A container sees all cores of its machine, but has little of its memory. There, each arena needs 512 MiB of the limit.
+ *
  * The variables of glibc in the environment go before. */
 #include <malloc.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -16,9 +19,25 @@ static void set_unless(const char *variable, int option, int value) {
     }
 }
 
+/* Lowers a number of arenas to what the memory limit in a file of the cgroup allows. */
+static long within_limit(const char *path, long arenas) {
+    FILE *file = fopen(path, "r");
+    if (file == NULL) {
+        return arenas;
+    }
+
+    char text[32];
+    long long bytes = fgets(text, sizeof text, file) == NULL ? 0 : atoll(text);
+    fclose(file);
+    long long allowed = bytes / (512 << 20);
+    return bytes > 0 && allowed < arenas ? (long)allowed : arenas;
+}
+
 __attribute__((constructor)) static void bound_arenas(void) {
     long cores = sysconf(_SC_NPROCESSORS_ONLN);
-    set_unless("MALLOC_ARENA_MAX", M_ARENA_MAX, cores > 2 ? (int)cores : 2);
+    long arenas = within_limit("/sys/fs/cgroup/memory.max", cores);
+    arenas = within_limit("/sys/fs/cgroup/memory/memory.limit_in_bytes", arenas);
+    set_unless("MALLOC_ARENA_MAX", M_ARENA_MAX, arenas > 2 ? (int)arenas : 2);
     if (cores <= 4) {
         set_unless("MALLOC_MMAP_THRESHOLD_", M_MMAP_THRESHOLD, 32 << 20);
         set_unless("MALLOC_TRIM_THRESHOLD_", M_TRIM_THRESHOLD, 64 << 20);

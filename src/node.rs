@@ -14,9 +14,11 @@ use headwater_cluster::Identity;
 use headwater_cluster::alerts::Directory;
 use headwater_config::Settings;
 use headwater_host::real::{
-    Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, raise_open_files, warn_of_open,
+    Authorities, SledKv, TlsAcceptor, adjust_ballast, disk_space, machine_memory, memory_limit, raise_open_files,
+    warn_of_open,
 };
 use headwater_host::{FlushLimit, Host, Kv};
+use headwater_model::limits::memory::AGENT_PART_OF_MACHINE;
 use headwater_model::{KeyRole, StoreUri};
 use headwater_node::settings::{Measure, Tuning};
 use headwater_protocol::internal::ClusterKey;
@@ -214,6 +216,11 @@ pub fn advertised(settings: &Settings) -> String {
         None if listen.ip().is_unspecified() => format!("{}:{}", host_name(), listen.port()),
         None => listen.to_string(),
     }
+}
+
+/// The memory that an agent plans with by default.
+pub fn agent_memory() -> Option<usize> {
+    memory_limit().or_else(|| Some(machine_memory()? / AGENT_PART_OF_MACHINE))
 }
 
 /// Runs an agent until `stop` becomes true. Fails only with errors that no retry can cure.

@@ -8,9 +8,10 @@ use headwater_agent::settings::{SCANS_AT_ONCE, SCANS_AT_ONCE_MAX};
 use headwater_client::ca_certificates;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_config::{agent_read_rate, keys as settings_keys};
+use headwater_config::{agent_read_rate, keys as settings_keys, quantity};
 use headwater_host::Host;
 use headwater_host::real::Watched;
+use headwater_model::limits::memory::AGENT_MIN_BYTES;
 use tokio::sync::watch;
 
 use crate::cli::global::Global;
@@ -37,6 +38,10 @@ pub struct Agent {
     /// Number of collections, or parts of large ones, to scan in parallel in the initial sync of a replica set
     #[arg(long, value_name = "N", default_value_t = SCANS_AT_ONCE, value_parser = scans)]
     scans: usize,
+    /// Memory that the buffers for all databases are sized to fit, such as 1GiB [default: the limit of the cgroup, or a quarter of
+    /// the machine's]
+    #[arg(long, value_name = "SIZE", value_parser = memory)]
+    memory: Option<usize>,
     /// Settings file; an agent reads only the `agent` section
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
     config: Option<PathBuf>,
@@ -50,6 +55,12 @@ fn scans(typed: &str) -> Result<usize, String> {
     let number = typed.trim().parse::<usize>().ok();
     let fits = number.filter(|number| (1..=SCANS_AT_ONCE_MAX).contains(number));
     fits.ok_or_else(|| format!("it must be a number from 1 to {SCANS_AT_ONCE_MAX}"))
+}
+
+fn memory(typed: &str) -> Result<usize, String> {
+    let bytes = quantity::bytes(typed).map_err(|error| error.to_string())?;
+    let enough = usize::try_from(bytes).ok().filter(|bytes| *bytes >= AGENT_MIN_BYTES);
+    enough.ok_or_else(|| format!("it must be at least {}MiB", AGENT_MIN_BYTES >> 20))
 }
 
 impl Agent {
@@ -82,6 +93,7 @@ impl Agent {
         let mut settings = AgentSettings::new(services, "", id);
         (settings.key, settings.authorities) = (key, authorities);
         settings.read_rate = read_rate;
+        settings.memory_bytes = self.memory.or_else(node::agent_memory);
         settings.scans_at_once = self.scans;
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {

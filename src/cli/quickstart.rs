@@ -89,6 +89,8 @@ impl Quickstart {
         let id = keys::agent_id(&dir.join("agent.id"))?;
         let mut agent_settings = AgentSettings::new(vec![url.clone()], keys.agent.clone(), id);
         agent_settings.read_rate = settings.agent_read_rate;
+        // The daemon needs the other half.
+        agent_settings.memory_bytes = crate::node::agent_memory().map(|bytes| bytes / 2);
         let node = daemon::start(&settings, keys, false).await?;
 
         let (stop, stopped) = watch::channel(false);

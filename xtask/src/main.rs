@@ -353,7 +353,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 20] = [
+const BENCH_PARTS: [&str; 21] = [
     "sync",
     "limited",
     "large",
@@ -373,6 +373,7 @@ const BENCH_PARTS: [&str; 20] = [
     "aged",
     "size",
     "tenants",
+    "sources",
     "collections",
 ];
 

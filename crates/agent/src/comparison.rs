@@ -128,6 +128,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
         CompareRead::Definitions => answer.definitions().await?,
         CompareRead::Documents(read) if read.layout == Layout::Views => answer.views(read).await?,
         CompareRead::Documents(read) => {
+            let _slot = ctx.budget.comparisons.take().await;
             let is_recent = newest.ts.seconds() - order.at.seconds() <= OLDEST_S;
             let at = (read.has_snapshots && is_recent).then_some(order.at);
             match answer.documents(read, at).await {
@@ -218,7 +219,7 @@ impl Answer<'_> {
                 self.add(read, document).await?;
             }
             // The pause is at least as long as the read, so the slower the source answers, the less it is asked.
-            tokio::time::sleep(self.ctx.rate.pause(bytes).max(took)).await;
+            tokio::time::sleep(self.ctx.budget.rate.pause(bytes).max(took)).await;
             (asked, total) = (Instant::now(), total + bytes);
         }
         match at {

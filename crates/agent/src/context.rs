@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::budget::Budget;
 use crate::scan::plan::DocumentCount;
 use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::{Source, SourceError};
-use crate::throttle::SharedRate;
 
 /// A stream counts as idle only this long after the service last waited for it, since the next range of a comparison may take
 /// a moment, and so may an entry on its way to the tail.
@@ -52,8 +52,8 @@ pub struct StreamContext {
     pub sends_search_catalog: bool,
     /// What the poll reports.
     pub status: Status,
-    /// Limits how fast the scans of all streams read.
-    pub rate: Arc<SharedRate>,
+    /// What all streams of the agent share.
+    pub budget: Arc<Budget>,
     /// What is left out; `None` if the deployment never had a filter.
     pub filter: Option<NamespaceFilter>,
 }

@@ -13,9 +13,10 @@
 //! - [`stream`]: one deployment, from connecting until an error ends the stream.
 //! - [`tail`], [`scan`], [`poll`]: the three parts of a stream. [`context`]: what they share.
 //! - [`service_client`]: the calls to the service, over [`http`]. [`source`]: the replica set, through the driver.
-//! - [`slicer`], [`throttle`], [`settings`]: used by several of them.
+//! - [`budget`], [`slicer`], [`throttle`], [`settings`]: used by several of them.
 
 mod balancer;
+pub mod budget;
 mod capacity;
 mod comparison;
 pub mod context;

@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::budget::Budget;
 use crate::http::Http;
 use crate::service_client::{HttpTransport, InvalidService, Service};
 use crate::settings::AgentSettings;
 use crate::source::Connect;
 use crate::source::driver::Driver;
-use crate::throttle::SharedRate;
 use crate::{capacity, stream, trial};
 
 /// A daemon registers the keys in its files a moment after it begins to answer. This is shorter than `minReadySeconds` of the
@@ -251,11 +251,11 @@ async fn follow(
     let reports = AgentReports::default();
     let mut streams: BTreeMap<StreamKey, Running> = BTreeMap::new();
     let mut trials: BTreeMap<u64, Task<()>> = BTreeMap::new();
-    let rate = Arc::new(SharedRate::new(settings.read_rate));
+    let budget = Arc::new(Budget::new(settings));
     let start = |order: StreamOrder| {
         let (settings, service, source) = (settings.clone(), service.clone(), source.clone());
-        let (reports, rate) = (reports.clone(), rate.clone());
-        let run = stream::run(host.clone(), settings, service, source, reports, rate, order);
+        let (reports, budget) = (reports.clone(), budget.clone());
+        let run = stream::run(host.clone(), settings, service, source, reports, budget, order);
         host.spawn_watched(run)
     };
     let (mut heard, mut known, mut first_refused) = (false, None, None);

@@ -30,6 +30,8 @@ pub struct AgentSettings {
     pub version: String,
     /// How many collections, or parts of large ones, are scanned at once in each replica set.
     pub scans_at_once: usize,
+    /// The memory that all streams together should fit into; `None` for no limit.
+    pub memory_bytes: Option<usize>,
     /// How many bytes per second all scans together read from the sources; `None` for no limit.
     pub read_rate: Option<u64>,
     /// A slice of an initial sync is closed when it has this many bytes of BSON.
@@ -66,6 +68,7 @@ impl AgentSettings {
             host_name: String::new(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             scans_at_once: SCANS_AT_ONCE,
+            memory_bytes: None,
             read_rate: None,
             slice_bytes: limits::SYNC_SLICE_TARGET_BYTES,
             split_over_bytes: 1024 * MIB as u64,

@@ -35,6 +35,11 @@ impl Slicer {
         }
     }
 
+    /// Changes the size at which slices close, the open one too.
+    pub fn set_target(&mut self, target: usize) {
+        self.target = target.min(self.most);
+    }
+
     /// Call this before each [`Slicer::add`]. If a document of `len` bytes no longer fits, it closes and returns the slice.
     pub fn close_if_full(&mut self, len: usize) -> Option<ClosedSlice> {
         if self.payload.len() + len > self.most {

@@ -13,6 +13,7 @@ use headwater_mongo::lookalikes;
 use headwater_protocol::agent::{OpenReply, OpenRequest, PollRequest, ProbeResult, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
+use crate::budget::Budget;
 use crate::context::{Status, StreamContext, StreamError};
 use crate::orders::{AgentReports, StreamOrder};
 use crate::scan::stalls::Stalls;
@@ -20,7 +21,6 @@ use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Connect, Hello, Member, Source, SourceError, privileges};
-use crate::throttle::SharedRate;
 use crate::{poll, scan, sharding, tail};
 
 /// How long a fault is only reported before the source is tried again.
@@ -35,7 +35,7 @@ pub async fn run(
     service: Service,
     connect: Arc<dyn Connect>,
     reports: AgentReports,
-    rate: Arc<SharedRate>,
+    budget: Arc<Budget>,
     order: StreamOrder,
 ) -> Infallible {
     let mut stream = Stream {
@@ -44,7 +44,7 @@ pub async fn run(
         service,
         connect,
         reports,
-        rate,
+        budget,
         order,
         known: None,
         prefers_seeds: false,
@@ -102,7 +102,7 @@ struct Stream {
     service: Service,
     connect: Arc<dyn Connect>,
     reports: AgentReports,
-    rate: Arc<SharedRate>,
+    budget: Arc<Budget>,
     order: StreamOrder,
     /// The replica set and incarnation for which faults are reported, once the stream was opened.
     known: Option<(ReplicaSetId, Incarnation)>,
@@ -156,7 +156,7 @@ impl Stream {
             may_hold_noops: level.has(Feature::HeldNoops) && self.order.member.is_none(),
             sends_search_catalog: level.has(Feature::SearchIndexes),
             status: Status::opened(self.stalls.clone(), request.oplog_last, heard),
-            rate: self.rate.clone(),
+            budget: self.budget.clone(),
             filter: reply.filter.clone(),
         };
         hold(Arc::new(ctx), reply).await

@@ -4,6 +4,7 @@
 //! the Settings in `config`.
 
 pub mod disk;
+pub mod memory;
 
 /// One mebibyte.
 pub const MIB: usize = 1 << 20;

@@ -65,7 +65,7 @@ impl Live {
         let settings_text = SETTINGS.replace("  deployments:", &own) + &format!("  webhook: {}\n", hook.url("http"));
         std::fs::write(&settings, settings_text)?;
         let mut headwater = headwater.with_env("HEADWATER_CONFIG", &settings.display().to_string());
-        headwater = headwater.with_agent_flags(&["--limit-rate", "50MB", "--scans", "1"]);
+        headwater = headwater.with_agent_flags(&["--limit-rate", "50MB", "--scans", "1", "--memory", "1GiB"]);
         headwater.start_daemon().await?;
 
         let promised = released::all("documents")?.into_iter();

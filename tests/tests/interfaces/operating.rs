@@ -308,6 +308,7 @@ pub async fn limits_of_agents(live: &Live) -> Result<()> {
     std::fs::write(&config, "agent:\n  readRate: much\n")?;
     for (option, named) in [
         (format!("--config {config}"), "agent.readRate"),
+        ("--memory 1MiB".to_owned(), "--memory"),
         ("--limit-rate much".to_owned(), "--limit-rate"),
         ("--scans 0".to_owned(), "from 1 to"),
     ] {

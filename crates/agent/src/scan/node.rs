@@ -89,7 +89,7 @@ impl ScanNode {
 
     /// Lets the reader of these bytes pause, for the operator's limit or because the server took so long to send them.
     pub async fn pause(&self, took: Duration, bytes: u64) {
-        let pause = self.ctx.rate.pause(bytes).max(self.pause_for_load(took, bytes));
+        let pause = self.ctx.budget.rate.pause(bytes).max(self.pause_for_load(took, bytes));
         if !pause.is_zero() {
             tokio::time::sleep(pause.min(LONGEST_PAUSE)).await;
         }

@@ -104,12 +104,15 @@ pub async fn run(
 
 async fn steps(ctx: &StreamContext, nodes: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
     job.turn.wait().await;
+    // Only now, or the first part could wait for the slot of one that waits for it.
+    let mut slot = ctx.budget.scans.take().await;
+
     let turn = std::mem::replace(&mut job.turn, StartGate::Now);
     let (pieces_in, pieces) = mpsc::channel(PIECES_AT_ONCE);
     let (sealed_in, sealed) = mpsc::channel(1);
     let sealer = Sealer::new(ctx, &job);
     let (outcome, (), ()) = tokio::try_join!(
-        read::run(ctx, nodes, job, pieces_in),
+        read::run(ctx, nodes, job, &mut slot, pieces_in),
         seal(ctx, sealer, pieces, sealed_in),
         ship(ctx, sealed, turn),
     )?;

@@ -16,6 +16,7 @@ use super::node::ScanNode;
 use super::part::{Job, Outcome};
 use super::plan::{DocumentCount, ResumeToken, ScanPosition};
 use super::{listing, stalls};
+use crate::budget::Slot;
 use crate::context::{StreamContext, StreamError};
 use crate::source::member::numbers;
 use crate::source::{Batch, Member, Piece, SourceError, privileges, uuid};
@@ -59,10 +60,11 @@ pub async fn run(
     ctx: &StreamContext,
     nodes: &ScanNode,
     job: Job,
+    slot: &mut Slot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let place = Some((job.part.collection, job.part.part));
-    let outcome = attempts(ctx, nodes, job, out).await?;
+    let outcome = attempts(ctx, nodes, job, slot, out).await?;
     ctx.status.stalls.progress(place);
     Ok(outcome)
 }
@@ -71,6 +73,7 @@ async fn attempts(
     ctx: &StreamContext,
     nodes: &ScanNode,
     job: Job,
+    slot: &mut Slot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let piece_bytes = ctx.settings.slice_bytes.div_ceil(PIECES_PER_SLICE);
@@ -108,6 +111,8 @@ async fn attempts(
             ctx.status
                 .stalls
                 .record(reader.place_of_stall(), stalls::problem(&reader.job.name, &error));
+            // This may last for ever, and must not keep other collections and sources from their scans.
+            slot.give_way().await;
         }
         if error.is_overloaded() {
             // The server works, so there is no better one to look for, however long this lasts.

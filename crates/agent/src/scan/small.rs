@@ -95,6 +95,8 @@ pub async fn run(
     if !ctx.sends_leaves || candidates.len() < ctx.settings.many_collections {
         return Ok(sent);
     }
+
+    let _slot = ctx.budget.scans.take().await;
     let (out, mut slices) = mpsc::channel(1);
     let reading = async {
         if let Err(error) = gather(ctx, nodes, &candidates, out).await {

@@ -11,11 +11,11 @@ use headwater_model::{Incarnation, Optime, Ts};
 
 use super::*;
 use crate::AgentSettings;
+use crate::budget::Budget;
 use crate::context::Status;
 use crate::service_client::{Call, HttpTransport, Service};
 use crate::source::connect::Reply;
 use crate::source::{Connect, Replies, Servers, Source, SourceError, Target, uuid};
-use crate::throttle::SharedRate;
 
 const C: CollectionUuid = CollectionUuid([7; 16]);
 
@@ -163,7 +163,7 @@ impl Model {
             may_hold_noops: false,
             sends_search_catalog: true,
             status: Status::default(),
-            rate: Arc::new(SharedRate::new(None)),
+            budget: Arc::new(Budget::new(&settings)),
             settings: Arc::new(settings),
             host,
             filter: None,

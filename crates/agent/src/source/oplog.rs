@@ -31,15 +31,6 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 const REACH_STEP: Duration = Duration::from_millis(20);
 /// How long the server may hold back an empty batch of the tail.
 const AWAIT_DATA: Duration = Duration::from_millis(1000);
-/// The most entries of a batch of the tail: a few mebibytes of small ones. The server's own limit of 16 MiB takes fresh memory on
-/// both sides, and misses the processor's cache.
-const TAIL_BATCH_ENTRIES: i32 = 16_384;
-
-/// Whether a batch of the tail probably ended at a limit, so that the server has more. The server ends a batch when the next entry
-/// would exceed 16 MiB, so half of that counts as full.
-pub fn is_full(entries: i32, bytes: u64) -> bool {
-    entries >= TAIL_BATCH_ENTRIES || bytes >= 8 << 20
-}
 
 impl Member {
     async fn one_entry(
@@ -135,10 +126,10 @@ impl Member {
     }
 
     /// A tailable cursor over majority-committed entries from `ts` on.
-    pub async fn tail(&self, ts: Ts) -> Result<Batches, SourceError> {
+    pub async fn tail(&self, ts: Ts, batch_entries: usize) -> Result<Batches, SourceError> {
         let command = doc! {
             "find": "oplog.rs", "filter": { "ts": { "$gte": bson::Timestamp::from(ts) } },
-            "tailable": true, "awaitData": true, "batchSize": TAIL_BATCH_ENTRIES,
+            "tailable": true, "awaitData": true, "batchSize": batch_entries as i32,
             "readConcern": ReadConcern::Majority.concern(),
         };
         let command = RawDocumentBuf::try_from(&command).map_err(SourceError::answer)?;

@@ -11,6 +11,7 @@ pub mod chain;
 mod peers;
 pub mod read;
 pub mod resume_point;
+mod width;
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bson::RawDocument;
@@ -17,10 +18,11 @@ use tokio::time::Instant;
 use super::Stop;
 use super::chain::Run;
 use super::resume_point::{self, ResumeCheck, ResumePoint};
+use super::width::{Load, Width};
 use crate::capacity;
 use crate::context::{StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
-use crate::source::oplog::{self, ReadConcern};
+use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
 
 /// How long a server may send nothing before the primary is asked. The primary writes a no-op every 10 s, so there
@@ -55,6 +57,7 @@ pub async fn run(
         last: after,
         has_announced: false,
         awaits_peers_since: None,
+        width: Width::new(&ctx.budget.wide_tails),
         cutter: RunSplitter::new(slice_age),
         out,
     };
@@ -132,6 +135,7 @@ struct Reader<'a> {
     has_announced: bool,
     /// Since when only a peer that cannot be asked may have `last`.
     awaits_peers_since: Option<Instant>,
+    width: Width<'a>,
     cutter: RunSplitter,
     out: mpsc::Sender<Run>,
 }
@@ -166,10 +170,18 @@ impl Reader<'_> {
 
     /// Reads from one server, at most up to the entry `until`.
     async fn read(&mut self, node: Member, until: Option<Optime>) -> Result<Pause, SourceError> {
-        let mut batches = node.tail(self.last.ts).await?;
+        let mut batch_entries = self.width.batch_entries();
+        let mut batches = node.tail(self.last.ts, batch_entries).await?;
         let mut joined = false;
         let (mut heard, mut compared) = (Instant::now(), Instant::now());
         loop {
+            if batch_entries != self.width.batch_entries() {
+                // The driver fixes the size of batches when it opens a cursor.
+                batch_entries = self.width.batch_entries();
+                batches = node.tail(self.last.ts, batch_entries).await?;
+                joined = false;
+            }
+            self.cutter.slicer.set_target(self.width.slice_bytes());
             self.cutter.noop_wait = self.noop_wait();
             let batch = match self.cutter.due() {
                 Some(due) => tokio::select! {
@@ -248,7 +260,15 @@ impl Reader<'_> {
                 }
                 compared = Instant::now();
             }
-            let rest = self.cutter.close_if_due(oplog::is_full(entries, batch.bytes()));
+
+            let load = Load {
+                entries,
+                bytes: batch.bytes() as usize,
+                has_queue: self.ctx.status.unacknowledged.load(Ordering::Relaxed) > super::READ_AHEAD,
+                streams: self.ctx.service.streams(),
+            };
+            let rest = self.cutter.close_if_due(self.width.is_full(load));
+            self.width.adapt(load);
             self.send(rest).await;
         }
     }
@@ -318,10 +338,7 @@ impl Reader<'_> {
 
     async fn send(&mut self, run: Option<Run>) {
         let Some(run) = run else { return };
-        self.ctx
-            .status
-            .unacknowledged
-            .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        self.ctx.status.unacknowledged.fetch_add(1, Ordering::Relaxed);
         if self.out.send(run).await.is_err() {
             // The next steps are being dropped, and so is this one.
             std::future::pending::<()>().await;

@@ -3,4 +3,5 @@
 mod changes;
 mod losses;
 mod members;
+mod memory;
 mod outages;

@@ -9,6 +9,7 @@ mod generated_agent;
 mod growth;
 mod initial_sync;
 mod long_oplog;
+mod many_sources;
 mod read_back;
 mod report;
 mod written_source;
@@ -77,6 +78,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
             "oplog" => long_oplog::measure(scale).await?,
             "size" => growth::of_source(Shape::Company, scale).await?,
             "tenants" => growth::of_source(Shape::SmallCollections, scale).await?,
+            "sources" => many_sources::measure(scale).await?,
             "collections" => growth::of_collections(scale).await?,
             _ => {}
         }

@@ -8,7 +8,7 @@ use headwater_tests::{Headwater, usage};
 use serde_json::Value;
 
 /// The longest wait for a step: several times what the largest takes on two cores.
-const PATIENCE: Duration = Duration::from_secs(1800);
+pub const PATIENCE: Duration = Duration::from_secs(1800);
 
 /// The present time.
 #[expect(clippy::disallowed_methods, reason = "this program measures real time")]
