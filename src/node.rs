@@ -96,6 +96,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
     let complete = |tuning| Tuning {
         directories: directories(settings),
         ballast_directory: Some(settings.dir.clone()),
+        memory_bytes: memory_limit().or_else(machine_memory),
         machine: Some(Arc::new(machine)),
         channels,
         keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),

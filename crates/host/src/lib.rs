@@ -15,6 +15,7 @@ pub mod flush_limit;
 pub mod kv;
 pub mod lanes;
 pub mod memory;
+pub mod memory_pool;
 pub mod real;
 pub mod shares;
 pub mod spawn;

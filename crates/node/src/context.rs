@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use headwater_cluster::{Control, NodeId};
 use headwater_host::Host;
+use headwater_host::memory_pool::MemoryPool;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::health::{Monitored, StoreHealth};
@@ -33,6 +34,10 @@ pub struct NodeContext {
     pub node: NodeId,
     /// Settings.
     pub tuning: Tuning,
+    /// The memory of all block caches.
+    pub block_caches: MemoryPool,
+    /// The memory of the memtables of all heads.
+    pub memtables: MemoryPool,
     /// Which shards the clusters had when.
     pub eras: Eras,
     /// The repositories of other owners that were read lately.
@@ -54,6 +59,8 @@ impl NodeContext {
             control,
             store_health: health.clone(),
             objects: Arc::new(Monitored { objects, health }),
+            block_caches: MemoryPool::new(tuning.pool_bytes(tuning.block_cache_bytes, limits::BLOCK_CACHE_BYTES)),
+            memtables: MemoryPool::new(tuning.pool_bytes(tuning.memtable_bytes, limits::MEMTABLE_BUDGET_BYTES)),
             tuning,
             eras: Eras::default(),
             readers: Readers::default(),

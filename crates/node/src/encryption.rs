@@ -73,7 +73,9 @@ impl Location {
         let objects = self.objects_in(ctx, store, Purpose::Read).await?;
         let key = (copy, self.id.clone(), self.key.map(|wrapped| wrapped.key));
         Ok(ctx.readers.get_or(&ctx.host, key, || {
-            Repository::open_to_read(objects, &ctx.host, &self.id)
+            let repository = Repository::open_to_read(objects, &ctx.host, &self.id);
+            repository.blocks().cache_within(&ctx.block_caches);
+            repository
         }))
     }
 }

@@ -27,6 +27,8 @@ pub struct Tuning {
     pub memtable_bytes: usize,
     /// Bytes of blocks that a head keeps in memory.
     pub block_cache_bytes: usize,
+    /// The memory that the process may use; `None` for no limit.
+    pub memory_bytes: Option<usize>,
     /// Seconds between recovery images of a head that changes.
     pub recovery_image_seconds: u64,
     /// Oplog entries after which a recovery image is kept for the point-in-time window; 0 for none.
@@ -96,6 +98,16 @@ pub struct Tuning {
 }
 
 impl Tuning {
+    /// The memory for one kind of buffer of all replica sets. It holds at least one whose size the operator has raised.
+    pub(crate) fn pool_bytes(&self, chosen_bytes: usize, default_bytes: usize) -> usize {
+        let part = self.memory_bytes.unwrap_or(usize::MAX) / limits::memory::DAEMON_POOL_PART;
+        if chosen_bytes > default_bytes {
+            part.max(chosen_bytes)
+        } else {
+            part
+        }
+    }
+
     /// The time between two turns of trimming and merging oplog.
     pub fn maintenance_interval(&self) -> Duration {
         Duration::from_secs(self.maintenance_seconds)
@@ -107,6 +119,7 @@ impl Default for Tuning {
         Tuning {
             memtable_bytes: limits::MEMTABLE_BUDGET_BYTES,
             block_cache_bytes: limits::BLOCK_CACHE_BYTES,
+            memory_bytes: None,
             recovery_image_seconds: 60,
             window_image_entries: limits::WINDOW_IMAGE_ENTRIES,
             oplog_interval_ms: None,

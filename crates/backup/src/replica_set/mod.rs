@@ -122,6 +122,7 @@ impl ReplicaSetContext {
             };
             let repository =
                 Repository::open_fenced(objects, &ctx.host, &location.id, fence, &condemned, settings).await?;
+            repository.blocks().cache_within(&ctx.block_caches);
             let integrity = state.integrity_of(&id);
             for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
                 if damage.kind.is_of_blocks() {

@@ -8,6 +8,7 @@ use headwater_head::loss::{Known, Survey};
 use headwater_head::{
     Collection, CompactionJob, CompactionResult, FlushJob, FlushResult, Head, HeadError, Image, MissingDocument, Repair,
 };
+use headwater_host::memory_pool::PoolShare;
 use headwater_host::{Task, TaskEnded};
 use headwater_model::{Feature, Incarnation, Optime, Phase, limits};
 use headwater_node::submit::submit;
@@ -31,6 +32,7 @@ pub struct HeadStore {
     /// The head. Code that applies entries must call [`HeadStore::flush_if_needed`] regularly, which keeps `memtable_bytes` within
     /// its budget.
     pub head: Head,
+    memtable_share: PoolShare,
     flush: Option<Running<FlushResult>>,
     /// The running compactions, oldest first.
     compactions: Vec<Compaction>,
@@ -77,6 +79,7 @@ impl HeadStore {
         let alive = set.head.clone().lock_owned().await;
         let written_at_last_snapshot = set.repository.blocks().stats().stored_bytes_written;
         HeadStore {
+            memtable_share: set.ctx.memtables.join(),
             set,
             incarnation,
             _alive: alive,
@@ -103,7 +106,10 @@ impl HeadStore {
     ///
     /// If the memtable is over twice its budget, this waits for the running flush, and so slows the applying down.
     pub async fn flush_if_needed(&mut self) -> Result<(), WorkError> {
-        let budget = self.set.ctx.tuning.memtable_bytes;
+        self.memtable_share.record(self.head.memtable_bytes());
+        let allowance = self.memtable_share.allowance().max(limits::memory::MEMTABLE_MIN_BYTES);
+        let budget = self.set.ctx.tuning.memtable_bytes.min(allowance);
+
         let flushed = if self.head.memtable_bytes() > 2 * budget {
             awaited(&mut self.flush).await
         } else {

@@ -1,6 +1,7 @@
 //! Raw blocks in memory; the least recently used one is removed first.
 
 use bytes::Bytes;
+use headwater_host::memory_pool::{MemoryPool, PoolShare};
 use headwater_model::BlockId;
 use lru::LruCache;
 
@@ -11,6 +12,7 @@ const OVERHEAD: usize = 160;
 pub struct BlockCache {
     limit: usize,
     bytes: usize,
+    share: PoolShare,
     blocks: LruCache<BlockId, Bytes>,
 }
 
@@ -20,8 +22,14 @@ impl BlockCache {
         BlockCache {
             limit,
             bytes: 0,
+            share: MemoryPool::new(limit).join(),
             blocks: LruCache::unbounded(),
         }
+    }
+
+    /// From now on the cache also keeps to its part of a pool.
+    pub fn join(&mut self, pool: &MemoryPool) {
+        self.share = pool.join();
     }
 
     /// Returns a cached block, which then counts as used.
@@ -37,11 +45,14 @@ impl BlockCache {
         }
         self.bytes += cost;
         self.blocks.put(id, bytes);
-        while self.bytes > self.limit
+
+        let limit = self.limit.min(self.share.allowance());
+        while self.bytes > limit
             && let Some((_, oldest)) = self.blocks.pop_lru()
         {
             self.bytes -= oldest.len() + OVERHEAD;
         }
+        self.share.record(self.bytes);
     }
 }
 
@@ -73,5 +84,18 @@ mod tests {
         cache.insert(id(2), vec![2; 1001].into());
         assert!(cache.get(&id(1)).is_some());
         assert!(cache.get(&id(2)).is_none());
+    }
+
+    #[test]
+    fn busy_caches_together_keep_to_their_pool() {
+        let pool = MemoryPool::new(20_000);
+        let mut caches: Vec<_> = (0..10).map(|_| BlockCache::new(8000)).collect();
+        caches.iter_mut().for_each(|cache| cache.join(&pool));
+        for n in 0..20 {
+            for cache in &mut caches {
+                cache.insert(id(n), vec![n; 1000 - OVERHEAD].into());
+            }
+        }
+        assert_eq!(caches.iter().map(|cache| cache.bytes).sum::<usize>(), 20_000);
     }
 }

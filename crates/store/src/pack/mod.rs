@@ -34,6 +34,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use headwater_host::Host;
+use headwater_host::memory_pool::MemoryPool;
 use headwater_host::spawn::Task;
 use headwater_model::{BlockId, Epoch, limits};
 use parking_lot::{Mutex, MutexGuard};
@@ -296,6 +297,11 @@ impl PackStore {
         let state = std::mem::take(&mut *fresh.state());
         *self.inner.state() = state;
         Ok(())
+    }
+
+    /// Lets the block cache share its memory with others.
+    pub fn cache_within(&self, pool: &MemoryPool) {
+        self.inner.cache().join(pool);
     }
 
     /// The present figures.
