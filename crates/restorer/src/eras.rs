@@ -14,7 +14,7 @@ use headwater_point::routing::history::Watched;
 use headwater_protocol::admin::{At, Range};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
-use super::expiry::{has_expired, retry_if_expired};
+use super::expiry::{retry_if_expired, with_cause};
 use super::history::steps;
 use super::inventory::inventory;
 use super::materialize::definitions_at;
@@ -95,15 +95,8 @@ fn extend(eras: &mut Vec<Era>, at: Ts, shards: Shards) {
 async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
     let attempt = || async {
         let before = config.ctx.control.state();
-        find(config, range).await.map_err(|error| {
-            // The recovery image may have been replaced meanwhile.
-            let now = config.ctx.control.state();
-            if error.kind == RequestErrorKind::NotFound && has_expired(&before, &now, &config.id) {
-                error.after_expiry()
-            } else {
-                error
-            }
-        })
+        let found = find(config, range).await;
+        found.map_err(|error| with_cause(error, &before, [config]))
     };
 
     let mut eras = retry_if_expired(attempt).await?;

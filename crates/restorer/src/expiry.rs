@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{State, retention};
 use headwater_model::{ReplicaSetId, limits};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
@@ -28,8 +29,22 @@ where
     }
 }
 
+/// Marks the lack of an object as an expiry, if one of these replica sets has given something up since the state `before`.
+pub(crate) fn with_cause<'a>(
+    error: RequestError,
+    before: &State,
+    sets: impl IntoIterator<Item = &'a ReplicaSetContext>,
+) -> RequestError {
+    let explains_it = |set: &ReplicaSetContext| has_expired(before, &set.ctx.control.state(), &set.id);
+    if error.kind == RequestErrorKind::NotFound && sets.into_iter().any(explains_it) {
+        error.after_expiry()
+    } else {
+        error
+    }
+}
+
 /// Whether a replica set has given up an image, or oplog behind one, between two states.
-pub(crate) fn has_expired(before: &State, now: &State, set: &ReplicaSetId) -> bool {
+fn has_expired(before: &State, now: &State, set: &ReplicaSetId) -> bool {
     let stored = |state: &State| {
         let of_snapshots = state
             .snapshots_of(set)

@@ -22,13 +22,13 @@ use headwater_point::rules::{RuleSet, Ruled};
 use headwater_point::skipping::Skipped;
 use headwater_point::source::Source;
 use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
-use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_protocol::error::RequestError;
 use parking_lot::Mutex;
 
 use super::catalog::{ClusterAtTime, Need, Opener, resolve};
 use super::damage::{as_requested, left_out};
 use super::eras::cluster_time;
-use super::expiry::{has_expired, retry_if_expired};
+use super::expiry::{retry_if_expired, with_cause};
 use super::inventory::image_ref;
 use super::materialize::{head_error, materialize};
 use super::open::Opening;
@@ -238,21 +238,15 @@ pub async fn plan(
         let subject = reopened.as_ref().unwrap_or(subject);
         let before = subject.anchor().ctx.control.state();
         let planned = plan_once(subject, request, progress).boxed().await;
-        planned.map_err(|error| with_cause(error, subject, &before))
+        planned.map_err(|error| {
+            // A member that has moved to another daemon can no longer use the images that it had opened.
+            if subject.has_moved() {
+                return error.after_expiry();
+            }
+            with_cause(error, &before, subject.sets().into_iter().map(Arc::as_ref))
+        })
     };
     retry_if_expired(attempt).await
-}
-
-/// Marks an error that is explained by what has happened since the plan began. A member that has moved to another daemon
-/// can no longer use the images that it had opened either.
-fn with_cause(error: RequestError, subject: &Subject, before: &State) -> RequestError {
-    let now = subject.anchor().ctx.control.state();
-    let lacks_object = error.kind == RequestErrorKind::NotFound;
-    if subject.has_moved() || lacks_object && subject.sets().iter().any(|set| has_expired(before, &now, &set.id)) {
-        error.after_expiry()
-    } else {
-        error
-    }
 }
 
 async fn plan_once(
