@@ -7,7 +7,9 @@ use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId, limi
 use super::replica_sets::{self, check_epoch};
 use super::snapshots;
 use crate::command::Command;
-use crate::records::integrity::{Check, CheckKind, CheckProgress, Damage, DamageKind, Integrity, ScrubCycle};
+use crate::records::integrity::{
+    Check, CheckKind, CheckProgress, Damage, DamageKind, Integrity, MORE_OBJECTS, ScrubCycle,
+};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 use crate::text::shorten;
@@ -134,10 +136,6 @@ pub(crate) fn record_damage(
     known.insert(object.to_owned(), damage);
     Ok(Response::Done)
 }
-
-/// The entry for all damaged objects beyond the limit of single entries. It records for all of them together what they
-/// affect. The next full check that finds fewer clears it.
-const MORE_OBJECTS: &str = "more objects";
 
 /// A segment may be damaged in several places: everything from the first to the last counts as lost.
 fn around(

@@ -31,6 +31,24 @@ pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item =
         .chain(checkpoints::images(state, set))
 }
 
+/// The images that must stay stored: those of snapshots, also in the trash, the recovery image, window images, and [`used`] ones.
+pub fn images<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> {
+    let of_snapshots = state
+        .stored_snapshots(set)
+        .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+    let of_head = state
+        .replica_sets
+        .get(set)
+        .into_iter()
+        .flat_map(|record| record.images());
+    of_snapshots.chain(of_head).chain(used(state, set))
+}
+
+/// Whether an image is among [`images`], so that the lack of any part of it is damage.
+pub fn has_image(state: &State, set: &ReplicaSetId, incarnation: Incarnation, name: &str) -> bool {
+    images(state, set).any(|image| image.incarnation == incarnation && image.name == name)
+}
+
 /// The complete snapshots of a replica set, as the policy needs them.
 fn completed<'a>(
     state: &State,

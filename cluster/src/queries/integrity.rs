@@ -1,9 +1,9 @@
 //! The known damage, and repairs.
 
 use headwater_model::image_key::is_of_another_image;
-use headwater_model::{Incarnation, Phase, ReplicaSetId, SnapshotId, Ts};
+use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
 
-use crate::records::integrity::{Damage, DamageKind, Integrity, Repair};
+use crate::records::integrity::{Damage, DamageKind, Integrity, MORE_OBJECTS, Repair};
 use crate::records::replica_sets::ImageRef;
 use crate::state::State;
 
@@ -75,6 +75,43 @@ impl State {
             .into_iter()
             .flat_map(|known| known.damage.values());
         known.any(|damage| damage.kind.is_of_blocks() || damage.kind == DamageKind::Image)
+    }
+
+    /// The stretches of an oplog that are known to be damaged: entries after the first position, up to the second.
+    pub fn damaged_oplog(&self, set: &ReplicaSetId, incarnation: Incarnation) -> Vec<(Optime, Optime)> {
+        let known = self
+            .integrity_of(set)
+            .into_iter()
+            .flat_map(|known| known.damage.values());
+        let own = known
+            .filter_map(|damage| damage.oplog)
+            .filter(|(of, ..)| *of == incarnation);
+        own.map(|(_, after, until)| (after, until)).collect()
+    }
+
+    /// Whether the oplog entry after a position is known to be damaged.
+    pub fn is_oplog_damaged_after(&self, set: &ReplicaSetId, incarnation: Incarnation, at: Optime) -> bool {
+        let stretches = self.damaged_oplog(set, incarnation);
+        stretches.into_iter().any(|(after, until)| after <= at && at < until)
+    }
+
+    /// Whether damage has left no snapshot that leads to the present, and a head at `applied` can give one.
+    pub fn needs_snapshot_after_damage(&self, set: &ReplicaSetId, incarnation: Incarnation, applied: Optime) -> bool {
+        let ends = self.damaged_oplog(set, incarnation).into_iter().map(|(_, until)| until);
+        let intact_from = ends.max().unwrap_or(Optime::ZERO);
+        // A damaged head would only give one more unreadable snapshot, but each image has a manifest of its own.
+        let is_head_damaged = self
+            .damage_of_image(set, None)
+            .any(|(object, damage)| damage.kind != DamageKind::Image || object == MORE_OBJECTS);
+
+        let mut own = self
+            .snapshots_of(set)
+            .filter(|(_, snapshot)| snapshot.incarnation == incarnation);
+        let has_one = own.any(|((_, id), snapshot)| match &snapshot.image {
+            Some(image) => image.at >= intact_from && (is_head_damaged || self.is_readable(set, Some(id), image)),
+            None => true,
+        });
+        !has_one && applied >= intact_from
     }
 
     /// The damage that keeps the recovery image from being restored whole.

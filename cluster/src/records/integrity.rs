@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::replica_sets::ImageRef;
 use super::restores::VerifiedRestore;
 
+/// The entry for all damaged objects beyond the limit of single entries. It records for all of them together what they
+/// affect. The next full check that finds fewer clears it.
+pub(crate) const MORE_OBJECTS: &str = "more objects";
+
 /// The integrity of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Integrity {

@@ -36,7 +36,7 @@ use headwater_node::work::WorkError;
 use headwater_store::blocks::Blocks;
 
 use super::finding::Finding;
-use super::from_copies::{heal_blocks, heal_oplog, healed_text};
+use super::from_copies::heal_blocks;
 use super::living::living_images;
 
 /// How a finding was handled.
@@ -298,9 +298,6 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ran
 /// Handles damaged blocks that readers found in daily work like those that a check finds.
 pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Result<(), WorkError> {
     let (store, mut repaired) = (set.repository.blocks(), Vec::new());
-    for (incarnation, after) in set.copies.take_oplog_damage() {
-        repaired.extend(heal_oplog(set, incarnation, after).await?.map(|key| healed_text(&key)));
-    }
     for (id, pack) in store.take_read_errors() {
         // The block was repaired since.
         if !store.blocks_in(&pack).contains(&id) {
@@ -327,7 +324,7 @@ pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Re
 
 /// Begins a check of the structure with these repairs as its first findings: a disk that has failed once may have lost more, and
 /// users see the repairs among the checks.
-async fn count_repairs(set: &ReplicaSetContext, findings: Vec<String>) -> Result<(), WorkError> {
+pub(super) async fn count_repairs(set: &ReplicaSetContext, findings: Vec<String>) -> Result<(), WorkError> {
     if findings.is_empty() {
         return Ok(());
     }

@@ -15,6 +15,7 @@ mod from_copies;
 mod images;
 mod living;
 mod objects;
+mod oplog_damage;
 mod run;
 mod source;
 mod verification;
@@ -233,6 +234,8 @@ fn next(checks: &BTreeMap<u64, Check>) -> Option<(u64, &Check)> {
 impl Work for CheckActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         damage::record_damage_from_reads(&self.set).await?;
+        oplog_damage::confirm_suspected(&self.set).await?;
+        oplog_damage::forget_expired(&self.set).await?;
         if let Some(why) = self.copy_entered().await? {
             return Ok(NextStep::Retry(COPY_PAUSE.start, why));
         }

@@ -192,6 +192,11 @@ impl Run {
         if self.last_report.elapsed() < REPORT_INTERVAL {
             return Ok(());
         }
+        // A scrub takes hours, and a gap in the oplog costs every point in time until it is recorded.
+        if self.kind == CheckKind::Scrub {
+            Box::pin(super::oplog_damage::confirm_suspected(&self.set)).await?;
+        }
+
         self.last_report = Instant::now();
         self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|e| WorkError::Retry(e.to_string()))?;
         self.submit_scrub_cycle().await?;

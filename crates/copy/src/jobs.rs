@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use headwater_cluster::State;
 use headwater_cluster::copies::Reach;
+use headwater_cluster::integrity::CheckKind;
 use headwater_head::HeadError;
 use headwater_model::{Epoch, Feature, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption::{Location, Purpose};
+use headwater_node::read_damage::suspect;
 use headwater_store::fence::Fence;
 use headwater_store::layout;
 use headwater_store::objects::{Objects, StoreError};
@@ -72,7 +74,13 @@ impl Job {
     async fn copy_group(&self, group: &Group) -> Result<(), HeadError> {
         for (set, snapshot) in &group.members {
             if let Some(image) = &snapshot.image {
-                self.open(set).await?.transfer(image).await?;
+                let transferred = self.open(set).await?.transfer(image).await;
+                if let Err(HeadError::Store(error)) = &transferred
+                    && self.ctx.control.state().damage_of(set, &group.id).is_none()
+                {
+                    suspect(&self.ctx, set, error, CheckKind::Data);
+                }
+                transferred?;
             }
         }
         Ok(())

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use headwater_backup::oplog_gaps::gaps;
 use headwater_cluster::{ImageRef, State, retention};
-use headwater_model::{Incarnation, Optime, limits};
+use headwater_model::{Incarnation, Optime, ReplicaSetId, limits};
+use headwater_node::context::NodeContext;
+use headwater_node::read_damage::suspect_oplog;
 use headwater_oplog::touched;
 use headwater_store::objects::{StoreError, unless_immutable};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, OtherOplogs, Walked};
@@ -109,14 +111,15 @@ impl Oplogs {
     /// Copies the entries that follow these images, one incarnation after the other.
     pub async fn transfer(
         &self,
+        ctx: &NodeContext,
+        set: &ReplicaSetId,
         first: &Repository,
         images: &[ImageRef],
-        merge: MergeSettings,
     ) -> Result<Transfer, StoreError> {
         let (merge, mut transfer) = (
             MergeSettings {
                 keys_of: Some(touched::keys),
-                ..merge
+                ..ctx.tuning.merge
             },
             Transfer::Complete,
         );
@@ -128,7 +131,15 @@ impl Oplogs {
                 .collect();
             transfer = match first.oplog(*incarnation).await {
                 Err(error @ StoreError::Damaged { .. }) => Transfer::Interrupted(error.to_string()),
-                source => continue_oplog(own, &Arc::new(source?), &starts, merge).await?,
+                source => {
+                    let reporter = DamageReporter {
+                        ctx: ctx.clone(),
+                        set: set.clone(),
+                        incarnation: *incarnation,
+                    };
+                    let source = Arc::new(source?.with_others(Arc::new(reporter)));
+                    continue_oplog(own, &source, &starts, merge).await?
+                }
             };
             if transfer == Transfer::Unfinished {
                 break;
@@ -174,6 +185,24 @@ impl Oplogs {
             }
         }
         Ok(())
+    }
+}
+
+/// Reports the damage that a transfer meets in the first store. No other store stands in for that.
+struct DamageReporter {
+    ctx: NodeContext,
+    set: ReplicaSetId,
+    incarnation: Incarnation,
+}
+
+#[async_trait]
+impl OtherOplogs for DamageReporter {
+    async fn open(&self) -> Vec<Arc<OplogStore>> {
+        Vec::new()
+    }
+
+    fn note_damage(&self, after: Optime) {
+        suspect_oplog(&self.ctx, &self.set, self.incarnation, after);
     }
 }
 

@@ -289,7 +289,7 @@ impl Writer {
         let oplogs = Oplogs::open(&copy, &contents.state, newest).await?;
         let source = unfenced(ctx, &ctx.objects, &contents.state, set).await?;
         let transfer = if first.state.replica_sets.contains_key(set) {
-            oplogs.transfer(&source, &images, ctx.tuning.merge).await?
+            oplogs.transfer(ctx, set, &source, &images).await?
         } else {
             Transfer::Complete
         };

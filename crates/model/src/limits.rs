@@ -505,6 +505,12 @@ pub const CHECKS_KEPT_PER_KIND: usize = 5;
 pub const CHECK_FINDINGS_KEPT: usize = 20;
 /// The longest text of a finding.
 pub const FINDING_MAX_BYTES: usize = 512;
+/// Damaged places of one oplog that wait for the owner to read them again. A scrub finds the others.
+pub const SUSPECTED_OPLOG_PLACES_MAX: usize = 64;
+/// Seconds for which one check that a reader has requested suffices. A lost pack fails the reads of thousands of blocks.
+pub const SUSPICION_REST_SECONDS: u64 = 10;
+/// The same for the same object. If the last check has not confirmed its damage, another one may read terabytes in vain.
+pub const SAME_SUSPICION_REST_SECONDS: u64 = 3600;
 /// Damaged objects of one replica set that are listed one by one.
 pub const DAMAGE_KEPT_PER_SET: usize = 256;
 /// Ranges of documents that are listed for one damaged object; the others are only counted.

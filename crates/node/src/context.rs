@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::eras::Eras;
 use crate::error::not_found;
 use crate::metrics::TimedObjects;
+use crate::read_damage::ReadDamage;
 use crate::readers::Readers;
 use crate::scratch_space::ScratchSpace;
 use crate::settings::Tuning;
@@ -42,6 +43,8 @@ pub struct NodeContext {
     pub eras: Eras,
     /// The repositories of other owners that were read lately.
     pub readers: Readers,
+    /// The damage that readers have met lately.
+    pub read_damage: Arc<ReadDamage>,
     /// The temporary files that each deployment has.
     pub scratch_space: ScratchSpace,
     /// When the last check began that found the control state and the store to share one history.
@@ -64,6 +67,7 @@ impl NodeContext {
             tuning,
             eras: Eras::default(),
             readers: Readers::default(),
+            read_damage: Arc::default(),
             scratch_space: ScratchSpace::default(),
             history_checked: Arc::default(),
         }

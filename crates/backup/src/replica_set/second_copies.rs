@@ -1,17 +1,18 @@
 //! Turns to the second copies where the first store is damaged, so that a reader goes on before a check has healed it.
+//! The damage is reported whether or not a copy stands in.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use headwater_cluster::integrity::CheckKind;
+use headwater_cluster::retention;
 use headwater_model::{BlockId, Incarnation, Optime, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::encryption::Location;
-use headwater_node::submit::ask_check;
+use headwater_node::read_damage::{request_check, suspect, suspect_oplog};
 use headwater_store::blocks::{Blocks, Reading};
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::{OplogStore, OtherOplogs};
@@ -23,10 +24,8 @@ use tokio::time::Instant;
 
 /// How long a copy may take to show that it answers.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-/// How long readers rely on that answer, and how long one request for a check suffices. A lost pack has thousands of blocks.
+/// How long readers rely on that answer. A lost pack has thousands of blocks.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
-/// How many damaged places of the oplog wait for the owner's next check step. A scrub finds the others.
-const OPLOG_DAMAGE_KEPT: usize = 64;
 
 /// Whether another store may have what a read has failed to get.
 fn is_unreadable(error: &StoreError) -> bool {
@@ -43,8 +42,6 @@ pub struct SecondCopies {
     is_owner: bool,
     /// The copies that have answered, and when.
     answering: Mutex<Option<(Instant, Vec<CopyTarget>)>>,
-    check_asked: Mutex<Option<Instant>>,
-    oplog_damage: Mutex<BTreeSet<(Incarnation, Optime)>>,
 }
 
 impl SecondCopies {
@@ -55,8 +52,6 @@ impl SecondCopies {
             id,
             is_owner,
             answering: Mutex::default(),
-            check_asked: Mutex::default(),
-            oplog_damage: Mutex::default(),
         })
     }
 
@@ -105,29 +100,9 @@ impl SecondCopies {
         repositories
     }
 
-    /// Has the owner heal what a reader has met, without holding up that reader.
-    fn ask_check(&self, kind: CheckKind) {
-        let state = self.ctx.control.state();
-        let mut checks = state
-            .integrity_of(&self.id)
-            .into_iter()
-            .flat_map(|known| known.checks.values());
-        let mut asked = self.check_asked.lock();
-        if asked.is_some_and(|at| at.elapsed() < REMEMBERED_FOR)
-            || checks.any(|check| check.is_running() && check.kind == kind)
-        {
-            return;
-        }
-        *asked = Some(Instant::now());
-        let (ctx, id) = (self.ctx.clone(), self.id.clone());
-        self.ctx
-            .host
-            .spawn(async move {
-                if let Err(fault) = ask_check(&ctx, &id, kind, ctx.now_ms()).await {
-                    tracing::warn!(set = %id, ?fault, "damage is not healed yet; run `headwater verify data --full`");
-                }
-            })
-            .detach();
+    /// Has the owner heal what a copy has stood in for, also if that damage is recorded already.
+    fn request_healing(&self, kind: CheckKind, object: &str) {
+        request_check(&self.ctx, &self.id, kind, object);
     }
 
     /// Reads the manifest of an image from the first store, or from a copy.
@@ -143,34 +118,25 @@ impl SecondCopies {
         };
         for copy in self.answering().await {
             if let Ok(manifest) = copy.images(incarnation).get(name).await {
-                self.ask_check(CheckKind::Structure);
+                self.request_healing(CheckKind::Structure, name);
                 return Ok(manifest);
             }
+        }
+
+        if retention::has_image(&self.ctx.control.state(), &self.id, incarnation, name) {
+            suspect(&self.ctx, &self.id, &error, CheckKind::Structure);
         }
         Err(error)
     }
 
     /// The blocks of the first store, with the copies behind them.
     pub fn behind_blocks(self: &Arc<Self>, first: Arc<PackStore>) -> Arc<dyn Blocks> {
-        if self.exist() {
-            Arc::new(CopiedBlocks(first, self.clone()))
-        } else {
-            first
-        }
+        Arc::new(CopiedBlocks(first, self.clone()))
     }
 
     /// An oplog of the first store, with the copies behind it.
     pub fn behind_oplog(self: &Arc<Self>, first: OplogStore, incarnation: Incarnation) -> Arc<OplogStore> {
-        Arc::new(if self.exist() {
-            first.with_others(Arc::new(CopiedOplog(incarnation, self.clone())))
-        } else {
-            first
-        })
-    }
-
-    /// The damaged places of the oplog that the owner has met since the last call.
-    pub fn take_oplog_damage(&self) -> BTreeSet<(Incarnation, Optime)> {
-        std::mem::take(&mut self.oplog_damage.lock())
+        Arc::new(first.with_others(Arc::new(CopiedOplog(incarnation, self.clone()))))
     }
 }
 
@@ -188,15 +154,21 @@ impl Blocks for CopiedBlocks {
             Err(error) if is_unreadable(&error) => error,
             read => return read,
         };
+
+        // The owner's index has recorded a damaged pack already.
+        let is_noted = copies.is_owner && matches!(error, StoreError::Damaged { .. });
         for copy in copies.answering().await {
             let Ok(raw) = copy.blocks().get(id).await else { continue };
-            match error {
-                // The owner's index has recorded the damaged pack already.
-                StoreError::Damaged { .. } if copies.is_owner => {}
-                StoreError::Damaged { .. } => copies.ask_check(CheckKind::Data),
-                _ => copies.ask_check(CheckKind::Structure),
+            match &error {
+                _ if is_noted => {}
+                StoreError::Damaged { key, .. } => copies.request_healing(CheckKind::Data, key),
+                _ => copies.request_healing(CheckKind::Structure, &id.to_string()),
             }
             return Ok(raw);
+        }
+
+        if !is_noted {
+            suspect(&copies.ctx, &copies.id, &error, CheckKind::Data);
         }
         Err(error)
     }
@@ -228,11 +200,6 @@ impl OtherOplogs for CopiedOplog {
 
     fn note_damage(&self, after: Optime) {
         let CopiedOplog(incarnation, copies) = self;
-        let mut known = copies.oplog_damage.lock();
-        if !copies.is_owner {
-            copies.ask_check(CheckKind::Data);
-        } else if known.len() < OPLOG_DAMAGE_KEPT {
-            known.insert((*incarnation, after));
-        }
+        suspect_oplog(&copies.ctx, &copies.id, *incarnation, after);
     }
 }

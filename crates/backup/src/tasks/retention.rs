@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_cluster::command::RestoreProgress;
+use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, retention};
 use headwater_model::{Feature, Incarnation, Optime, SnapshotId};
 use headwater_node::history;
+use headwater_node::read_damage::suspect;
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
 use headwater_oplog::touched;
@@ -136,6 +138,9 @@ impl RetentionActor {
         let Some((start, _)) = oplog.range() else {
             return Ok(());
         };
+        // Damaged slices are reported by the oplog itself, and fail nothing here. That leaves its manifest.
+        let report = |error: &StoreError| suspect(&self.set.ctx, &self.set.id, error, CheckKind::Structure);
+
         let plan = retention::plan(state, &self.set.id, self.set.ctx.expiry_time_ms()).unwrap_or_default();
         let mut floor = retention::oplog_floor(state, &self.set.id, record.incarnation);
         if let Some(needed) = plan.oplog_needed_from.filter(|needed| floor.unwrap_or(start) < *needed)
@@ -144,14 +149,14 @@ impl RetentionActor {
             floor = Some(needed);
         }
         if let Some(floor) = floor.filter(|floor| start < *floor) {
-            oplog.trim(floor).await?;
+            oplog.trim(floor).await.inspect_err(report)?;
         }
         let merge = MergeSettings {
             // Daemons below level 2 cannot read a segment with a key index.
             keys_of: state.has(Feature::OplogKeyIndex).then_some(touched::keys),
             ..self.set.ctx.tuning.merge
         };
-        while oplog.merge_small(merge).await?.slices > 0 {}
+        while oplog.merge_small(merge).await.inspect_err(report)?.slices > 0 {}
         let gaps = gaps(state, &self.set.id, &oplog, &plan.oplog_unneeded);
         self.trim_after_holds(record, &oplog, gaps).await
     }

@@ -24,6 +24,8 @@ const NEWS_WITHIN_MS: i64 = 1000;
 const FIRST: &str = "sync";
 /// The reason recorded for scheduled snapshots.
 const SCHEDULED: &str = "schedule";
+/// The reason recorded for a snapshot after damage. Retention keeps it for as long as the point-in-time window begins with it.
+pub const REPAIR: &str = "repair";
 
 /// The actor that takes the snapshots of a replica set.
 pub struct SnapshotActor {
@@ -64,14 +66,7 @@ impl SnapshotActor {
         // The members of a sharded cluster get their snapshots together, at checkpoints.
         let together = checkpoints::has_shared_checkpoints(&state, &self.set.id);
         if let Some(reason) = due.reason.filter(|reason| *reason == FIRST || !together) {
-            let command = Command::RequestSnapshot {
-                set: self.set.id.clone(),
-                id: new_id(&self.set.ctx.host)?,
-                incarnation: record.incarnation,
-                reason: reason.to_owned(),
-                asked_ms: now_ms,
-            };
-            submit(&self.set.ctx.control, command).await?;
+            request(&self.set, record.incarnation, reason).await?;
         }
         if Some(due.next_ms) != record.next_snapshot_ms {
             let command = Command::ScheduleSnapshot {
@@ -79,6 +74,22 @@ impl SnapshotActor {
                 next_ms: Some(due.next_ms),
             };
             submit(&self.set.ctx.control, command).await?;
+        }
+        Ok(())
+    }
+
+    /// Requests the snapshot that makes the points in time after some damage restorable again.
+    async fn request_after_damage(&self) -> Result<(), WorkError> {
+        let state = self.set.state()?;
+        let incarnation = self.set.record_in(&state)?.incarnation;
+        let is_damaged = state
+            .integrity_of(&self.set.id)
+            .is_some_and(|known| !known.damage.is_empty());
+        if is_damaged
+            && let Some(applied) = self.set.live_status.applied(incarnation)
+            && state.needs_snapshot_after_damage(&self.set.id, incarnation, applied)
+        {
+            request(&self.set, incarnation, REPAIR).await?;
         }
         Ok(())
     }
@@ -141,6 +152,19 @@ pub fn due(asked: Asked, next_ms: Option<i64>, timetable: &Timetable, now_ms: i6
     Due { reason, next_ms }
 }
 
+/// Requests a snapshot of one replica set.
+pub async fn request(set: &ReplicaSetContext, incarnation: Incarnation, reason: &str) -> Result<(), WorkError> {
+    let command = Command::RequestSnapshot {
+        set: set.id.clone(),
+        id: new_id(&set.ctx.host)?,
+        incarnation,
+        reason: reason.to_owned(),
+        asked_ms: set.ctx.now_ms(),
+    };
+    submit(&set.ctx.control, command).await?;
+    Ok(())
+}
+
 /// The id of a new snapshot: the time of the request, and four random digits that distinguish two of the same second.
 pub fn new_id(host: &Host) -> Result<SnapshotId, WorkError> {
     let second = headwater_cluster::times::compact(host.clock.now_ms());
@@ -153,6 +177,7 @@ pub fn new_id(host: &Host) -> Result<SnapshotId, WorkError> {
 impl Work for SnapshotActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.request_due().await?;
+        self.request_after_damage().await?;
         let (state, record) = self.set.record()?;
         let wanted = state.snapshots_of(&self.set.id).find(|(_, s)| s.image.is_none());
         let Some(((_, id), asked)) = wanted else {

@@ -11,13 +11,12 @@ use std::collections::BTreeSet;
 
 use headwater_backup::replica_set::lost_blocks;
 use headwater_backup::tasks::snapshot;
+use headwater_cluster::State;
 use headwater_cluster::integrity::{CheckProgress, Damage};
-use headwater_cluster::{Command, State};
 use headwater_head::collection::Layer;
 use headwater_head::tree::Hole;
 use headwater_head::{Collection, Head, LostRange, Repair, loss};
 use headwater_model::{BlockId, ReplicaSetId, SnapshotId, limits};
-use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
 use headwater_oplog::key::DocumentKey;
 use tokio::time::Instant;
@@ -154,15 +153,7 @@ impl Run {
         if !is_damaged || of_blocks(&state, id).any(|damage| damage.head) {
             return Ok(());
         }
-        let command = Command::RequestSnapshot {
-            set: self.set.id.clone(),
-            id: snapshot::new_id(&self.set.ctx.host)?,
-            incarnation: record.incarnation,
-            reason: "repair".to_owned(),
-            asked_ms: self.set.ctx.host.clock.now_ms(),
-        };
-        submit(&self.set.ctx.control, command).await?;
-        Ok(())
+        snapshot::request(&self.set, record.incarnation, snapshot::REPAIR).await
     }
 }
 

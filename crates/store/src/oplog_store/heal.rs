@@ -18,7 +18,7 @@ use crate::objects::{StoreError, unless_immutable};
 pub trait OtherOplogs: Send + Sync {
     /// Opens it in each store that answers.
     async fn open(&self) -> Vec<Arc<OplogStore>>;
-    /// Learns that the slice after this position is damaged.
+    /// Learns that the entry after this position cannot be read in the own store.
     fn note_damage(&self, _after: Optime) {}
 }
 

@@ -219,7 +219,9 @@ impl OplogStore {
 
     /// The error for a chain that is intact up to `after` and does not continue.
     fn broken(&self, after: Optime, detail: impl std::fmt::Display) -> StoreError {
-        let detail = format!("the oplog is broken after {after}: {detail}; later changes need a new incarnation");
+        let detail = format!(
+            "the oplog is broken after {after}: {detail}; later points in time need a newer snapshot, or else a resync"
+        );
         StoreError::damaged(&self.folder, detail)
     }
 }

@@ -57,7 +57,7 @@ pub struct Verified {
 /// A slice to read: where it is stored and where it must end.
 #[derive(Clone)]
 pub(super) struct Step {
-    previous: Optime,
+    pub(super) previous: Optime,
     pub(super) last: Optime,
     size: u64,
     within: Option<(String, Part)>,
@@ -326,11 +326,14 @@ impl OplogReader {
     /// The next slice; `None` at the tip as this process knows it.
     pub async fn next(&mut self) -> Result<Option<OplogSlice>, StoreError> {
         let was_on_detour = self.is_on_detour();
-        let slice = self.next_anywhere().await?;
-        if let Some(slice) = slice.as_ref().filter(|_| self.is_on_detour() && !was_on_detour) {
-            self.store.note_damage(slice.header.previous);
+        let after = self.skips.continues_after(self.position);
+        let read = self.next_anywhere().await;
+
+        let began_detour = self.is_on_detour() && !was_on_detour;
+        if began_detour || matches!(read, Err(StoreError::Damaged { .. })) {
+            self.store.note_damage(after);
         }
-        Ok(slice)
+        read
     }
 
     /// Whether the last slice came from another store.

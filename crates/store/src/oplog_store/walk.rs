@@ -4,8 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use headwater_model::Optime;
+use headwater_model::{Optime, Ts};
 
+use super::index::SliceLocation;
 use super::read::Step;
 use super::skips::Skips;
 use super::{OplogStore, keys};
@@ -60,6 +61,39 @@ impl OplogStore {
             position: from.unwrap_or(start.after),
             checksum: from.is_none().then_some(start.slice),
             planned: VecDeque::new(),
+        })
+    }
+
+    /// Reads the place again at which a reader has met damage. Returns what is broken from there to the next intact slice.
+    pub async fn damage_after(self: &Arc<Self>, after: Optime) -> Result<Vec<Walked>, StoreError> {
+        // An oplog without any manifest has expired, or its store is not mounted.
+        if self.newest_manifest().await?.is_none() {
+            return Ok(Vec::new());
+        }
+        self.refresh().await?;
+
+        // The link to the slice before may be what is broken.
+        let before = Optime::new(Ts(after.ts.0.saturating_sub(1)), after.term);
+        let mut walk = self.walk(Some(self.start_of_slice(before).await?))?;
+        let mut broken = Vec::new();
+        while let Some(walked) = walk.next().await? {
+            match walked {
+                Walked::Sound { last, .. } if last > after => break,
+                Walked::Sound { .. } => {}
+                Walked::Broken { .. } => broken.push(walked),
+            }
+        }
+        Ok(broken)
+    }
+
+    /// The position before the slice that has the entry after `after`, or before its segment if that has lost its index.
+    async fn start_of_slice(&self, after: Optime) -> Result<Optime, StoreError> {
+        if let Ok(steps) = self.plan(after, &Skips::default()).await {
+            return Ok(steps.first().map_or(after, |step| step.previous));
+        }
+        self.read_index(|index| match index.locate(after) {
+            Some(SliceLocation::Segment(segment)) => segment.previous.min(after),
+            _ => after,
         })
     }
 

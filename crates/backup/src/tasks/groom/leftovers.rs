@@ -43,15 +43,9 @@ pub fn plan(
     listed.iter().filter(wanted).cloned().collect()
 }
 
-/// The images that the control state names: those of snapshots, also in the trash, the recovery image, window
-/// images, and those that running restores need.
+/// The images that the control state names.
 pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
-    let snapshots = state.stored_snapshots(set);
-    let snapshots = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref());
-    let of_head = state.replica_sets.get(set).into_iter().flat_map(ReplicaSet::images);
-    snapshots
-        .chain(of_head)
-        .chain(retention::used(state, set))
+    retention::images(state, set)
         .map(|image| (image.incarnation, image.name.clone()))
         .collect()
 }

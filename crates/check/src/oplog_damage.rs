@@ -1,0 +1,122 @@
+//! Confirms the damage that readers have met in the oplog, and forgets that of oplog which has expired.
+
+use std::sync::Arc;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_cluster::integrity::{CheckKind, DamageKind};
+use headwater_cluster::{State, retention};
+use headwater_model::{Incarnation, Optime, ReplicaSetId};
+use headwater_node::history;
+use headwater_node::read_damage::{suspect, suspect_oplog};
+use headwater_node::work::WorkError;
+use headwater_store::objects::StoreError;
+use headwater_store::oplog_store::Walked;
+
+use super::damage::{clear_damage, count_repairs, repair_or_record};
+use super::finding::Finding;
+use super::from_copies::{heal_oplog, healed_text};
+
+/// Heals the suspected places from a copy, or else records them. After a failure the rest stay suspected.
+pub(super) async fn confirm_suspected(set: &Arc<ReplicaSetContext>) -> Result<(), WorkError> {
+    let mut places = set.ctx.read_damage.take_oplog(&set.id);
+    let mut repairs = Vec::new();
+    while let Some(&(incarnation, after)) = places.first() {
+        match confirm(set, incarnation, after).await {
+            Ok(healed) => repairs.extend(healed.iter().map(|key| healed_text(key))),
+            Err(error) => {
+                for (incarnation, after) in places {
+                    suspect_oplog(&set.ctx, &set.id, incarnation, after);
+                }
+                return Err(error);
+            }
+        }
+        places.pop_first();
+    }
+    count_repairs(set, repairs).await
+}
+
+/// Returns the keys of the objects that a copy has healed.
+async fn confirm(
+    set: &Arc<ReplicaSetContext>,
+    incarnation: Incarnation,
+    after: Optime,
+) -> Result<Vec<String>, WorkError> {
+    if let Some(key) = heal_oplog(set, incarnation, after).await? {
+        return Ok(vec![key]);
+    }
+
+    let state = set.state()?;
+    // A copy cannot heal a full store. A record would take away the points in time that readers still get through it.
+    let awaits_space = set.copies.exist() && set.ctx.store_health.is_full();
+    // A store with another history is read as a whole once it is reclaimed.
+    if awaits_space || history::is_disputed(&state) || state.is_oplog_damaged_after(&set.id, incarnation, after) {
+        return Ok(Vec::new());
+    }
+
+    let mut healed = Vec::new();
+    for walked in read_again(set, incarnation, after).await? {
+        let Walked::Broken {
+            key,
+            after,
+            until,
+            detail,
+        } = walked
+        else {
+            continue;
+        };
+        if healed.contains(&key) || has_expired(&set.ctx.control.state(), &set.id, (incarnation, after, until)) {
+            continue;
+        }
+        if let Some(key) = heal_oplog(set, incarnation, after).await? {
+            healed.push(key);
+            continue;
+        }
+
+        let finding = Finding {
+            kind: DamageKind::Oplog,
+            oplog: Some((incarnation, after, until)),
+            ..Finding::blocks(&key, &detail)
+        };
+        repair_or_record(set, finding, true).await?;
+    }
+    Ok(healed)
+}
+
+async fn read_again(
+    set: &ReplicaSetContext,
+    incarnation: Incarnation,
+    after: Optime,
+) -> Result<Vec<Walked>, StoreError> {
+    let read = async { set.oplog_to_read(incarnation).await?.damage_after(after).await };
+    match read.await {
+        // The manifest is damaged too.
+        Err(error @ StoreError::Damaged { .. }) => {
+            suspect(&set.ctx, &set.id, &error, CheckKind::Structure);
+            Ok(Vec::new())
+        }
+        read => read,
+    }
+}
+
+/// Clears the damage of entries that retention has given up, since it costs no point in time any more.
+pub(super) async fn forget_expired(set: &Arc<ReplicaSetContext>) -> Result<(), WorkError> {
+    let state = set.state()?;
+    let Some(known) = state.integrity_of(&set.id) else {
+        return Ok(());
+    };
+    for (object, damage) in &known.damage {
+        if damage
+            .oplog
+            .is_some_and(|stretch| has_expired(&state, &set.id, stretch))
+        {
+            clear_damage(set, object).await?;
+        }
+    }
+    Ok(())
+}
+
+fn has_expired(state: &State, set: &ReplicaSetId, (incarnation, after, until): (Incarnation, Optime, Optime)) -> bool {
+    let mut gaps = retention::oplog_gaps(state, set, incarnation);
+    retention::oplog_floor(state, set, incarnation) >= Some(until)
+        || gaps.any(|(from, to)| from <= after && until <= to)
+}

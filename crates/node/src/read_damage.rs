@@ -1,0 +1,141 @@
+//! Takes the damage that a reader meets in the first store to the owner of the replica set, without holding up that reader.
+//!
+//! A reader only suspects: its image may have expired, or a merge may have moved its slice. The owner reads the place again,
+//! heals it if it can, and records the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use headwater_cluster::integrity::CheckKind;
+use headwater_model::{Incarnation, Optime, ReplicaSetId, limits};
+use headwater_store::objects::StoreError;
+use headwater_store::ownership;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::context::NodeContext;
+use crate::submit::ask_check;
+
+/// Places of an oplog, each by the last entry before it.
+pub type OplogPlaces = BTreeSet<(Incarnation, Optime)>;
+
+/// What the readers of one node have met.
+#[derive(Default)]
+pub struct ReadDamage {
+    oplog: Mutex<BTreeMap<ReplicaSetId, OplogPlaces>>,
+    /// When a check was last requested, and for which object.
+    requests: Mutex<BTreeMap<ReplicaSetId, (Instant, String)>>,
+}
+
+impl ReadDamage {
+    /// The suspected places of an oplog since the last call.
+    pub fn take_oplog(&self, set: &ReplicaSetId) -> OplogPlaces {
+        self.oplog.lock().remove(set).unwrap_or_default()
+    }
+
+    /// Counts a request for a check, unless an earlier one suffices.
+    fn admit(&self, set: &ReplicaSetId, object: &str, now: Instant) -> bool {
+        let mut requests = self.requests.lock();
+        if let Some((asked, last_object)) = requests.get(set) {
+            let rest = if last_object == object {
+                limits::SAME_SUSPICION_REST_SECONDS
+            } else {
+                limits::SUSPICION_REST_SECONDS
+            };
+            if now < *asked + Duration::from_secs(rest) {
+                return false;
+            }
+        }
+
+        requests.insert(set.clone(), (now, object.to_owned()));
+        true
+    }
+}
+
+/// Reports that the oplog entry after `after` cannot be read.
+pub fn suspect_oplog(ctx: &NodeContext, set: &ReplicaSetId, incarnation: Incarnation, after: Optime) {
+    let state = ctx.control.state();
+    let is_owner = state
+        .replica_sets
+        .get(set)
+        .is_some_and(|record| record.node == ctx.node);
+    if is_owner {
+        let mut all = ctx.read_damage.oplog.lock();
+        let places = all.entry(set.clone()).or_default();
+        if places.len() < limits::SUSPECTED_OPLOG_PLACES_MAX {
+            places.insert((incarnation, after));
+        }
+    } else if !state.is_oplog_damaged_after(set, incarnation, after) {
+        request_check(ctx, set, CheckKind::Data, &format!("the oplog after {after}"));
+    }
+}
+
+/// Reports a failed read of a block or a manifest, unless recorded damage explains it. `if_damaged` is the check that would
+/// find changed bytes in that object.
+pub fn suspect(ctx: &NodeContext, set: &ReplicaSetId, error: &StoreError, if_damaged: CheckKind) {
+    let state = ctx.control.state();
+    let is_recorded = |key: &String| {
+        state
+            .integrity_of(set)
+            .is_some_and(|known| known.damage.contains_key(key))
+    };
+    match error {
+        StoreError::Damaged { key, .. } if !is_recorded(key) => request_check(ctx, set, if_damaged, key),
+        // A block that is in no pack has no key by which its loss could be recorded.
+        StoreError::NotFound(key) if !state.has_damaged_images(set) => {
+            request_check(ctx, set, CheckKind::Structure, key)
+        }
+        _ => {}
+    }
+}
+
+/// Requests a check because of one object.
+pub fn request_check(ctx: &NodeContext, set: &ReplicaSetId, kind: CheckKind, object: &str) {
+    let state = ctx.control.state();
+    let mut checks = state
+        .integrity_of(set)
+        .into_iter()
+        .flat_map(|known| known.checks.values());
+    let is_running = checks.any(|check| check.is_running() && check.kind == kind && check.snapshot.is_none());
+    if is_running || !ctx.read_damage.admit(set, object, Instant::now()) {
+        return;
+    }
+
+    ctx.host.spawn(submit_request(ctx.clone(), set.clone(), kind)).detach();
+}
+
+async fn submit_request(ctx: NodeContext, set: ReplicaSetId, kind: CheckKind) {
+    // A store without a claim may only be unmounted. The node reports that, and nothing must be recorded as damage.
+    if matches!(ownership::owner(ctx.objects.as_ref()).await, Ok(None)) {
+        return;
+    }
+    if let Err(fault) = ask_check(&ctx, &set, kind, ctx.now_ms()).await {
+        tracing::warn!(%set, ?fault, "a reader has met damage; run `headwater verify data --full`");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_failed_reads_request_few_checks() {
+        let damage = ReadDamage::default();
+        let began = Instant::now();
+        for (second, set, object, is_admitted) in [
+            (0, "shop/rs0", "a", true),
+            (1, "shop/rs0", "b", false),
+            (1, "bank/rs0", "b", true),
+            (60, "shop/rs0", "a", false),
+            (60, "shop/rs0", "b", true),
+            (3660, "shop/rs0", "b", true),
+        ] {
+            let now = began + Duration::from_secs(second);
+            assert_eq!(
+                damage.admit(&set.parse().unwrap(), object, now),
+                is_admitted,
+                "{second} {set} {object}"
+            );
+        }
+    }
+}
