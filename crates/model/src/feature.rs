@@ -136,6 +136,7 @@ features! {
     }
     FIFTH {
         ReadBack: "A restore reads its target back, and the control state keeps its verdict.",
+        LostSegments: "A segment of the oplog can hold the place of lost slices.",
         ClockSteps: "The control state records the steps of each source's clock.",
         ExpiryTime: "Backups expire by a time that follows no jump of a clock.",
         CheckpointNumbers: "Checkpoints are numbered in the order in which they were opened.",

@@ -156,7 +156,12 @@ impl RetentionActor {
             keys_of: state.has(Feature::OplogKeyIndex).then_some(touched::keys),
             ..self.set.ctx.tuning.merge
         };
-        while oplog.merge_small(merge).await.inspect_err(report)?.slices > 0 {}
+        let lost = if state.has(Feature::LostSegments) {
+            state.damaged_oplog(&self.set.id, record.incarnation)
+        } else {
+            Vec::new()
+        };
+        while oplog.merge_past(merge, &lost).await.inspect_err(report)?.slices > 0 {}
         let gaps = gaps(state, &self.set.id, &oplog, &plan.oplog_unneeded);
         self.trim_after_holds(record, &oplog, gaps).await
     }

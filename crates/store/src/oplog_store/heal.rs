@@ -135,6 +135,11 @@ impl OplogStore {
         {
             return Ok(None);
         }
+        if segment.is_lost {
+            let is_replaced = self.replace_lost_segment(segment, builder).await?;
+            return Ok(is_replaced.then(|| self.segment_key(segment)));
+        }
+
         let (mut built, bytes) = builder.finish(segment.number);
         built.follows_gap = segment.follows_gap;
         // The last checksum proves all slices, since each has that of the one before.

@@ -49,6 +49,9 @@ pub struct SegmentRef {
     /// Whether the segments between the previous one and this one were removed because they were no longer needed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_gap: bool,
+    /// Whether it only holds the place of slices that were damaged or missing when their turn to be merged came.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
     /// Its key index; `None` for a segment of version 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<KeyIndexRef>,

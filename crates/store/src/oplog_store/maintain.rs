@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use super::index::{ChainPosition, Index, KeyIndexRef, Manifest, SegmentRef};
 use super::key_index::{self, KeyHash, KeysOf};
-use super::load::Listing;
+use super::load::{Listing, Opened};
+use super::lost::unless_lost;
 use super::{MANIFEST, OplogSlice, OplogStore, keys, segment};
 use crate::json_record;
 use crate::objects::{Put, StoreError, put_unless_same, tidied};
@@ -96,6 +97,22 @@ impl SegmentBuilder {
         self.add(slice.frame, &slice.payload, end);
     }
 
+    /// Adds a stored slice, if it follows the last one and gives what the key index needs.
+    fn add_if_intact(&mut self, slice: &Opened) -> bool {
+        if slice.header.previous != self.end.after || slice.header.previous_slice != self.end.slice {
+            return false;
+        }
+        let entries = if self.keys.is_some() {
+            slice.frame.payload()
+        } else {
+            Ok(Bytes::new())
+        };
+        let Ok(entries) = entries else { return false };
+
+        self.add(slice.frame.bytes().clone(), &entries, slice.anchor());
+        true
+    }
+
     /// The segment for the manifest of this number.
     pub fn finish(self, number: u64) -> (SegmentRef, Bytes) {
         let (key_index, pages) = self.keys.map(|(_, keys)| keys.finish()).unzip();
@@ -107,6 +124,7 @@ impl SegmentBuilder {
             size: bytes.len() as u64,
             slices: self.frames.len() as u64,
             follows_gap: false,
+            is_lost: false,
             keys: pages.map(|pages| KeyIndexRef {
                 offset: self.bytes,
                 pages,
@@ -118,8 +136,13 @@ impl SegmentBuilder {
 
 impl OplogStore {
     /// Merges the oldest unmerged slices into one segment, which is held in memory meanwhile. Call it again until it
-    /// returns 0 slices.
+    /// returns 0 slices. It ends before a damaged slice, and reports that.
     pub async fn merge_small(&self, settings: MergeSettings) -> Result<Merged, StoreError> {
+        self.merge_past(settings, &[]).await
+    }
+
+    /// Like [`OplogStore::merge_small`], and goes on behind damaged slices within `lost`: stretches that no other store could heal.
+    pub async fn merge_past(&self, settings: MergeSettings, lost: &[(Optime, Optime)]) -> Result<Merged, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
         let too_few = |index: &Index| {
             index.slices.len() < settings.keep_slices + settings.min_slices.max(1)
@@ -144,7 +167,16 @@ impl OplogStore {
             *self.found_idle.lock() = Some(Instant::now());
             return Ok(Merged::default());
         }
-        let (segment, bytes) = self.build_segment(&manifest, run, settings.keys_of).await?;
+
+        let floor = manifest.floor().after;
+        let mut built = self.build_segment(&manifest, run, settings.keys_of).await?;
+        if built.is_none() && lost.iter().any(|(after, until)| *after <= floor && floor < *until) {
+            built = self.build_lost_segment(&manifest, settings.segment_bytes).await?;
+        }
+        let Some((segment, bytes)) = built else {
+            return Ok(Merged::default());
+        };
+
         let merged = Merged {
             slices: segment.slices,
             bytes: segment.size,
@@ -174,35 +206,51 @@ impl OplogStore {
         Ok(won)
     }
 
-    /// Joins consecutive slices after the segments, verified and linked.
+    /// Puts a segment with the healed slices into the place of a lost one. Returns whether that worked.
+    pub(super) async fn replace_lost_segment(
+        &self,
+        lost: &SegmentRef,
+        healed: SegmentBuilder,
+    ) -> Result<bool, StoreError> {
+        let mut manifest = self.read_index(|index| index.manifest.clone())?;
+        let (mut segment, bytes) = healed.finish(manifest.number + 1);
+        segment.follows_gap = lost.follows_gap;
+        if segment.end != lost.end {
+            return Ok(false);
+        }
+        let Some(place) = manifest.segments.iter().position(|one| one == lost) else {
+            return Ok(false);
+        };
+
+        put_unless_same(self.objects.as_ref(), &self.segment_key(&segment), bytes).await?;
+        manifest.segments[place] = segment;
+        let won = self.publish(manifest).await?;
+        self.clean().await?;
+        Ok(won)
+    }
+
+    /// Joins consecutive slices after the segments, verified and linked, up to the first damage. `None` if that leaves none.
     async fn build_segment(
         &self,
         manifest: &Manifest,
         run: Vec<Optime>,
         keys_of: Option<KeysOf>,
-    ) -> Result<(SegmentRef, Bytes), StoreError> {
+    ) -> Result<Option<(SegmentRef, Bytes)>, StoreError> {
         let mut builder = SegmentBuilder::new(manifest.floor().clone(), keys_of);
-        let slices = stream::iter(run).map(|previous| async move { (previous, self.open_slice(previous).await) });
+        let slices = stream::iter(run).map(|previous| self.open_slice(previous));
         let mut slices = slices.buffered(limits::OPLOG_READS_AT_ONCE);
-        while let Some((previous, opened)) = slices.next().await {
-            if matches!(opened, Err(StoreError::Damaged { .. })) {
-                self.note_damage(previous);
+        while let Some(opened) = slices.next().await {
+            let is_added = unless_lost(opened)?.is_some_and(|opened| builder.add_if_intact(&opened));
+            if !is_added {
+                self.note_damage(builder.end.after);
+                break;
             }
-            let opened = opened?;
-            if previous != builder.end.after || opened.header.previous_slice != builder.end.slice {
-                return Err(self.broken(builder.end.after, "its successor follows another slice"));
-            }
-            let entries = keys_of
-                .map(|_| opened.frame.payload())
-                .transpose()
-                .map_err(|e| self.broken(previous, e))?;
-            builder.add(
-                opened.frame.bytes().clone(),
-                &entries.unwrap_or_default(),
-                opened.anchor(),
-            );
         }
-        Ok(builder.finish(manifest.number + 1))
+
+        if builder.frames.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(builder.finish(manifest.number + 1)))
     }
 
     /// Removes whole slices and segments before `keep_after`; every entry after it stays stored. Returns where the
@@ -226,9 +274,16 @@ impl OplogStore {
         let start = if keep_after >= tip.after {
             tip
         } else if let Some(previous) = slice {
-            ChainPosition {
-                after: previous,
-                slice: self.open_slice(previous).await?.header.previous_slice,
+            match unless_lost(self.open_slice(previous).await)? {
+                Some(opened) => ChainPosition {
+                    after: previous,
+                    slice: opened.header.previous_slice,
+                },
+                // Only that slice has the checksum before it, so only the segments can go for now.
+                None => {
+                    self.note_damage(previous);
+                    manifest.floor().clone()
+                }
             }
         } else {
             let whole = manifest
@@ -245,10 +300,12 @@ impl OplogStore {
             if let Some(first) = manifest.segments.first_mut().filter(|first| first.follows_gap) {
                 first.follows_gap = false;
                 let previous = first.previous;
-                manifest.start = ChainPosition {
-                    after: previous,
-                    slice: self.slice_before(first).await?,
+                let Some(slice) = unless_lost(self.slice_before(first).await)? else {
+                    // The trim waits until it passes this segment too.
+                    self.note_damage(previous);
+                    return self.read_index(|index| index.manifest.start.after);
                 };
+                manifest.start = ChainPosition { after: previous, slice };
             }
             self.publish(manifest).await?;
         }

@@ -17,6 +17,7 @@ mod heal;
 pub mod index;
 mod key_index;
 mod load;
+mod lost;
 mod maintain;
 mod read;
 mod segment;

@@ -199,6 +199,13 @@ impl OplogStore {
 
     /// Reads the index of a segment from the store.
     pub(super) async fn segment_end(&self, key: &str, segment: &SegmentRef) -> Result<Vec<Part>, StoreError> {
+        if segment.is_lost {
+            return Err(StoreError::damaged(
+                key,
+                "its slices were damaged or missing before they were merged",
+            ));
+        }
+
         let from = segment.size.saturating_sub(segment::end_len(segment.slices));
         let end = self.objects.get_range(key, from..segment.size).await?;
         segment::read_end(segment.size, &end).map_err(|e| StoreError::damaged(key, e))

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use headwater_model::Optime;
 use headwater_store::backend::memory::MemoryObjects;
-use headwater_store::objects::Objects;
+use headwater_store::objects::{Objects, StoreError};
 use headwater_store::oplog_store::{MergeSettings, OplogStore, OtherOplogs, Walked};
 
 use crate::fixture::{INCARNATION, at, chain, flipped, replica_set, slice};
@@ -114,4 +115,77 @@ async fn slices_of_another_history_heal_nothing() {
         heal(&with_other(&damaged, &other).await).await;
         assert!(damaged.contents() == before, "{key}");
     }
+}
+
+const ALL_BUT_ONE: MergeSettings = MergeSettings {
+    segment_bytes: 1 << 20,
+    min_slices: 1,
+    keep_slices: 1,
+    keys_of: None,
+};
+
+fn slice_keys(objects: &MemoryObjects) -> Vec<String> {
+    let keys = objects.contents().into_keys();
+    keys.filter(|key| key.matches('/').count() == 3).collect()
+}
+
+fn stretches(faults: Vec<Walked>) -> Vec<(Optime, Optime)> {
+    let stretch = |walked| match walked {
+        Walked::Broken { after, until, .. } => Some((after, until)),
+        Walked::Sound { .. } => None,
+    };
+    faults.into_iter().filter_map(stretch).collect()
+}
+
+#[tokio::test]
+async fn merging_goes_on_behind_lost_slices_which_stay_damage_until_another_store_heals_them() {
+    let whole = stored(SLICES).await;
+    for numbers in [0..1_u32, 4..5, 4..7] {
+        let missing = MemoryObjects::holding(whole.contents());
+        let mut changed = MemoryObjects::holding(whole.contents());
+        for key in &slice_keys(&whole)[numbers.start as usize..numbers.end as usize] {
+            missing.delete(key).await.unwrap();
+            changed = flipped(&changed, key, 200);
+        }
+        let after = at(2 * numbers.start);
+        let until = at(2 * numbers.end);
+
+        for damaged in [missing, changed] {
+            let oplog = Arc::new(open(&damaged).await);
+            while oplog.merge_small(ALL_BUT_ONE).await.unwrap().slices > 0 {}
+            assert!(
+                oplog.segments().iter().all(|(_, last)| *last <= after),
+                "the loss is not confirmed yet"
+            );
+
+            let lost = stretches(oplog.damage_after(after).await.unwrap());
+            assert_eq!((lost[0].0, lost[lost.len() - 1].1), (after, until));
+            while oplog.merge_past(ALL_BUT_ONE, &lost).await.unwrap().slices > 0 {}
+            assert_eq!(slice_keys(&damaged).len(), 1);
+
+            let reopened = Arc::new(open(&damaged).await);
+            assert_eq!(stretches(reopened.check_structure().await.unwrap().1), [(after, until)]);
+            assert!(matches!(
+                reopened.read(after).next().await,
+                Err(StoreError::Damaged { .. })
+            ));
+            assert_eq!(
+                reopened.read(until).next().await.unwrap().unwrap().header.previous,
+                until
+            );
+
+            heal(&with_other(&damaged, &whole).await).await;
+            let verified = Arc::new(open(&damaged).await).verify().await.unwrap();
+            assert_eq!((verified.slices, verified.broken), (u64::from(SLICES), None));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_trim_that_ends_in_a_damaged_slice_removes_the_segments_before_it() {
+    let whole = stored(3).await;
+    let damaged = flipped(&whole, &slice_keys(&whole)[1], 200);
+    let oplog = open(&damaged).await;
+    assert_eq!(oplog.trim(at(15)).await.unwrap(), at(12));
+    assert_eq!(oplog.trim(at(16)).await.unwrap(), at(16));
 }
