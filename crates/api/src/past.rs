@@ -13,7 +13,7 @@ use headwater_past::live::LiveDatabase;
 use headwater_past::query::Query;
 use headwater_past::scan::Scan;
 use headwater_past::selector::Selector;
-use headwater_past::{Resumable, namespace, source_diff, versions};
+use headwater_past::{Resumable, namespace, versions};
 use headwater_point::naming::Namespaces;
 use headwater_protocol::admin::{At, Behind};
 use headwater_protocol::error::RequestError;
@@ -138,8 +138,7 @@ impl Past {
         answer(&self.past_reads, subject, &options, |reading, out| async move {
             if let Some(uri) = source {
                 let live = connect_live(&name, &uri, is_cluster, last_seen).await?;
-                let from = reading.open(&request.from, &names).await?;
-                return source_diff::run(&names, &from, &live, request.show, &reading.meter, &out).await;
+                return reading.diff_to_source(&request, &names, &live, &out).await;
             }
             reading.diff(request, &names, &out).await
         })

@@ -20,7 +20,8 @@ use headwater_point::plan::Plan;
 use headwater_point::plan::verification::{self, VerificationPlans};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::integrity::ONLY_ONE_WAY;
-use headwater_restorer::{inventory, materialize};
+use headwater_restorer::inventory;
+use headwater_restorer::materialize::materialize_as_planned;
 use headwater_store::objects::StoreError;
 use tokio::sync::oneshot;
 
@@ -205,7 +206,7 @@ fn damaged(error: HeadError) -> WorkError {
 async fn made(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, WorkError> {
     let scratch = scratch::scratch(set, scratch).await;
     let scratch = scratch.map_err(|error| retryable(error.into()))?;
-    materialize(set, plan, scratch, Extent::Everything)
+    materialize_as_planned(set, plan, scratch, Extent::Everything)
         .await
         .map_err(retryable)
 }

@@ -109,7 +109,7 @@ impl<'a> Differences<'a> {
 
 /// How far a comparison has come: its collection, the last key that was sent, and the counts up to there.
 #[derive(Default)]
-pub struct Progress(Option<(Namespace, Option<DocumentKey>, CollectionDiff)>);
+pub struct Progress(pub(super) Option<(Namespace, Option<DocumentKey>, CollectionDiff)>);
 
 /// Sends a line for each collection that differs, after its documents if `show` is set. After an error of the stores it can be
 /// called again with other datasets of the same instants.
@@ -195,7 +195,7 @@ pub(super) fn chosen<'a>(
 
 /// Counts and sends the differences of one collection.
 pub(super) struct Report<'a> {
-    summary: CollectionDiff,
+    pub summary: CollectionDiff,
     show: bool,
     out: &'a Lines,
 }

@@ -13,29 +13,36 @@ use headwater_query::KeyRange;
 
 use super::Lines;
 use super::dataset::Dataset;
-use super::diff::{Difference, Report, chosen};
+use super::diff::{Difference, Progress, Report, chosen};
 use super::live::LiveDatabase;
 use super::meter::Meter;
 
-/// Sends a line for each collection of users that differs, after its documents if `show` is set.
+/// Sends a line for each collection of users that differs, after its documents if `show` is set. After an error of the stores it
+/// can be called again with another dataset of the same instant.
 pub async fn run(
     names: &Namespaces,
     from: &Dataset,
     live: &LiveDatabase,
     show: bool,
     meter: &Meter,
+    progress: &mut Progress,
     out: &Lines,
 ) -> Result<(), RequestError> {
     let listed = live.collections(names).await?;
-    let (chosen, lacking) = chosen(
+    let (mut chosen, lacking) = chosen(
         names,
         from.names().filter(|name| is_users(name)).chain(listed.keys()),
         &[from],
     )?;
-    out.send(PastLine::From(from.at.into())).await?;
-    for doubt in from.doubts.iter().chain(&from.remarks).chain(&lacking) {
-        out.warn(doubt.clone()).await?;
+    if let Some((reached, ..)) = &progress.0 {
+        chosen.retain(|name| *name >= reached);
+    } else {
+        out.send(PastLine::From(from.at.into())).await?;
+        for doubt in from.doubts.iter().chain(&from.remarks).chain(&lacking) {
+            out.warn(doubt.clone()).await?;
+        }
     }
+
     for name in chosen {
         let (defined, documents) = match listed.get(name) {
             Some(found) => (Some(live.defined(found).await?), live.documents(found, meter).await?),
@@ -44,12 +51,33 @@ pub async fn run(
         let stored = stream::try_unfold(from.in_order(name, KeyRange::ALL, None)?, |mut scan| async move {
             Ok(scan.next().await?.map(|(_, document)| (document, scan)))
         });
-        let (mut before, mut after) = (Side::new(stored.boxed()).await?, Side::new(documents).await?);
+
         let mut report = Report::new(name, from, defined, show, out);
-        while let Some(key) = lowest_key(&before, &after) {
-            for difference in Difference::between(&key, before.take(&key).await?, after.take(&key).await?) {
-                report.add(&difference).await?;
+        let mut resumed_after = None;
+        if let Some((_, key, summary)) = progress.0.take_if(|(reached, ..)| *reached == *name) {
+            resumed_after = key;
+            report.summary = summary;
+        }
+
+        let mut last = resumed_after.clone();
+        let compared = async {
+            let mut before = Side::new(stored.boxed()).await?;
+            let mut after = Side::new(documents).await?;
+            while let Some(key) = lowest_key(&before, &after) {
+                let differences = Difference::between(&key, before.take(&key).await?, after.take(&key).await?);
+                if resumed_after.as_ref() >= Some(&key) {
+                    continue;
+                }
+                for difference in differences {
+                    report.add(&difference).await?;
+                }
+                last = Some(key);
             }
+            Ok::<(), RequestError>(())
+        };
+        if let Err(error) = compared.await {
+            progress.0 = Some((name.clone(), last, report.summary));
+            return Err(error);
         }
         report.finish().await?;
     }

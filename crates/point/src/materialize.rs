@@ -6,6 +6,7 @@
 
 mod detached;
 mod rows;
+mod stand_in;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use crate::source::{PointInTimeCollection, Rows, Source, SourceError};
 use rows::{CappedRows, KeyedRows, backup};
 
 pub use detached::{Detached, Recorder};
+pub use stand_in::{Rebuilt, StandIn};
 
 /// Why an instant cannot be built.
 #[derive(Debug, thiserror::Error)]
@@ -148,6 +150,7 @@ pub struct PointInTimeData {
     source_version: String,
     undecided: Option<Undecided>,
     spawn: Option<Arc<dyn Spawn>>,
+    stand_in: Option<StandIn>,
 }
 
 /// Transactions of a sharded cluster that were prepared by an instant and whose outcome is not in the stored oplog. The
@@ -323,6 +326,7 @@ async fn materialize_unboxed(
         source_version,
         undecided,
         spawn: None,
+        stand_in: None,
     })
 }
 
@@ -447,6 +451,12 @@ impl PointInTimeData {
         PointInTimeData { spawn, ..self }
     }
 
+    /// Lets [`Source::rows`] turn to another image where this one is damaged.
+    pub fn with_stand_in(self, stand_in: StandIn) -> PointInTimeData {
+        let stand_in = Some(stand_in);
+        PointInTimeData { stand_in, ..self }
+    }
+
     /// The last entry that is applied.
     pub fn at(&self) -> Optime {
         self.head.applied()
@@ -498,11 +508,16 @@ impl Source for PointInTimeData {
             .collection(uuid)
             .ok_or(SourceError::Unknown(uuid))?
             .is_capped();
-        if capped {
-            return Ok(Box::new(CappedRows::new(&self.head, uuid, after)));
-        }
-        let rows = KeyedRows::new(&self.head, uuid, after, self.spawn.as_deref());
-        Ok(Box::new(rows.map_err(backup)?))
+        let rows: Box<dyn Rows + 'a> = if capped {
+            Box::new(CappedRows::new(&self.head, uuid, after.clone()))
+        } else {
+            Box::new(KeyedRows::new(&self.head, uuid, after.clone(), self.spawn.as_deref()).map_err(backup)?)
+        };
+
+        Ok(match &self.stand_in {
+            Some(stand_in) => stand_in.behind(rows, uuid, after),
+            None => rows,
+        })
     }
 }
 

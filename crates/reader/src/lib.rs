@@ -12,4 +12,5 @@ mod reach;
 pub mod reading;
 mod recent;
 mod search;
+mod shortcuts;
 mod undo;

@@ -13,8 +13,9 @@ use headwater_backup::replica_set::blocks::blocks;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
 use headwater_past::dataset::Dataset;
+use headwater_past::live::LiveDatabase;
 use headwater_past::meter::Meter;
-use headwater_past::{Lines, Resumable, diff};
+use headwater_past::{Lines, Resumable, diff, source_diff};
 use headwater_point::materialize::{Extent, PointInTimeData, Recorder, select};
 use headwater_point::naming::Namespaces;
 use headwater_point::plan::{Base, Plan};
@@ -33,6 +34,7 @@ use headwater_store::blocks::Blocks;
 use parking_lot::Mutex;
 
 use crate::recent::Recent;
+use crate::shortcuts::Shortcuts;
 
 /// The keys of the documents that a request reads.
 pub type Keys = BTreeSet<DocumentKey>;
@@ -48,6 +50,7 @@ pub struct Reading {
     pub meter: Arc<Meter>,
     /// Takes what does not fit into memory.
     pub scratch: Arc<dyn Blocks>,
+    shortcuts: Shortcuts,
     recent: Arc<Recent>,
     opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
 }
@@ -59,6 +62,7 @@ impl Reading {
             meter,
             scratch,
             recent,
+            shortcuts: Shortcuts::default(),
             opened: Mutex::default(),
         }
     }
@@ -153,6 +157,26 @@ impl Reading {
         self.despite_grooms(attempt).await
     }
 
+    /// Like [`Reading::diff`], between an instant and the live database.
+    pub async fn diff_to_source(
+        &self,
+        request: &DiffRequest,
+        names: &Namespaces,
+        live: &LiveDatabase,
+        out: &Lines,
+    ) -> Result<(), RequestError> {
+        let fixed = OnceLock::new();
+        let progress = tokio::sync::Mutex::new(diff::Progress::default());
+        let attempt = || async {
+            let from = self.open(fixed.get().unwrap_or(&request.from), names).await?;
+            fixed.get_or_init(|| At::Position(from.at.into()));
+
+            let mut progress = progress.lock().await;
+            source_diff::run(names, &from, live, request.show, &self.meter, &mut progress, out).await
+        };
+        self.despite_grooms(attempt).await
+    }
+
     /// Runs work, and starts it again if an image that it has opened is removed meanwhile.
     pub async fn despite_grooms<T, F>(&self, work: impl Fn() -> F) -> Result<T, RequestError>
     where
@@ -199,6 +223,7 @@ impl Reading {
         uuids: Uuids,
         keys: Option<&Keys>,
     ) -> Result<PointInTimeData, RequestError> {
+        let plan = &self.shortcuts.choose(set, plan).await?;
         let key = (set.id.clone(), plan.clone(), names.clone(), uuids.clone());
         if let Some(data) = self
             .recent
@@ -227,6 +252,7 @@ impl Reading {
         uuids: Uuids,
         scratch: Arc<dyn Blocks>,
     ) -> Result<PointInTimeData, RequestError> {
+        let plan = &self.shortcuts.choose(set, plan).await?;
         let (_, oplog_bytes) = oplog_of(set, plan).await?;
         let replay = |wanted| {
             let (extent, scratch) = (Extent::Named(names.clone(), wanted), scratch.clone());
@@ -250,6 +276,7 @@ impl Reading {
         plan: &Plan,
         keys: &Keys,
     ) -> Result<PointInTimeData, RequestError> {
+        let plan = &self.shortcuts.choose(set, plan).await?;
         let oplog = set.oplog_to_read(plan.incarnation()).await?;
         let selection = select(&oplog, plan.base.at, plan.until, keys).await?;
         self.meter.add(selection.bytes).await;
@@ -267,23 +294,32 @@ impl Reading {
     /// The blocks of a plan's image.
     fn repository(&self, set: &Arc<ReplicaSetContext>, plan: &Plan) -> Arc<dyn Blocks> {
         self.opened.lock().push((set.clone(), plan.base.clone()));
-        self.meter.counting(blocks(set))
+        self.meter.counting(self.shortcuts.watching(plan, blocks(set)))
     }
 
-    /// Marks an error that may come from the stores, if an image has expired since it was opened.
+    /// Marks an error that may come from the stores, if an image has expired since it was opened, or a snapshot can stand in for it.
     pub(crate) fn with_cause(&self, error: RequestError) -> RequestError {
         let may_lack_object = matches!(
             error.kind,
             RequestErrorKind::Internal | RequestErrorKind::NotFound | RequestErrorKind::NotRestorable
         );
-        let mut opened = self.opened.lock();
-        if !may_lack_object || opened.iter().all(|(set, base)| image_ref(set, base).is_ok()) {
+        if !may_lack_object {
             return error;
         }
 
+        let mut opened = self.opened.lock();
+        let shortcut_failed = self.shortcuts.take_failure();
+        let cause = if opened.iter().any(|(set, base)| image_ref(set, base).is_err()) {
+            "an image expired while it was read"
+        } else if shortcut_failed && self.shortcuts.give_up() {
+            "an image is damaged"
+        } else {
+            return error;
+        };
+
         // These images must not explain an error of the next attempt.
         opened.clear();
-        let message = format!("an image expired while it was read: {}", error.message);
+        let message = format!("{cause}: {}", error.message);
         RequestError::new(RequestErrorKind::ImageExpired, message)
     }
 }

@@ -37,6 +37,7 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
 }
 
 /// The same plan from the newest window image on its way. Its oplog has no gap and no repair, so the result is the same.
+/// [`crate::fallback`] undoes this if that image is damaged.
 pub fn shortened(state: &ControlState, set: &ReplicaSetId, plan: Plan) -> Plan {
     let record = state.replica_sets.get(set).filter(|_| !state.has_damaged_images(set));
     match record.and_then(|record| last_on_the_way(&record.window_images, &plan.base, plan.until)) {

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::blocks::blocks;
 use headwater_backup::replica_set::scratch::scratch_in_memory;
@@ -17,6 +19,7 @@ use headwater_store::blocks::Blocks;
 use headwater_store::objects::StoreError;
 use headwater_store::oplog_store::OplogStore;
 
+use crate::fallback;
 use crate::not_restorable::refuse_undecided;
 
 /// Opens the base image and applies the oplog up to the plan's instant. `scratch` stores what does not fit in memory.
@@ -32,6 +35,55 @@ pub async fn materialize(
 
 /// Like [`materialize`], and reads the blocks of the replica set through `repository`.
 pub async fn materialize_from(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    repository: Arc<dyn Blocks>,
+    scratch: Arc<dyn Blocks>,
+    extent: Extent,
+) -> Result<PointInTimeData, RequestError> {
+    fallback::build(set, plan, repository, Replay::Documents(scratch, extent)).await
+}
+
+/// Like [`materialize`], for a check of the plan's image: no other one stands in for it.
+pub async fn materialize_as_planned(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    scratch: Arc<dyn Blocks>,
+    extent: Extent,
+) -> Result<PointInTimeData, RequestError> {
+    let data = replay_documents(set, plan, blocks(set), scratch, extent).await?;
+    Ok(data.decoding_in(set.ctx.host.spawn.clone()))
+}
+
+/// The names at a plan's instant, and the documents that define something.
+pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
+    fallback::build(set, plan, blocks(set), Replay::Definitions).await
+}
+
+/// What is built of an instant, from whichever image.
+#[derive(Clone)]
+pub(crate) enum Replay {
+    /// The documents of an extent, with scratch storage for them.
+    Documents(Arc<dyn Blocks>, Extent),
+    /// See [`definitions_at`].
+    Definitions,
+}
+
+impl Replay {
+    pub fn run<'a>(
+        &self,
+        set: &'a ReplicaSetContext,
+        plan: &'a Plan,
+        repository: Arc<dyn Blocks>,
+    ) -> BoxFuture<'a, Result<PointInTimeData, RequestError>> {
+        match self.clone() {
+            Replay::Documents(scratch, extent) => replay_documents(set, plan, repository, scratch, extent).boxed(),
+            Replay::Definitions => replay_definitions(set, plan, repository).boxed(),
+        }
+    }
+}
+
+async fn replay_documents(
     set: &ReplicaSetContext,
     plan: &Plan,
     repository: Arc<dyn Blocks>,
@@ -71,9 +123,12 @@ pub async fn materialize_from(
     }
 }
 
-/// The names at a plan's instant, and the documents that define something. No transaction is waited for, since none over
-/// several shards changes those.
-pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
+/// No transaction is waited for, since none over several shards changes a definition.
+async fn replay_definitions(
+    set: &ReplicaSetContext,
+    plan: &Plan,
+    repository: Arc<dyn Blocks>,
+) -> Result<PointInTimeData, RequestError> {
     let image = image(set, &plan.base).await?;
     let (oplog, until) = if plan.needs_no_oplog() {
         (None, image.applied.ts)
@@ -87,7 +142,7 @@ pub(super) async fn definitions_at(set: &ReplicaSetContext, plan: &Plan) -> Resu
         prepared: Prepared::AtEntry,
         extent: Extent::Named(Namespaces::Nothing, BTreeSet::new()),
     };
-    let made = headwater_point::materialize::materialize(blocks(set), scratch_in_memory(set).await?, instant);
+    let made = headwater_point::materialize::materialize(repository, scratch_in_memory(set).await?, instant);
     Box::pin(made).await.map_err(materialize_refusal)
 }
 

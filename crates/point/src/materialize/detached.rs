@@ -119,5 +119,6 @@ fn over(data: &PointInTimeData, blocks: Arc<dyn Blocks>) -> Option<PointInTimeDa
         source_version: data.source_version.clone(),
         undecided: data.undecided,
         spawn: None,
+        stand_in: None,
     })
 }

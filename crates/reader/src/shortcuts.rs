@@ -1,0 +1,89 @@
+//! Whether a request still begins its replays with window images and the recovery image.
+//!
+//! Reads of the past look into the trees of an image, where no other image can stand in. So after damage the request is repeated
+//! from snapshots, as it is after an expiry.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::FutureExt;
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_model::BlockId;
+use headwater_point::plan::Plan;
+use headwater_protocol::error::RequestError;
+use headwater_restorer::fallback::{from_snapshot, is_shortcut};
+use headwater_store::blocks::{Blocks, Reading};
+use headwater_store::objects::StoreError;
+
+/// What one request has learnt of those images.
+#[derive(Default)]
+pub(crate) struct Shortcuts {
+    lacked_block: Arc<AtomicBool>,
+    are_given_up: AtomicBool,
+}
+
+impl Shortcuts {
+    /// The plan to follow for the instant of `plan`.
+    pub async fn choose(&self, set: &ReplicaSetContext, plan: &Plan) -> Result<Plan, RequestError> {
+        if self.are_given_up.load(Ordering::Relaxed)
+            && is_shortcut(plan)
+            && let Some(longer) = from_snapshot(set, plan).boxed().await?
+        {
+            return Ok(longer);
+        }
+        Ok(plan.clone())
+    }
+
+    /// The blocks of a plan's image, of which a lost one is noticed.
+    pub fn watching(&self, plan: &Plan, blocks: Arc<dyn Blocks>) -> Arc<dyn Blocks> {
+        if !is_shortcut(plan) {
+            return blocks;
+        }
+        let lacked_block = self.lacked_block.clone();
+        Arc::new(Watched { blocks, lacked_block })
+    }
+
+    /// Whether one of the images has lacked a block since the last call.
+    pub fn take_failure(&self) -> bool {
+        self.lacked_block.swap(false, Ordering::Relaxed)
+    }
+
+    /// Turns to snapshots. Returns `false` if that has happened before, so that another attempt would fail like the last.
+    pub fn give_up(&self) -> bool {
+        !self.are_given_up.swap(true, Ordering::Relaxed)
+    }
+}
+
+struct Watched {
+    blocks: Arc<dyn Blocks>,
+    lacked_block: Arc<AtomicBool>,
+}
+
+#[async_trait]
+impl Blocks for Watched {
+    async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
+        self.blocks.put(raw).await
+    }
+
+    async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {
+        let read = self.blocks.get(id).await;
+        if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_))) {
+            self.lacked_block.store(true, Ordering::Relaxed);
+        }
+        read
+    }
+
+    fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
+        self.blocks.read_ahead(ids)
+    }
+
+    fn contains(&self, id: BlockId) -> bool {
+        self.blocks.contains(id)
+    }
+
+    async fn flush(&self) -> Result<(), StoreError> {
+        self.blocks.flush().await
+    }
+}
