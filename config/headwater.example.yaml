@@ -44,6 +44,7 @@ encryption:
 snapshots:
   interval: 6h                        # default interval between snapshots
   windowImageEntries: 2000000         # oplog entries after which an image is kept for faster restores within the window; 0 keeps none
+  windowImageBudget: ""               # space that the window images of one replica set may take; empty for half as much as its snapshots and its head, at least 1GiB
 
 head:
   memtableBudget: 96MiB               # memory for changes that are not yet flushed to the store

@@ -661,8 +661,13 @@ pub enum Command {
         epoch: Epoch,
         name: String,
     },
-    /// Drops all window images.
-    DropWindowImages { set: ReplicaSetId, epoch: Epoch },
+    /// Drops all window images, or `only` those with these names.
+    DropWindowImages {
+        set: ReplicaSetId,
+        epoch: Epoch,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        only: Option<BTreeSet<String>>,
+    },
     /// Records what a restore found when it read its target back.
     RecordReadBack {
         /// `None` for data directories, which a user's command reads after the daemon has finished.

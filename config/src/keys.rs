@@ -154,6 +154,11 @@ pub const SNAPSHOTS_WINDOW_IMAGE_ENTRIES: Key = Key {
     path: "snapshots.windowImageEntries",
     meaning: "oplog entries after which an image is kept for faster restores within the window; 0 keeps none",
 };
+/// How much space those images may take.
+pub const SNAPSHOTS_WINDOW_IMAGE_BUDGET: Key = Key {
+    path: "snapshots.windowImageBudget",
+    meaning: "space that the window images of one replica set may take; empty for half as much as its snapshots and its head, at least 1GiB",
+};
 /// Changes held in memory.
 pub const HEAD_MEMTABLE_BUDGET: Key = Key {
     path: "head.memtableBudget",
@@ -297,7 +302,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 49] = [
+pub const KEYS: [Key; 50] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -323,6 +328,7 @@ pub const KEYS: [Key; 49] = [
     ENCRYPTION_BY_DEFAULT,
     SNAPSHOTS_INTERVAL,
     SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
+    SNAPSHOTS_WINDOW_IMAGE_BUDGET,
     HEAD_MEMTABLE_BUDGET,
     HEAD_BLOCK_CACHE,
     CHECKS_FULL_SCAN_INTERVAL,

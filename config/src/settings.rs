@@ -67,6 +67,8 @@ pub struct Settings {
     pub snapshot_interval_seconds: u64,
     /// Oplog entries between two window images; 0 for none.
     pub window_image_entries: u64,
+    /// Bytes that the window images of one replica set may take; `None` for a share of its other blocks.
+    pub window_image_budget_bytes: Option<u64>,
     /// Bytes of changes that a head holds in memory before it flushes them.
     pub memtable_budget_bytes: usize,
     /// Bytes of blocks held in memory.
@@ -229,6 +231,10 @@ impl Settings {
                 DEFAULT_SNAPSHOT_INTERVAL_SECONDS,
                 |text| Ok(time_between(text, "1m", "52w")? / 1000),
             )?,
+            window_image_budget_bytes: lookup.get(keys::SNAPSHOTS_WINDOW_IMAGE_BUDGET, None, |text| match text {
+                "" => Ok(None),
+                text => bytes(text).map(Some).map_err(|e| e.to_string()),
+            })?,
             window_image_entries: lookup.get(
                 keys::SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
                 limits::WINDOW_IMAGE_ENTRIES,

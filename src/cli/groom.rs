@@ -141,6 +141,9 @@ fn done(last: &GroomDone) -> Vec<(&'static str, String)> {
             format!("{} before, {} after", bytes(last.bytes_before), bytes(last.bytes_after)),
         ),
     ];
+    if let Some(held @ 1..) = last.window_image_bytes {
+        facts.push(("window images", format!("{} of what is in use", bytes(held))));
+    }
     if let Some(error) = &last.error {
         facts.push(("ended early", error.clone()));
     }

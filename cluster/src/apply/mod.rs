@@ -116,7 +116,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         }
         Command::RecordClockStep { set, step } => replica_sets::record_clock_step(state, set, step),
         Command::KeepWindowImage { set, epoch, name } => window_images::keep(state, set, *epoch, name),
-        Command::DropWindowImages { set, epoch } => window_images::drop_all(state, set, *epoch),
+        Command::DropWindowImages { set, epoch, only } => window_images::remove(state, set, *epoch, only.as_ref()),
         Command::SetHeadStop {
             set,
             incarnation,

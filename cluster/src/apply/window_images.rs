@@ -1,5 +1,7 @@
 //! Recovery images are kept for the point-in-time window, and expire with its oplog.
 
+use std::collections::BTreeSet;
+
 use headwater_model::{Epoch, Incarnation, Optime, ReplicaSetId, limits};
 
 use super::replica_sets::{check_epoch, find};
@@ -33,10 +35,13 @@ fn thin_out(images: &mut Vec<ImageRef>) {
     }
 }
 
-pub(crate) fn drop_all(state: &mut State, set: &ReplicaSetId, epoch: Epoch) -> Answer {
+pub(crate) fn remove(state: &mut State, set: &ReplicaSetId, epoch: Epoch, only: Option<&BTreeSet<String>>) -> Answer {
     let record = find(state, set)?;
     check_epoch(set, record, epoch)?;
-    record.window_images.clear();
+    match only {
+        Some(names) => record.window_images.retain(|image| !names.contains(&image.name)),
+        None => record.window_images.clear(),
+    }
     Ok(Response::Done)
 }
 

@@ -29,6 +29,8 @@ impl Command {
             Command::AskCheck { kind, .. } if kind.copy().is_some() => Feature::CopyChecks,
             Command::RecordSourceId { .. } => Feature::SourceIdentity,
             Command::History(..) => Feature::HistoryMarkers,
+            Command::DropWindowImages { only: Some(_), .. } => Feature::WindowImageBudget,
+            Command::ReportGroom { report, .. } if report.window_image_bytes.is_some() => Feature::WindowImageBudget,
             Command::KeepWindowImage { .. } | Command::DropWindowImages { .. } => Feature::WindowImages,
             Command::RecordReadBack { .. } => Feature::ReadBack,
             Command::RecordClockStep { .. } => Feature::ClockSteps,

@@ -56,6 +56,9 @@ pub struct GroomReport {
     pub bytes_after: u64,
     /// Why it did not finish; what it did until then remains.
     pub error: Option<String>,
+    /// The part of the living bytes that only window images use. From level 5 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window_image_bytes: Option<u64>,
 }
 
 /// The most packs in one command.

@@ -239,6 +239,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
         Command::DropWindowImages {
             set: set(),
             epoch: Epoch(1),
+            only: Some(["image".to_owned()].into()),
         },
         read_back(1, Some(Epoch(1)), true),
         Command::RecordClockStep {

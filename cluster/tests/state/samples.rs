@@ -376,6 +376,7 @@ pub fn report() -> GroomReport {
         copied_bytes: 10,
         bytes_before: 150,
         bytes_after: 100,
+        window_image_bytes: None,
         error: None,
     }
 }

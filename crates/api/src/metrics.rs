@@ -337,6 +337,12 @@ impl MetricsPage {
             "The same before compression.",
             blocks.raw_bytes as f64,
         );
+        let last_groom = state.grooms.get(set).and_then(|grooming| grooming.last.as_ref());
+        gauge(
+            "headwater_window_image_bytes",
+            "Bytes of stored blocks that only window images used at the last groom.",
+            last_groom.and_then(|report| report.window_image_bytes).unwrap_or(0) as f64,
+        );
         gauge("headwater_blocks", "Stored blocks.", blocks.blocks as f64);
         gauge("headwater_packs", "Stored packs.", blocks.packs as f64);
         gauge(

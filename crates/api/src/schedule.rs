@@ -246,6 +246,7 @@ fn done(report: GroomReport) -> GroomDone {
         dry_run: report.dry_run,
         packs: report.packs,
         living_bytes: report.living_bytes,
+        window_image_bytes: report.window_image_bytes,
         dead_bytes: report.dead_bytes,
         packs_removed: report.packs_removed,
         copied_bytes: report.copied_bytes,

@@ -250,6 +250,7 @@ fn tuned(settings: &Settings) -> Tuning {
         ),
         oplog_interval_ms: settings.oplog_interval_ms,
         window_image_entries: settings.window_image_entries,
+        window_image_budget_bytes: settings.window_image_budget_bytes,
         memtable_bytes: settings.memtable_budget_bytes,
         block_cache_bytes: settings.block_cache_bytes,
         snapshot_interval_s: settings.snapshot_interval_seconds,

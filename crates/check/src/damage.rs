@@ -56,7 +56,7 @@ pub(super) async fn repair_or_record(
 ) -> Result<RecordedDamage, WorkError> {
     // Its pack is removed because no snapshot needs it.
     if finding.is_needless {
-        window_images::drop_all(set).await?;
+        window_images::drop_after_damage(set).await?;
     }
     if let Some(repaired) = repaired(set, &mut finding).await? {
         return Ok(repaired);
@@ -64,7 +64,7 @@ pub(super) async fn repair_or_record(
     // An image that is being written now either sees which blocks are lost, or is seen here.
     let _no_new_image = set.images.write().await;
     if finding.kind.is_of_blocks() || finding.kind == DamageKind::Image {
-        window_images::drop_all(set).await?;
+        window_images::drop_after_damage(set).await?;
     }
     let Affected {
         mut snapshots,

@@ -164,7 +164,7 @@ impl Run {
             let is_damaged = inspection.faults.drain(known..).count() > 0 || image.is_none();
             // It may have expired during the check.
             if is_damaged && self.set.record()?.1.window_images.contains(&named) {
-                return window_images::drop_all(&self.set).await;
+                return window_images::drop_after_damage(&self.set).await;
             }
         }
         Ok(())

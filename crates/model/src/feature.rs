@@ -137,6 +137,7 @@ features! {
     FIFTH {
         ReadBack: "A restore reads its target back, and the control state keeps its verdict.",
         LostSegments: "A segment of the oplog can hold the place of lost slices.",
+        WindowImageBudget: "A groom measures the window images, and drops those beyond their budget.",
         ClockSteps: "The control state records the steps of each source's clock.",
         ExpiryTime: "Backups expire by a time that follows no jump of a clock.",
         CheckpointNumbers: "Checkpoints are numbered in the order in which they were opened.",

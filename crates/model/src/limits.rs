@@ -475,6 +475,10 @@ pub const HEAD_STOPS_KEPT: usize = 8;
 pub const WINDOW_IMAGE_ENTRIES: u64 = 2_000_000;
 /// Window images of one replica set: a day at 1500 writes a second. They take 16 KiB of a catalog's piece, which is a command.
 pub const WINDOW_IMAGES_MAX: usize = 64;
+/// What window images may add by default to the blocks of the snapshots and the head. A large source needs about 2 %.
+pub const WINDOW_IMAGE_BUDGET_PERCENT: u64 = 50;
+/// The least default budget for them. It costs cents, and spares a small and busy source replays of hours of oplog.
+pub const WINDOW_IMAGE_BUDGET_MIN_BYTES: u64 = 1 << 30;
 /// Plans of one deployment that a daemon makes at once. Each may hold a memtable.
 pub const PLANS_RUNNING_MAX: usize = 8;
 /// Plans that a daemon keeps for the order that follows them, at up to [`RESTORE_TEXT_MAX_BYTES`] each.

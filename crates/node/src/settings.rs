@@ -33,6 +33,8 @@ pub struct Tuning {
     pub recovery_image_seconds: u64,
     /// Oplog entries after which a recovery image is kept for the point-in-time window; 0 for none.
     pub window_image_entries: u64,
+    /// Bytes that the window images of one replica set may take; `None` for a share of its other blocks.
+    pub window_image_budget_bytes: Option<u64>,
     /// The age at which agents close an oplog slice; `None` for what suits the store.
     pub oplog_interval_ms: Option<u64>,
     /// Seconds between scheduled snapshots of a deployment that was added without an interval of its own.
@@ -122,6 +124,7 @@ impl Default for Tuning {
             memory_bytes: None,
             recovery_image_seconds: 60,
             window_image_entries: limits::WINDOW_IMAGE_ENTRIES,
+            window_image_budget_bytes: None,
             oplog_interval_ms: None,
             // Every six hours, as in Ops Manager.
             snapshot_interval_s: 6 * 3600,

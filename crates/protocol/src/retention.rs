@@ -147,6 +147,9 @@ pub struct GroomDone {
     pub packs: u64,
     /// Stored bytes that are in use.
     pub living_bytes: u64,
+    /// The part of `living_bytes` that only window images use; `null` if it was not counted.
+    #[serde(default)]
+    pub window_image_bytes: Option<u64>,
     /// Stored bytes that are not in use.
     pub dead_bytes: u64,
     /// How many packs were removed; for a dry run, how many would be.

@@ -117,7 +117,7 @@ pub fn within(released: &List) -> Result<List> {
 pub fn values_are_read() -> Result<()> {
     let text = "store:\n  oplogInterval: 2s\nalerts:\n  freeSpace: 3%\n  lossShare: 20%\n  lossWithin: 3m\n  oplogLag: 7m\nencryption:\n  byDefault: \"on\"\n  \
                 masterKeyFile: keys\nchecks:\n  fullScanInterval: 3d\n  restoreTestInterval: 2h\n  sourceInterval: 5h\n\
-                snapshots:\n  windowImageEntries: 5000\n";
+                snapshots:\n  windowImageEntries: 5000\n  windowImageBudget: 200GiB\n";
     let settings = Settings::resolve(&Sources {
         flags: Vec::new(),
         env: &|_| None,
@@ -135,6 +135,7 @@ pub fn values_are_read() -> Result<()> {
     ensure!(values == [20, 180, 420, 3, 7200, 18_000], "{values:?}");
     ensure!((settings.oplog_interval_ms, settings.alert_free_space_percent) == (Some(2000), 3));
     ensure!(settings.window_image_entries == 5000);
+    ensure!(settings.window_image_budget_bytes == Some(200 << 30));
     ensure!(settings.encrypt, "encryption.byDefault does nothing");
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Keeps some recovery images for the point-in-time window, so that no restore replays more than a bounded part of the oplog.
 //!
 //! They only save time: every point in time also has a snapshot and the oplog after it. So they have no second copy, and all
-//! are dropped when a block is damaged.
+//! are dropped when a block is damaged or the store is full. The groom keeps them within their budget of bytes.
+
+use std::collections::BTreeSet;
 
 use headwater_cluster::{Command, ImageRef, State};
 use headwater_model::{Feature, Incarnation, Optime, ReplicaSetId};
@@ -59,7 +61,7 @@ impl WindowImages {
     /// Whether enough oplog lies before a position. A head that catches up passes hours between two regular recovery images.
     pub fn is_due(&self, set: &ReplicaSetContext, incarnation: Incarnation, at: Optime) -> bool {
         let tuning = &set.ctx.tuning;
-        if tuning.window_image_entries == 0 || self.entries < tuning.window_image_entries {
+        if self.entries < tuning.window_image_entries || why_unwanted(set).is_some() {
             return false;
         }
         let state = set.ctx.control.state();
@@ -86,13 +88,44 @@ impl WindowImages {
     }
 }
 
-/// Drops all window images, since one may need a damaged block.
-pub async fn drop_all(set: &ReplicaSetContext) -> Result<(), WorkError> {
-    let (_, record) = set.record()?;
-    if !record.window_images.is_empty() {
-        let (set_id, epoch) = (set.id.clone(), record.epoch);
-        submit(&set.ctx.control, Command::DropWindowImages { set: set_id, epoch }).await?;
-        tracing::warn!(set = %set.id, "damage: the window images are dropped, so restores replay more oplog for a while");
+/// Why a replica set is to have no window images at present.
+pub(super) fn why_unwanted(set: &ReplicaSetContext) -> Option<&'static str> {
+    let tuning = &set.ctx.tuning;
+    if tuning.window_image_entries == 0 || tuning.window_image_budget_bytes == Some(0) {
+        Some("window images are turned off")
+    } else if set.ctx.store_health.is_full() {
+        Some("the store is full")
+    } else {
+        None
     }
+}
+
+/// Drops all window images, since one may need a damaged block.
+pub async fn drop_after_damage(set: &ReplicaSetContext) -> Result<(), WorkError> {
+    drop_all(set, "damage").await
+}
+
+pub(super) async fn drop_all(set: &ReplicaSetContext, why: &str) -> Result<(), WorkError> {
+    if !set.record()?.1.window_images.is_empty() {
+        submit_drop(set, None).await?;
+        tracing::warn!(set = %set.id, "{why}: the window images are dropped, so restores replay more oplog");
+    }
+    Ok(())
+}
+
+/// Drops the window images with these names. It needs [`Feature::WindowImageBudget`].
+pub(super) async fn drop_named(set: &ReplicaSetContext, names: BTreeSet<String>) -> Result<(), WorkError> {
+    tracing::info!(set = %set.id, count = names.len(), "window images beyond their budget are dropped");
+    submit_drop(set, Some(names)).await
+}
+
+async fn submit_drop(set: &ReplicaSetContext, only: Option<BTreeSet<String>>) -> Result<(), WorkError> {
+    let (_, record) = set.record()?;
+    let command = Command::DropWindowImages {
+        set: set.id.clone(),
+        epoch: record.epoch,
+        only,
+    };
+    submit(&set.ctx.control, command).await?;
     Ok(())
 }

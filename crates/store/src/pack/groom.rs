@@ -197,6 +197,17 @@ impl LiveBlockScan {
         entered.ok_or_else(|| self.unknown(id))
     }
 
+    /// How many stored bytes a mark on this block would add to the living ones. It marks nothing.
+    pub fn unmarked_bytes(&self, id: BlockId) -> Result<u64, StoreError> {
+        let bytes = self.store.inner.state().unmarked_bytes(&id);
+        bytes.ok_or_else(|| self.unknown(id))
+    }
+
+    /// The stored bytes of the blocks that are alive by the marks so far.
+    pub fn living_bytes(&self) -> u64 {
+        self.store.inner.state().living().iter().map(|(bytes, _)| bytes).sum()
+    }
+
     fn unknown(&self, id: BlockId) -> StoreError {
         StoreError::NotFound(format!("{}block {id}", self.store.inner.folder))
     }

@@ -103,6 +103,17 @@ impl State {
         )
     }
 
+    /// The stored bytes of a block that is not alive so far, and otherwise 0. `None` if the block is not known.
+    pub(super) fn unmarked_bytes(&self, id: &BlockId) -> Option<u64> {
+        let Some(row) = self.table.number(id) else {
+            return self.pending.contains_key(id).then_some(0);
+        };
+        if self.live_blocks.as_ref().is_none_or(|marks| marks.is_alive(row)) {
+            return Some(0);
+        }
+        self.table.at(row).map(|(_, at)| u64::from(at.stored))
+    }
+
     /// Living bytes and blocks of every pack that existed when the scan began. Dead bytes follow from the length of
     /// the pack.
     pub(super) fn living(&self) -> Vec<(u64, u64)> {

@@ -126,12 +126,8 @@ fn is_of_own_history(state: &State, name: &str) -> bool {
         .is_some_and(|(found, epoch)| found.kind != DisagreementKind::OtherWriter && epoch > found.last_foreign_epoch)
 }
 
-/// Removes unreferenced images and slices. `emptied` lists the ended incarnations whose sync slices are known to be gone.
-pub async fn remove(
-    set: &Arc<ReplicaSetContext>,
-    emptied: &mut BTreeSet<Incarnation>,
-    extent: Extent,
-) -> Result<(), WorkError> {
+/// Removes unreferenced images.
+pub async fn remove_images(set: &ReplicaSetContext, extent: Extent) -> Result<(), WorkError> {
     let ((state, record), mut deleted) = (set.record()?, Vec::new());
     let listings = {
         // No image is between its writing and its publishing while this lock is held, so an image is either known by
@@ -164,6 +160,17 @@ pub async fn remove(
     if state.has(Feature::SavedListings) {
         save(set, &record, listings, &deleted).await?;
     }
+    Ok(())
+}
+
+/// Removes unreferenced images and slices. `emptied` lists the ended incarnations whose sync slices are known to be gone.
+pub async fn remove(
+    set: &Arc<ReplicaSetContext>,
+    emptied: &mut BTreeSet<Incarnation>,
+    extent: Extent,
+) -> Result<(), WorkError> {
+    remove_images(set, extent).await?;
+
     let (_, record) = set.record()?;
     for incarnation in (1..record.incarnation.0).map(Incarnation) {
         if !emptied.contains(&incarnation)

@@ -4,6 +4,7 @@
 //! It can be interrupted anywhere: unfinished work is in the control state, or is found again.
 
 mod leftovers;
+mod marks;
 mod packs;
 pub mod when;
 
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::HeadOwner;
+use crate::tasks::window_images;
 use when::{Decision, GroomInputs};
 
 /// Until then, images that a saved listing lacks only take space, and retention rules count in days.
@@ -70,6 +72,22 @@ impl GroomActor {
             self.next_removal = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
         }
         Ok(())
+    }
+
+    /// Drops the window images if none are wanted, and returns the reason then.
+    async fn give_up_window_images(
+        &self,
+        record: &ReplicaSet,
+        asked: Option<Asked>,
+    ) -> Result<Option<&'static str>, WorkError> {
+        if record.window_images.is_empty() || asked.is_some_and(|asked| asked.dry_run) {
+            return Ok(None);
+        }
+        let why = window_images::why_unwanted(&self.set);
+        if let Some(why) = why {
+            window_images::drop_all(&self.set, why).await?;
+        }
+        Ok(why)
     }
 
     fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Decision {
@@ -164,6 +182,7 @@ impl Work for GroomActor {
             return Ok(NextStep::After(self.next - now));
         }
         self.remove_condemned(&state, &record).await?;
+        let given_up = self.give_up_window_images(&record, asked).await?;
         if asked.is_some() || self.next_whole_listing <= now {
             leftovers::remove(&self.set, &mut self.emptied, Extent::Whole).await?;
             self.next_whole_listing = now + WHOLE_LISTING_EVERY;
@@ -171,7 +190,12 @@ impl Work for GroomActor {
             leftovers::remove(&self.set, &mut self.emptied, Extent::Recent).await?;
         }
         self.next = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
-        match self.decide(&state, &record, asked) {
+        let decision = match given_up {
+            // The last count took their blocks for living ones.
+            Some(why) if asked.is_none() && record.phase == Phase::Complete => Decision::Run { why: why.to_owned() },
+            _ => self.decide(&state, &record, asked),
+        };
+        match decision {
             Decision::Wait { why } => self.set.live_status.set_groom_decision(why),
             Decision::Run { why } => {
                 self.set.live_status.set_groom_decision(format!("running now: {why}"));

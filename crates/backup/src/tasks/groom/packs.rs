@@ -19,20 +19,16 @@ use std::time::Duration;
 
 use headwater_cluster::grooms::PACKS_PER_COMMAND;
 use headwater_cluster::{Command, GroomReport, ReplicaSet};
-use headwater_head::Image;
-use headwater_head::live_blocks::visit;
 use headwater_model::{Feature, Phase, Ts, limits};
 use headwater_node::history::require_agreement;
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
-use headwater_store::pack::groom::{self, LiveBlockScan, Thresholds};
-use headwater_store::saved_listing::Extent;
+use headwater_store::pack::groom::{self, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
-use super::leftovers::{known, listings, ours};
+use super::marks::{mark_needed, mark_window_images};
 use super::report_removed;
 use crate::replica_set::ReplicaSetContext;
-use crate::replica_set::blocks::{blocks, manifest};
 use crate::replica_set::head_requests::{HeadOwner, WrittenImage, image_from};
 
 /// How long the owner of the head may take to write an image, unless it goes on writing blocks.
@@ -60,7 +56,7 @@ pub async fn groom(
     }
     // The image is protected until its manifest is marked, so that it is not removed as unreferenced.
     let head = image_of_head(set, head).await?;
-    mark(set, &mut live_bytes).await?;
+    let window_images = mark_needed(set, &mut live_bytes).await?;
     let _no_head = match head {
         HeadSeen::Image(written) => {
             // This image is never published.
@@ -74,6 +70,12 @@ pub async fn groom(
             None
         }
     };
+
+    let window_bytes = Box::pin(mark_window_images(set, &mut live_bytes, window_images, report.dry_run)).await?;
+    if set.state()?.has(Feature::WindowImageBudget) {
+        report.window_image_bytes = Some(window_bytes);
+    }
+
     (report.packs, report.bytes_before) = store.stored_size().await?;
     report.bytes_after = report.bytes_before;
     let plan = groom::plan(&live_bytes.weigh().await?, thresholds);
@@ -172,19 +174,4 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
             ));
         }
     }
-}
-
-/// Marks every block that images refer to as live.
-async fn mark(set: &Arc<ReplicaSetContext>, live_bytes: &mut LiveBlockScan) -> Result<(), WorkError> {
-    // List the store first, then read the control state. An image that is published in between is then in one of the
-    // two, or younger than the count.
-    let mut images = ours(set, &listings(set, Extent::Whole).await?)?;
-    let state = set.state()?;
-    images.extend(known(&state, &set.id));
-    let blocks = blocks(set);
-    for (incarnation, name) in images {
-        let image = Image::decode(&manifest(set, incarnation, &name).await?)?;
-        visit(&blocks, &image, live_bytes).await?;
-    }
-    Ok(())
 }

@@ -239,6 +239,6 @@ async fn a_head_that_catches_up_keeps_window_images_until_anything_is_damaged() 
     }
     let kept = Vec::from_iter(work.set.record().unwrap().1.window_images.iter().map(|image| image.at));
     assert_eq!(kept, [at(505), at(1005), at(1505)]);
-    window_images::drop_all(&work.set).await.unwrap();
+    window_images::drop_after_damage(&work.set).await.unwrap();
     assert_eq!(work.set.record().unwrap().1.window_images, []);
 }
