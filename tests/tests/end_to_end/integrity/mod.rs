@@ -3,3 +3,5 @@
 mod checks;
 mod comparison;
 mod damage;
+mod met_by_readers;
+mod window_images;

@@ -58,6 +58,17 @@ pub async fn change(headwater: &Headwater, source: &ReplicaSet) -> Result<String
     Ok(at.to_string())
 }
 
+/// Replaces every document of `archive`, by one that no other round has.
+pub async fn rewrite_archive(source: &ReplicaSet, round: u64) -> Result<()> {
+    let mut rng = StdRng::seed_from_u64(100 + round);
+    let updates =
+        Vec::from_iter((0..3000).map(|id| doc! { "q": { "_id": id }, "u": { "noise": noise(&mut rng, 600) } }));
+    let shop = source.client().database("shop");
+    shop.run_command(doc! { "update": "archive", "updates": updates })
+        .await?;
+    Ok(())
+}
+
 pub async fn held(server: &ReplicaSet) -> Result<Shop> {
     let mut shop = Shop::new();
     for name in ["archive", "orders"] {
