@@ -78,7 +78,8 @@ impl Process {
         self.signal("CONT")
     }
 
-    fn signal(&self, signal: &str) -> Result<()> {
+    /// Sends a signal, such as `HUP`.
+    pub fn signal(&self, signal: &str) -> Result<()> {
         let sent = Command::new("kill")
             .args([&format!("-{signal}"), &self.child.id().to_string()])
             .status()?;

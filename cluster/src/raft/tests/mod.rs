@@ -1,6 +1,7 @@
-//! Tests of Raft's storage alone.
+//! Tests of Raft's storage and runtime alone.
 
 mod golden;
+mod runtime;
 mod storage;
 mod suite;
 

@@ -353,7 +353,7 @@ impl HeadStore {
     /// Keeps the oldest running compaction from ending until the result is dropped.
     pub(super) fn hold_compaction(&mut self) -> tokio::sync::oneshot::Sender<()> {
         let (task, (hold, released)) = (self.compactions[0].task.take(), tokio::sync::oneshot::channel());
-        self.compactions[0].task = Some(self.set.ctx.host.spawn(async move {
+        self.compactions[0].task = Some(self.set.ctx.host.spawn_watched(async move {
             let _ = released.await;
             task.unwrap().await.unwrap()
         }));

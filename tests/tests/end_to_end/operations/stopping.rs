@@ -1,6 +1,10 @@
-//! A process that is asked to stop ends cleanly, whatever it is doing.
+//! A process that is asked to stop ends cleanly, whatever it is doing. Nothing else stops it.
+
+use std::fs::File;
 
 use anyhow::{Result, ensure};
+use headwater_testkit::Process;
+use headwater_tests::divergence::caught_up;
 use headwater_tests::{ReplicaSetSpec, TestEnvironment, until};
 
 /// Each stream has a cursor, which the driver kills in a task of its own while the runtime ends.
@@ -30,5 +34,40 @@ async fn a_busy_agent_stops_without_a_panic_in_its_log() -> Result<()> {
         opened = count("stream opened")?;
     }
     assert_eq!(count("panicked")?, 0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_broken_log_nor_sighup_stops_a_backup() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let headwater = env.headwater()?;
+
+    let mut command = headwater.command(["daemon", "--listen", &format!("127.0.0.1:{}", headwater.port())]);
+    command.arg("--dir").arg(headwater.node_folder());
+    command.stderr(File::options().write(true).open("/dev/full")?);
+    let mut daemon = Process::start("headwater daemon", &mut command)?;
+    daemon
+        .until_it_listens(headwater.port(), &headwater.log("daemon"))
+        .await?;
+
+    let (reader, closed_pipe) = std::io::pipe()?;
+    drop(reader);
+    let mut command = headwater.command(["agent", "--key-file"]);
+    command.arg(headwater.node_folder().join("agent.key"));
+    command.stderr(closed_pipe);
+    let mut agent = Process::start("headwater agent", &mut command)?;
+
+    headwater
+        .json(&["deployment", "add", "default", "--uri", &source.uri()])
+        .await?;
+    caught_up(&headwater, &source).await?;
+
+    daemon.signal("HUP")?;
+    agent.signal("HUP")?;
+    caught_up(&headwater, &source).await?;
+
+    ensure!(agent.stop().await?.success());
+    ensure!(daemon.stop().await?.success());
     Ok(())
 }

@@ -153,6 +153,44 @@ async fn only_a_groom_waits_for_a_running_compaction_and_the_oplog_is_applied_me
     assert_eq!(work.head.head.count(COLLECTION).await.unwrap().documents, 9);
 }
 
+async fn with_a_hung_compaction() -> (OplogApplyActor, oneshot::Sender<()>) {
+    let mut work = after_initial_sync().await;
+    let uuid = Binary::from_uuid(Uuid::from_bytes(COLLECTION.0));
+    store_entry(
+        &work,
+        rawdoc! { "op": "i", "ns": "shop.c", "ui": uuid, "o": { "_id": 2 } },
+    )
+    .await;
+    requested_image(&mut work, true).await;
+    work.head.flush_if_needed().await.unwrap();
+
+    let hold = work.head.hold_compaction();
+    (work, hold)
+}
+
+#[tokio::test]
+async fn a_compaction_ends_with_its_head() {
+    let (work, hold) = with_a_hung_compaction().await;
+    drop(work);
+    tokio::task::yield_now().await;
+    assert!(hold.is_closed());
+}
+
+#[tokio::test]
+async fn a_hung_compaction_fails_the_head_and_the_next_one_answers_a_groom() {
+    let (mut work, mut hold) = with_a_hung_compaction().await;
+    tokio::time::pause();
+    hold.closed().await;
+    tokio::time::resume();
+    let fault = work.step().await.unwrap_err();
+    assert!(fault.to_string().contains("no progress"), "{fault}");
+
+    let set = work.set.clone();
+    drop(work);
+    let mut work = OplogApplyActor::open(set, true).await.unwrap();
+    assert_eq!(requested_image(&mut work, false).await.image.at, at(6));
+}
+
 #[tokio::test]
 async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_stop() {
     let mut work = after_initial_sync().await;
