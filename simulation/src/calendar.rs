@@ -137,7 +137,7 @@ pub async fn drill(world: &Rc<World>, days: u32, aim: Aim) -> Result<(), Violati
         }
         let event = events.swap_remove(calendar.rng.gen_range(0..events.len()));
         trace::line(&format!("day {day} begins, with event {event}"));
-        // No server keeps a transaction open for a day. While one is prepared, a head answers no copy and no comparison.
+        // No server keeps a transaction open for a day. Copies and comparisons wait for those that are prepared when they begin.
         workload::finish(&mut set::lock(&world.parts.oracle.sets()[0]));
         time::skip(Duration::from_secs(DAY_S.into()) - 2 * HALF);
         sleep(HALF).await;

@@ -29,7 +29,7 @@ pub struct ImageRequest {
 
 /// A read for when the head has reached a position. It must be quick, since no oplog is applied meanwhile.
 pub struct ReadRequest {
-    /// The position.
+    /// The position; see [`Head::has_all_until`].
     pub at_least: Ts,
     /// Reads, and sends the result to the task that wants it.
     pub read: Box<dyn FnOnce(&mut Head) + Send>,

@@ -224,7 +224,7 @@ impl LiveStatus {
         self.lock().undecided_from = prepared;
     }
 
-    /// When the oldest undecided transaction was prepared, as of the last request of a comparison to the head.
+    /// When the oldest transaction was prepared for which the last request of a comparison waits.
     pub fn undecided_from(&self) -> Option<Ts> {
         self.lock().undecided_from
     }

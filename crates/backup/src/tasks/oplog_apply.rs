@@ -315,22 +315,23 @@ impl OplogApplyActor {
         }
     }
 
-    /// Answers the requests of a comparison with the source, if the head shows what the source shows at its position. It does
-    /// not while a prepared transaction is undecided, which may count from an earlier cluster time than its commit entry's.
+    /// Answers the requests of a comparison with the source. A read waits only for the transactions that were prepared by its
+    /// own position, since a busy shard may never be without one.
     async fn answer_comparison(&mut self) -> Result<(), WorkError> {
         let head = &mut self.head.head;
         let (applied, is_asked) = (head.applied(), self.read.is_some() || self.repair.is_some());
         if !is_asked || head.is_ahead() {
             return Ok(());
         }
-        let outlook = head.lookahead(applied.ts);
-        self.set.live_status.set_undecided_from(outlook.undecided_from());
-        if outlook.undecided() > 0 {
-            return Ok(());
-        }
-        if let Some(request) = self.read.take_if(|request| request.at_least <= applied.ts) {
+
+        let wanted = self.read.as_ref().map(|request| request.at_least);
+        self.set
+            .live_status
+            .set_undecided_from(wanted.and_then(|at| head.undecided_by(at)));
+        if let Some(request) = self.read.take_if(|request| head.has_all_until(request.at_least)) {
             (request.read)(head);
         }
+
         let state = self.set.state()?;
         let may_repair = || {
             matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)

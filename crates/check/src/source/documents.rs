@@ -15,7 +15,7 @@ use headwater_oplog::raw;
 use headwater_protocol::comparison::{ComparedMember, FINGERPRINT, LENGTH, Layout, Wanted, is_view_of_buckets};
 
 use super::ranges::{Compared, Range, Ranges, Summary, id_of};
-use super::sides::{Sides, malformed};
+use super::sides::{HeadPosition, Sides, malformed};
 
 /// Documents that may differ.
 pub(super) type Suspects = BTreeMap<DocumentKey, Summary>;
@@ -27,11 +27,11 @@ pub(super) async fn suspects(
     ranges: &Ranges,
     range: &Range,
 ) -> Result<Option<Suspects>, WorkError> {
-    let read = |wanted: Wanted| sides.source(member, ranges.at, ranges.of.read(wanted));
+    let read = |wanted: Wanted| sides.source(member, ranges.at.ts, ranges.of.read(wanted));
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
         Some(source) if source.digest.documents > limits::COMPARED_RANGE_MAX_DOCUMENTS as u64 => {
-            if source.until <= ranges.at {
+            if !ranges.at.may_lag(&source) {
                 return Ok(None);
             }
             // The source was read later than the head, so a bulk load may explain this. The next attempt has it.
@@ -126,16 +126,20 @@ pub(super) async fn compare(
     let (uuid, keys) = (of.uuid, suspects.keys().cloned().collect::<Vec<_>>());
     let watch = move |head: &Head, repair: &Repair| {
         head.collection(uuid).filter(|one| !one.is_partial())?;
-        Some((head.applied().ts, head.watch(repair, uuid, &keys)))
+        Some((HeadPosition::of(head), head.watch(repair, uuid, &keys)))
     };
     let Some((at, backup)) = sides.head(watch).await? else {
         return Ok(verdicts);
     };
     let (backup, ids) = (backup?, suspects.values().map(|suspect| hex::encode(&suspect.id)));
-    let Some(answer) = sides.source(member, at, of.read(Wanted::Copies(ids.collect()))).await? else {
+    let Some(answer) = sides
+        .source(member, at.ts, of.read(Wanted::Copies(ids.collect())))
+        .await?
+    else {
         return Ok(verdicts);
     };
     sides.reach(answer.until).await?;
+    let may_lag = at.may_lag(&answer);
     let mut copies = BTreeMap::new();
     for copy in answer.documents {
         copies.insert(DocumentKey::of_document(&copy).map_err(malformed)?, copy);
@@ -144,7 +148,7 @@ pub(super) async fn compare(
         let source = copies.remove(&key);
         match difference(of, backup.get(&key).await?.as_deref(), source.as_deref()) {
             None => verdicts.equal.push(suspect),
-            Some(_) if answer.until > at && sides.repair.was_changed(uuid, &key) => {
+            Some(_) if may_lag && sides.repair.was_changed(uuid, &key) => {
                 verdicts.undecided.insert(key, suspect);
             }
             Some(what) => verdicts.different.push(Difference {

@@ -25,6 +25,9 @@ pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Res
     let sides = Sides::open(set, reach).await?;
     let uncopied = |head: &Head, _: &Repair| Vec::from_iter(head.uncopied(head.filter()).map(Collection::uuid));
     let all = sides.head(uncopied).await?;
+    // A transaction that was prepared before a collection entered is stored without its changes there, so the pages must have those.
+    sides.await_prepared().await?;
+
     let (mut published, mut has_news, mut outcome) = (Instant::now(), false, Ok(!all.is_empty()));
     for uuid in &all {
         match copy(&sides, *uuid).await {

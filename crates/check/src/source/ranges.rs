@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 
 use headwater_head::{Collection, Head, HeadError, Scan, Scanned, loss};
-use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_model::{CollectionUuid, Namespace, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw::{self, kind};
 use headwater_protocol::comparison::{CompareRead, ContentDigest, DocumentsRead, IdRange, Layout, Wanted};
+
+use super::sides::HeadPosition;
 
 /// A collection that is compared.
 #[derive(Clone)]
@@ -127,7 +129,7 @@ pub(super) struct Range {
 /// The ranges of a collection at one position of the head.
 pub(super) struct Ranges {
     pub of: Compared,
-    pub at: Ts,
+    pub at: HeadPosition,
     from: Option<String>,
     /// The key before which the last range ends; `None` for the end of the collection.
     end: Option<DocumentKey>,
@@ -143,7 +145,7 @@ impl Ranges {
         let key = id.and_then(|id| DocumentKey::of_document(&id).ok());
         Ok(Ranges {
             of: Compared::of(head, collection),
-            at: head.applied().ts,
+            at: HeadPosition::of(head),
             from,
             end: None,
             scan: head.scan(collection.uuid(), key)?,

@@ -30,6 +30,29 @@ pub(super) struct SourceAnswer {
     pub until: Ts,
 }
 
+/// The position at which the head was read.
+#[derive(Clone, Copy)]
+pub(super) struct HeadPosition {
+    pub ts: Ts,
+    /// Whether a transaction was prepared then, which the source may already show at that cluster time.
+    has_undecided: bool,
+}
+
+impl HeadPosition {
+    pub fn of(head: &Head) -> HeadPosition {
+        let ts = head.applied().ts;
+        HeadPosition {
+            ts,
+            has_undecided: !head.has_all_until(ts),
+        }
+    }
+
+    /// Whether the answer may show later entries. [`Sides::reach`] of its `until` waits for all of those.
+    pub fn may_lag(self, answer: &SourceAnswer) -> bool {
+        self.has_undecided || answer.until > self.ts
+    }
+}
+
 /// How a comparison reaches the head and the agent.
 #[derive(Clone)]
 pub struct Reach {
@@ -91,13 +114,17 @@ fn interrupted() -> WorkError {
 impl Sides {
     pub async fn open(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<Sides, WorkError> {
         let repair = reach.read(set, Ts::ZERO, Head::begin_repair).await?;
-        Ok(Sides {
+        let sides = Sides {
             set: set.clone(),
             reach: reach.clone(),
             repair,
             read_until: Mutex::new(Ts::ZERO),
             left_open: AtomicBool::new(false),
-        })
+        };
+
+        // A transaction that never ends would block the agent's reads, whose error would not name it.
+        sides.await_prepared().await?;
+        Ok(sides)
     }
 
     /// Runs a quick read on the head.
@@ -108,9 +135,15 @@ impl Sides {
         self.head_from(Ts::ZERO, read).await
     }
 
-    /// Waits until the repair has followed all entries up to this position.
+    /// Waits until the repair has followed all entries up to this position, and the ends of the transactions that they prepare.
     pub async fn reach(&self, at: Ts) -> Result<(), WorkError> {
         self.head_from(at, |_, _| ()).await
+    }
+
+    /// Waits for the ends of the transactions that are prepared now.
+    pub async fn await_prepared(&self) -> Result<(), WorkError> {
+        let now = self.head(|head, _| head.applied().ts).await?;
+        self.reach(now).await
     }
 
     async fn head_from<T: Send + 'static>(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::CollectionUuid;
+use headwater_model::{CollectionUuid, Ts};
 use headwater_oplog::effect::Effect;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
@@ -29,6 +29,18 @@ impl Head {
     /// Whether the repair has followed every entry of this head. Otherwise it must not be used.
     pub fn is_followed_by(&self, repair: &Repair) -> bool {
         self.repair.ptr_eq(&Arc::downgrade(&repair.0)) && !repair.0.lock().is_void
+    }
+
+    /// When the oldest undecided transaction was prepared, if that was at or before this position.
+    pub fn undecided_by(&self, at: Ts) -> Option<Ts> {
+        let oldest = self.lookahead(self.applied.ts).undecided_from();
+        oldest.filter(|prepared| *prepared <= at)
+    }
+
+    /// Whether the head has every change that the source shows at this cluster time. There, a prepared transaction may count from
+    /// the time of its preparation on; here, only from its commit entry.
+    pub fn has_all_until(&self, at: Ts) -> bool {
+        at <= self.applied.ts && self.undecided_by(at).is_none()
     }
 
     /// Records from now on which definitions change.

@@ -4,4 +4,5 @@ mod checks;
 mod comparison;
 mod damage;
 mod met_by_readers;
+mod prepared;
 mod window_images;
