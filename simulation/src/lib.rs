@@ -59,6 +59,7 @@ pub mod settings;
 pub mod skew;
 pub mod store;
 pub mod store_drill;
+pub mod task_faults;
 pub mod time;
 pub mod trace;
 pub mod trash;

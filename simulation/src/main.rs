@@ -99,6 +99,9 @@ struct Flags {
     /// The actors of object locks, TLS, a second copy and alert channels panic
     #[arg(long, group = "story")]
     optional_actors: bool,
+    /// Streams, scans, merges and other tasks panic
+    #[arg(long, group = "story")]
+    tasks: bool,
     /// The owner and the streaming agent are lost, and others must continue within seconds
     #[arg(long, group = "story")]
     failover: bool,
@@ -167,6 +170,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.old_damage, Drill::OldDamage),
         (flags.rare_moments, Drill::RareMoments),
         (flags.optional_actors, Drill::OptionalActors),
+        (flags.tasks, Drill::Tasks),
         (flags.uploads, Drill::Uploads),
         (flags.failover, Drill::Failover),
         (flags.many_shards, Drill::ManyShards),

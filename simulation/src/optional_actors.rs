@@ -65,7 +65,7 @@ fn renew(pem: &Path) -> Result<(), Violation> {
     std::fs::write(pem, new.cert.pem() + &new.signing_key.serialize_pem()).map_err(failed)
 }
 
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Result<(), Violation> {
+pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Result<(), Violation> {
     let waiting = async {
         while !is_so().await {
             sleep(LOOK_EVERY).await;

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::panic::Location;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use headwater_host::lanes::MakeLocal;
+use headwater_host::spawn::Probe;
 use headwater_host::{Blocking, Entropy, Exit, ExitReason, Host, Lane, Lanes, Spawn};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -23,6 +25,8 @@ use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, Sleep};
 
+use crate::oracle::tasks::Orphans;
+use crate::task_faults::TaskProbe;
 use crate::time::Clock;
 use crate::trace;
 
@@ -53,7 +57,7 @@ pub(crate) fn spawn(task: impl Future<Output: 'static> + 'static) {
 }
 
 /// The message of an injected panic.
-const INJECTED: &str = "a panic that the simulation injected";
+pub(crate) const INJECTED: &str = "a panic that the simulation injected";
 
 /// The faults that the actors of a process meet.
 #[derive(Debug, Default)]
@@ -95,6 +99,7 @@ impl Process {
         let (queue, mut jobs) = mpsc::unbounded_channel::<Box<dyn FnOnce() -> Job + Send>>();
         let actor_faults = Arc::<Mutex<ActorFaults>>::default();
         let tasks = Arc::new(Tasks {
+            orphans: Orphans::default(),
             actor_faults: actor_faults.clone(),
             life: life.clone(),
             queue,
@@ -209,6 +214,7 @@ impl Future for Polling {
 }
 
 struct Tasks {
+    orphans: Orphans,
     life: KillSwitch,
     queue: mpsc::UnboundedSender<Box<dyn FnOnce() -> Job + Send>>,
     rng: Mutex<StdRng>,
@@ -234,6 +240,10 @@ impl Spawn for Tasks {
     fn start(&self, future: BoxFuture<'static, ()>) {
         let (rng, put_off) = (self.rng(), self.schedule.put_off);
         self.start_job(move || Box::pin(DelayedTask { future, rng, put_off }));
+    }
+
+    fn probe(&self, origin: &'static Location<'static>) -> Option<Box<dyn Probe>> {
+        Some(Box::new(TaskProbe::new(origin.file(), self.orphans.clone())))
     }
 }
 

@@ -21,8 +21,8 @@ use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
     alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover,
-    many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, time, trace,
-    trash, user_actions,
+    many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, task_faults,
+    time, trace, trash, user_actions,
 };
 
 /// The options of a run.
@@ -67,6 +67,8 @@ pub enum Drill {
     RareMoments,
     /// See [`optional_actors`].
     OptionalActors,
+    /// See [`task_faults`].
+    Tasks,
     /// See [`failover`].
     Failover,
     /// See [`many_shards`].
@@ -153,6 +155,7 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::Uploads) => " --uploads",
         Some(Drill::RareMoments) => " --rare-moments",
         Some(Drill::OptionalActors) => " --optional-actors",
+        Some(Drill::Tasks) => " --tasks",
         Some(Drill::Failover) => " --failover",
         Some(Drill::ManyShards) => " --many-shards",
         Some(Drill::SetBack) => " --set-back",
@@ -214,6 +217,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
+        Some(Drill::Tasks) => task_faults::adapt(&mut draw),
         Some(Drill::Failover) => failover::adapt(&mut draw),
         Some(Drill::ManyShards) => many_shards::adapt(&mut draw),
         Some(Drill::SetBack) => set_back::adapt(&mut draw),
@@ -240,6 +244,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,
+        Some(Drill::Tasks) => task_faults::drill(&world).await,
         Some(Drill::Failover) => failover::drill(&world).await,
         Some(Drill::ManyShards) => many_shards::drill(&world).await,
         Some(Drill::SetBack) => set_back::drill(&world).await,

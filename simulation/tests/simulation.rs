@@ -11,6 +11,7 @@ use simulation::mongo::cluster::ClusterDraw;
 use simulation::mutants::Mutant;
 use simulation::run::{Drill, Options, Outcome, run};
 use simulation::scenario::{Draw, Mode};
+use simulation::task_faults::{ALL_THE_TIME, AT_THE_START};
 use simulation::trace::MARKS;
 
 const SWARM: Options = Options {
@@ -253,6 +254,20 @@ fn the_plan_of_fifty_shards_ends_however_slow_the_store_is() {
     let outcomes = all(0..1, drill);
     none_failed(&outcomes);
     assert!(outcomes[0].summary.marks.contains_key("cut: cluster restored as one"));
+}
+
+#[test]
+#[ignore = "takes half a minute on every core"]
+fn a_task_or_a_stream_that_panics_starts_again() {
+    let drill = Some(Drill::Tasks);
+    let outcomes = all(0..2, Options { drill, ..SWARM });
+    none_failed(&outcomes);
+
+    for file in AT_THE_START.iter().chain(&ALL_THE_TIME) {
+        let mark = format!("panic: {file}");
+        let is_reached = outcomes.iter().any(|outcome| outcome.summary.marks.contains_key(&mark));
+        assert!(is_reached, "never reached: {mark}");
+    }
 }
 
 fn days_pass(seeds: std::ops::Range<u64>, days: u32) {

@@ -18,6 +18,7 @@ pub mod own_disk;
 pub mod raft;
 pub mod restored;
 pub mod shown;
+pub mod tasks;
 pub mod window;
 
 use std::cell::RefCell;
@@ -43,7 +44,7 @@ pub struct Invariant {
 }
 
 /// Every invariant that is checked.
-pub const INDEX: [Invariant; 26] = [
+pub const INDEX: [Invariant; 27] = [
     Invariant {
         name: "shown as protected means protected",
         reason: "a user who sees a healthy status must not learn at a restore that nothing was backed up",
@@ -141,6 +142,10 @@ pub const INDEX: [Invariant; 26] = [
         reason: "a false report stops all deletions, and asks for a recovery that nobody needs",
     },
     Invariant {
+        name: "a task ends with its owner",
+        reason: "each successor would begin the same work beside it, until the daemon has no time for backups",
+    },
+    Invariant {
         name: "everything converges",
         reason: "when faults end the backup must catch up without help",
     },
@@ -204,6 +209,9 @@ pub enum Violation {
     /// A verification reports damage where there is none: see [`integrity`].
     #[error(transparent)]
     Integrity(#[from] integrity::WrongCheckResult),
+    /// A task has outlived its owner: see [`tasks`].
+    #[error(transparent)]
+    Task(#[from] tasks::Outlived),
     /// Two processes wrote blocks under one epoch.
     #[error("one writer per epoch: two processes wrote under {0}")]
     SharedEpoch(String),
@@ -292,6 +300,7 @@ impl Oracle {
             .or(shared)
             .or_else(broken)
             .or_else(unread)
+            .or_else(|| tasks::broken().map(Violation::Task))
     }
 
     /// The store, without its faults.
