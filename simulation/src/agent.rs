@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use crate::http_client::AgentWire;
 use crate::mongo::Sources;
+use crate::mutants::{self, Mutant};
 use crate::names::{AGENT_KEY, AGENTS, DAEMONS};
 use crate::network::Peer;
 use crate::parts::Parts;
@@ -75,6 +76,9 @@ impl AgentMachine {
                         rng: Mutex::new(StdRng::seed_from_u64(seed)),
                     }),
                 };
+                if mutants::is(Mutant::TaskOutlivesOwner) {
+                    host.spawn(std::future::pending::<()>()).detach();
+                }
                 let (_stay, stop) = watch::channel(false);
                 // An agent whose key is not registered yet ends. It is started again, as a service manager would.
                 while let Err(error) = run_with(host.clone(), settings.clone(), reach.clone(), stop.clone()).await {

@@ -6,6 +6,8 @@
 
 use std::cell::Cell;
 
+use headwater_store::layout;
+
 /// A mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
@@ -83,10 +85,18 @@ pub enum Mutant {
     LevelRaisedEarly,
     /// A backup is shown as protected though it does not continue.
     ShownAsProtected,
+    /// A task goes on after its owner has dropped it.
+    TaskOutlivesOwner,
+    /// A window image has the documents of an earlier one.
+    WindowImageStale,
+    /// A marker is confirmed without having been written.
+    MarkerLost,
+    /// The saved listing of the packs is taken for the whole directory.
+    SavedListingTakenForWhole,
 }
 
 /// All mutants.
-pub const ALL: [Mutant; 37] = [
+pub const ALL: [Mutant; 41] = [
     Mutant::DiskForgetsFlush,
     Mutant::StoreOverwrites,
     Mutant::ListForgetsLast,
@@ -124,6 +134,10 @@ pub const ALL: [Mutant; 37] = [
     Mutant::MemtableUnbounded,
     Mutant::LevelRaisedEarly,
     Mutant::ShownAsProtected,
+    Mutant::TaskOutlivesOwner,
+    Mutant::WindowImageStale,
+    Mutant::MarkerLost,
+    Mutant::SavedListingTakenForWhole,
 ];
 
 thread_local! {
@@ -157,6 +171,7 @@ pub fn lost_write(key: &str) -> bool {
     is_slice(key) && strikes(Mutant::OplogWriteLost, 17)
         || key.ends_with(".pack") && strikes(Mutant::PackWriteLost, 3)
         || key.contains("/images/") && strikes(Mutant::ManifestLost, 2)
+        || key.starts_with(layout::MARKERS) && strikes(Mutant::MarkerLost, 2)
 }
 
 /// Whether this key is that of an oplog slice.

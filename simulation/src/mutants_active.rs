@@ -1,8 +1,12 @@
-//! Mutants that act by themselves: a groom that deletes needed objects, and bits that flip in the store.
+//! Mutants that act by themselves: a groom that deletes needed objects, bits that flip in the store, and wrong images.
 
+use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
 
+use headwater_head::Image;
+use headwater_protocol::frame::{self, Frame, FrameKind};
+use headwater_store::layout::{images, prefix};
 use headwater_store::objects::Objects;
 
 use crate::mutants::{self, Mutant};
@@ -16,6 +20,7 @@ pub fn start_mutants(world: &Rc<World>) {
         Mutant::GroomDeletesImage,
         Mutant::TrimTakesNeeded,
         Mutant::OplogRots,
+        Mutant::WindowImageStale,
     ];
     let Some(bug) = rogues.into_iter().find(|bug| mutants::is(*bug)) else {
         return;
@@ -24,7 +29,11 @@ pub fn start_mutants(world: &Rc<World>) {
     crate::process::spawn(async move {
         loop {
             tokio::time::sleep(Duration::from_secs(15)).await;
-            inject(&world, bug).await;
+            if bug != Mutant::WindowImageStale {
+                inject(&world, bug).await;
+            } else if let Err(error) = set_window_images_back(&world).await {
+                trace::line(&format!("planted: {error}"));
+            }
         }
     });
 }
@@ -55,4 +64,30 @@ async fn inject(world: &World, bug: Mutant) {
     if let Err(error) = done {
         trace::line(&format!("planted: {error}"));
     }
+}
+
+/// Gives each window image the collections of the first. Its manifest and its blocks stay valid, so no checksum notices.
+async fn set_window_images_back(world: &World) -> Result<(), Box<dyn Error>> {
+    let objects = world.parts.oracle.store().bare();
+    let state = world.parts.oracle.last_state();
+    for (set, record) in &state.replica_sets {
+        let mut first = None;
+        let older = record
+            .window_images
+            .iter()
+            .filter(|image| record.recovery_image.as_ref() != Some(*image));
+        for reference in older {
+            let key = images::key(&images::directory(&prefix(set), reference.incarnation), &reference.name);
+            let stored = Frame::open(FrameKind::Image, objects.get(&key).await?)?;
+            let mut image = Image::decode(&stored.payload()?)?;
+
+            let earlier = first.get_or_insert_with(|| image.clone());
+            image.catalog.clone_from(&earlier.catalog);
+            let header: bson::Document = stored.header()?;
+            objects
+                .put(&key, frame::seal(FrameKind::Image, &header, &image.encode()?)?)
+                .await?;
+        }
+    }
+    Ok(())
 }

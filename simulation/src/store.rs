@@ -509,6 +509,12 @@ impl Objects for FaultyStore {
             if mutants::is(Mutant::ListForgetsLast) {
                 listed.pop();
             }
+            if mutants::is(Mutant::SavedListingTakenForWhole)
+                && let Some(set) = prefix.strip_suffix("blocks/")
+                && let Ok(saved) = self.store.objects.get(&format!("{set}listings/blocks")).await
+            {
+                listed.retain(|pack| lies_within(&saved, &pack.key.as_bytes()[prefix.len()..]));
+            }
             Ok(listed)
         };
         self.call(prefix, Call::Read, effect).await

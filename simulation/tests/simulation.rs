@@ -187,6 +187,46 @@ fn every_mutant_is_found() {
     assert!(missed.is_empty(), "the oracles do not see {missed:?}");
 }
 
+/// Requires that an oracle with this text finds the mutant within a few worlds without faults, in one that passes without it.
+fn is_found(bug: Mutant, drill: Option<Drill>, by: &str) {
+    let sound = Options {
+        mode: Mode::Lite,
+        drill,
+        ..SWARM
+    };
+    let mutated = Options {
+        mutant: Some(bug),
+        ..sound
+    };
+    let finds = |seed: &u64| run(*seed, mutated).violation.is_some_and(|text| text.contains(by));
+    let seed = (0..4).find(finds).expect("no oracle sees the mutant");
+    none_failed(&[run(seed, sound)]);
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutant_of_tasks_is_found() {
+    is_found(Mutant::TaskOutlivesOwner, None, "a task ends with its owner");
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutant_of_window_images_is_found() {
+    is_found(Mutant::WindowImageStale, None, "a restore equals the source");
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutant_of_markers_is_found() {
+    is_found(Mutant::MarkerLost, None, "only another history");
+}
+
+#[test]
+#[ignore = "mutants are in the matrix"]
+fn the_mutant_of_saved_listings_is_found() {
+    is_found(Mutant::SavedListingTakenForWhole, Some(Drill::Costs(10)), "");
+}
+
 #[test]
 fn a_world_without_faults_is_clean() {
     let lite = Options {
