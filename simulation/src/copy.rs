@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_api::Api;
 use headwater_cluster::Retention;
 use headwater_host::Host;
-use headwater_model::{AlertKind, KeyRole, StoreUri, Ts};
+use headwater_model::{AlertKind, KeyRole, SnapshotId, StoreUri, Ts};
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
 use headwater_node::settings::Tuning;
@@ -220,9 +220,22 @@ async fn remove(world: &World, copy: &Store) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Serves a store as a command with `--store` does. Fails if a recovery from a copy would lose anything. The catalog of a first
-/// store follows deletions within a second instead of preceding them, so it may still name a snapshot that has expired.
+/// Whether a recovery may report this loss.
+fn is_excused(loss: &str, is_first_store: bool, just_expired: &[SnapshotId]) -> bool {
+    if is_first_store {
+        // Its catalog follows deletions instead of preceding them.
+        just_expired
+            .iter()
+            .any(|id| loss.starts_with(&format!("snapshot {id} of ")))
+    } else {
+        // The first snapshot after a new initial sync may be on its way.
+        loss.contains("had begun incarnation")
+    }
+}
+
+/// Serves a store as a command with `--store` does. Fails if a recovery from it would lose anything.
 async fn serve(parts: &Parts, host: Host, life: KillSwitch, objects: Arc<dyn Objects>) -> Result<(), Violation> {
+    let just_expired = parts.oracle.just_expired();
     let keyring = Keyring::default();
     let claim = ownership::owner(objects.as_ref()).await.map_err(failed)?;
     let is_first_store = claim.is_some_and(|claim| !ownership::is_copy(&claim));
@@ -231,14 +244,14 @@ async fn serve(parts: &Parts, host: Host, life: KillSwitch, objects: Arc<dyn Obj
         .await
         .map_err(failed)?;
     let plan = plan_recovery(&found, host.clock.now_ms()).map_err(failed)?;
-    // The first snapshot after a new initial sync may be on its way.
     if let Some(loss) = plan
         .report
         .losses
         .iter()
-        .find(|loss| !is_first_store && !loss.contains("had begun incarnation"))
+        .find(|loss| !is_excused(loss, is_first_store, &just_expired))
     {
-        return Err(failed(format!("the copy lacks what it offers: {loss}")));
+        let store = if is_first_store { "the first store" } else { "the copy" };
+        return Err(failed(format!("{store} lacks what it offers: {loss}")));
     }
     let control = control_to_read(&host, &found, plan).await.map_err(failed)?;
     let (api, server) = Api::reading(NodeContext::new(

@@ -13,6 +13,9 @@ use crate::store::Store;
 use crate::time;
 use crate::trace;
 
+/// The catalog follows the control state within a second, plus the calls that write it and a marker.
+const CATALOG_FOLLOWS_MS: u64 = 5000;
+
 /// A control state that contradicts an earlier one, or the store.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StateRegression {
@@ -83,6 +86,8 @@ pub struct Catalog {
     sets: BTreeMap<(u64, ReplicaSetId), (Incarnation, Option<Optime>)>,
     complete: BTreeMap<u64, BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>>,
     may_vanish: BTreeSet<SnapshotId>,
+    /// When each snapshot was first seen to have expired, in the time of the simulation.
+    expired_ms: BTreeMap<SnapshotId, u64>,
     verified: BTreeSet<(ReplicaSetId, Incarnation, String)>,
     /// Up to where the oplog of each incarnation has expired.
     pub oplog_starts: BTreeMap<(ReplicaSetId, Incarnation), Optime>,
@@ -103,6 +108,13 @@ impl Catalog {
     /// Records that a user asked to delete this snapshot.
     pub fn may_vanish(&mut self, snapshot: SnapshotId) {
         self.may_vanish.insert(snapshot);
+    }
+
+    /// The snapshots that have expired so lately that the catalog of the first store may still name them.
+    pub fn just_expired(&self) -> Vec<SnapshotId> {
+        let since_ms = time::elapsed_ms().saturating_sub(CATALOG_FOLLOWS_MS);
+        let recent = self.expired_ms.iter().filter(|(_, at_ms)| **at_ms >= since_ms);
+        recent.map(|(id, _)| id.clone()).collect()
     }
 
     /// Forgets the states so far.
@@ -172,6 +184,9 @@ impl Catalog {
                     set: set.clone(),
                     id: id.clone(),
                 });
+            }
+            if may_expire(set, snapshot, &complete) {
+                self.expired_ms.entry(id.clone()).or_insert_with(time::elapsed_ms);
             }
             // A daemon that is behind may remove it together with the newer snapshot that allowed it to expire.
             self.may_vanish.insert(id.clone());

@@ -350,6 +350,11 @@ impl Oracle {
         self.inner.borrow().state.clone()
     }
 
+    /// See [`catalog::Catalog::just_expired`].
+    pub fn just_expired(&self) -> Vec<headwater_model::SnapshotId> {
+        self.inner.borrow().catalog.just_expired()
+    }
+
     /// Judges a new control state of a daemon.
     pub fn state(&self, daemon: u64, state: &State) {
         self.inner.borrow_mut().state = state.clone();
