@@ -1,0 +1,1 @@
+"""Records what an application writes, with and without accidents."""
