@@ -15,6 +15,7 @@ use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::collection::Canonical;
 use headwater_point::definitions;
+use headwater_point::expiry::Expiry;
 use headwater_point::materialize::described;
 use headwater_point::naming::Namespaces;
 use headwater_point::routing::is_copy_of_resharding;
@@ -22,7 +23,6 @@ use headwater_point::source::{PointInTimeCollection, PointInTimeView};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::Operation;
 
-use super::expiry::Expiry;
 use super::{Survey, holds_views};
 use crate::dataset::Dataset;
 use crate::journal::{Continuation, Followed, Histories, named};
@@ -417,7 +417,7 @@ impl<'a> Planner<'a> {
                 is_selected: true,
                 is_replaced: arrivals.contains(&Some(event.at)),
             })),
-            expiry: Expiry::of(old),
+            expiry: expiry_of(old),
             obstacle: None,
         };
         self.plan.fates.insert(uuid, Some(fate));
@@ -525,7 +525,7 @@ impl<'a> Planner<'a> {
                 Some(present) => unwritable(present),
             };
             let fate = Fate {
-                expiry: present.as_ref().map(Expiry::of).unwrap_or_default(),
+                expiry: present.as_ref().map(expiry_of).unwrap_or_default(),
                 name: present.map_or_else(|| first.clone(), |present| present.namespace),
                 known_as: self.at_end.get(&holder).map(|name| (*name).clone()),
                 drops: Vec::from_iter(chain.iter().map(|(at, _)| Dropped {
@@ -616,9 +616,17 @@ fn name_of(index: &Document) -> String {
     index.get("name").map(definitions::shown).unwrap_or_default()
 }
 
+fn encoded(definition: &Document) -> Vec<u8> {
+    definitions::encode(definition).unwrap_or_default().into_bytes()
+}
+
+fn expiry_of(collection: &PointInTimeCollection) -> Expiry {
+    let indexes = Vec::from_iter(collection.indexes.iter().map(encoded));
+    Expiry::of(&encoded(&collection.options), &indexes)
+}
+
 /// Whether two pairs of options and indexes differ in more than their form.
 fn differ(one: (&Document, &[Document]), other: (&Document, &[Document])) -> bool {
-    let encoded = |document| definitions::encode(document).unwrap_or_default().into_bytes();
     let [one, other] = [one, other].map(|(options, indexes)| {
         let indexes: Vec<_> = indexes.iter().map(encoded).collect();
         Canonical::of(&encoded(options), indexes.iter().map(Vec::as_slice))

@@ -11,7 +11,6 @@ mod apply;
 mod catalog;
 mod damage;
 mod document;
-mod expiry;
 mod leftovers;
 mod merge;
 mod plan;

@@ -278,11 +278,8 @@ impl Draft<'_> {
             return Ok(());
         }
         self.replaced += u64::from(course.is_replaced);
-        if course
-            .wanted
-            .as_ref()
-            .is_some_and(|wanted| fate.expiry.is_due(wanted, self.survey.end))
-        {
+        let due = course.wanted.as_ref().and_then(|wanted| fate.expiry.due(wanted));
+        if due.is_some_and(|due| due <= i64::from(self.survey.end.seconds())) {
             *self.expired.entry(fate.name.clone()).or_default() += 1;
         }
         let write = Write {
