@@ -40,6 +40,11 @@ impl Filter {
         Filter::in_context(value::checked(filter)?, context)
     }
 
+    /// Like [`Filter::parse_in`], for a caller that has put long lists into the filter and limits them itself.
+    pub fn parse_of_any_size(filter: &RawDocument, context: &Context) -> Result<Filter> {
+        Filter::in_context(value::well_formed(filter.as_bytes())?, context)
+    }
+
     /// Parses what [`Context::selection`] wrote.
     pub fn of_selection(selection: &[u8]) -> Result<Filter> {
         let (context, filter) = Context::of_selection(selection)?;

@@ -34,6 +34,6 @@ pub use error::{QueryError, REAL_SERVER};
 pub use filter::{Filter, KeyRange};
 pub use interrupt::Interrupt;
 pub use projection::Projection;
-pub use shell::{parse_document, parse_value};
+pub use shell::{Functions, parse_document, parse_document_with, parse_value};
 pub use sort::{Sort, SortKey};
 pub use sorted::Sorted;

@@ -9,13 +9,21 @@ use headwater_model::limits;
 use crate::QueryError;
 use crate::error::{Result, at_most, invalid, quoted};
 
+/// Evaluates a call with its arguments; `None` leaves it to the constructors of mongosh.
+pub type Functions<'a> = &'a dyn Fn(&str, &[Bson]) -> Option<std::result::Result<Bson, String>>;
+
 /// Reads a document such as `{customer: 7, at: {$gte: ISODate('2026-01-31')}}`.
 pub fn parse_document(text: &str) -> Result<RawDocumentBuf> {
-    let mut reader = Reader { text, at: 0 };
+    parse_document_with(text, &|_, _| None)
+}
+
+/// Like [`parse_document`], with further functions.
+pub fn parse_document_with(text: &str, functions: Functions<'_>) -> Result<RawDocumentBuf> {
+    let mut reader = Reader { text, at: 0, functions };
     if reader.peek() != Some('{') {
         return Err(reader.expected("a document such as {customer: 7}"));
     }
-    match parse_value(text)? {
+    match parse_value_with(text, functions)? {
         RawBson::Document(document) => Ok(document),
         _ => Err(reader.error(0, "this is a single value in Extended JSON: write {field: value}")),
     }
@@ -23,8 +31,12 @@ pub fn parse_document(text: &str) -> Result<RawDocumentBuf> {
 
 /// Reads a value such as `7`, `'text'` or `ObjectId("65a1b2c3d4e5f60718293a4b")`.
 pub fn parse_value(text: &str) -> Result<RawBson> {
+    parse_value_with(text, &|_, _| None)
+}
+
+fn parse_value_with(text: &str, functions: Functions<'_>) -> Result<RawBson> {
     at_most(text.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
-    let mut reader = Reader { text, at: 0 };
+    let mut reader = Reader { text, at: 0, functions };
     let value = reader.value(0)?;
     if reader.peek().is_some() {
         return Err(reader.expected("the end"));
@@ -36,6 +48,7 @@ struct Reader<'a> {
     text: &'a str,
     /// The offset of the next character.
     at: usize,
+    functions: Functions<'a>,
 }
 
 impl<'a> Reader<'a> {
@@ -114,7 +127,10 @@ impl<'a> Reader<'a> {
             name = self.take_while(is_in_name);
         }
         let value = match self.peek() {
-            Some('(') => constructors::call(name, &self.values(')', depth)?),
+            Some('(') => {
+                let arguments = self.values(')', depth)?;
+                (self.functions)(name, &arguments).unwrap_or_else(|| constructors::call(name, &arguments))
+            }
             _ => constructors::constant(name),
         };
         value.map_err(|problem| self.error(start, problem))

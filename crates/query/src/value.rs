@@ -47,6 +47,11 @@ pub fn list(operator: Element<'_>) -> Result<Vec<Element<'_>>> {
 pub fn checked(specification: &RawDocument) -> Result<&[u8]> {
     let bytes = specification.as_bytes();
     at_most(bytes.len(), limits::FILTER_MAX_BYTES, "bytes in the query")?;
+    well_formed(bytes)
+}
+
+/// The same without the limit on their number.
+pub fn well_formed(bytes: &[u8]) -> Result<&[u8]> {
     validate::document(bytes)?;
     check_depth(bytes, 1)?;
     Ok(bytes)
