@@ -353,7 +353,8 @@ impl Restore {
         };
 
         if self.verify {
-            let report = private_read::read_back(program, subdirectories, &written, &sent).await?;
+            let report =
+                private_read::read_back(program, subdirectories, &written, &sent, done.plan.rules.is_some()).await?;
             verdict::record(client, &mut done, report).await;
         }
         if !verdict::differs(&done) {

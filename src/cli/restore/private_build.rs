@@ -31,7 +31,7 @@ pub async fn check(program: &Path, plan: &RestorePlanView) -> Outcome {
 /// Completes the directories. One whose build fails is still usable, and keeps its list of missing indexes.
 pub async fn complete(program: &Path, subdirectories: Subdirectories, done: &mut RestoreView, all: &mut [Written]) {
     for directory in all.iter_mut().filter(|one| !one.unwritten_indexes.is_empty()) {
-        match build(program, subdirectories, directory).await {
+        match build(program, subdirectories, directory, done.plan.rules.is_some()).await {
             Ok(rejected) => {
                 directory.unwritten_indexes.clear();
                 done.left_out.extend(rejected);
@@ -49,12 +49,20 @@ pub async fn complete(program: &Path, subdirectories: Subdirectories, done: &mut
 }
 
 /// Returns the indexes that the server has rejected.
-async fn build(program: &Path, subdirectories: Subdirectories, directory: &Written) -> Outcome<Vec<String>> {
+async fn build(
+    program: &Path,
+    subdirectories: Subdirectories,
+    directory: &Written,
+    has_rules: bool,
+) -> Outcome<Vec<String>> {
     let mut mongod = Mongod::find(program).await?;
     mongod.enter(&directory.path)?;
     let work = async {
         let uri = mongod.start_privately(subdirectories).await?;
-        let target = Target::new(&uri, 1).await.map_err(server_error)?;
+        let target = Target::new(&uri, 1)
+            .await
+            .map_err(server_error)?
+            .withholding_messages(has_rules);
         let set = directory.replica_set.as_ref().map_or("", |set| &set.name);
         build_pending(&directory.path, &target, set).await
     };

@@ -22,6 +22,7 @@ pub async fn read_back(
     subdirectories: Subdirectories,
     all: &[Written],
     sent: &Sent,
+    has_rules: bool,
 ) -> Outcome<ReadBackReport> {
     let mut findings = Findings::default();
     for (directory, collections) in all.iter().zip(&sent.directories) {
@@ -33,6 +34,7 @@ pub async fn read_back(
         let reading = Reading {
             mongod: Mongod::find(program).await?,
             member,
+            has_rules,
             findings: &mut findings,
         };
         let outcome = reading.run(&directory.path, subdirectories, collections).await;
@@ -58,6 +60,7 @@ pub async fn read_back(
 struct Reading<'a> {
     mongod: Mongod,
     member: Option<String>,
+    has_rules: bool,
     findings: &'a mut Findings,
 }
 
@@ -79,7 +82,10 @@ impl Reading<'_> {
             let difference = "a file is so damaged that the server does not start".to_owned();
             self.record("*".to_owned(), 0, Some(difference));
         }
-        let target = Target::new(&started?, 1).await.map_err(server_error)?;
+        let target = Target::new(&started?, 1)
+            .await
+            .map_err(server_error)?
+            .withholding_messages(self.has_rules);
         let about = target.about().await.map_err(server_error)?;
         self.findings.versions.insert(about.version);
 

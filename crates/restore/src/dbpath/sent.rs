@@ -10,6 +10,7 @@ use headwater_point::naming::BUCKETS;
 
 use crate::load::data_collection::DataCollection;
 use crate::load::target::is_unreadable;
+use crate::load::withheld::WITHHELD;
 use crate::load::{LoadError, Target};
 use crate::read_back::{self, Digest};
 
@@ -81,7 +82,10 @@ impl SentCollection {
             return Ok(Some(difference));
         }
 
-        let reply = self.validate(target).await?;
+        let mut reply = self.validate(target).await?;
+        if target.withholds_messages {
+            reply.insert("errors", vec![WITHHELD]);
+        }
         if texts(&reply, "warnings").any(|warning| warning.contains(SKIPPED_TABLE)) {
             unchecked.push(format!(
                 "the structure of a file of {}, which the server was using",

@@ -160,7 +160,9 @@ impl Load<'_> {
             LoadError::Refused {
                 what: format!("documents of {name}"),
                 detail: match item.kind {
-                    Kind::TimeSeries => with_bucket(detail, &reply, &batch.documents),
+                    Kind::TimeSeries if !self.target.withholds_messages => {
+                        with_bucket(detail, &reply, &batch.documents)
+                    }
                     _ => detail,
                 },
             }
@@ -280,7 +282,7 @@ fn batches<'a>(
     })
 }
 
-fn number(value: &Bson) -> Option<u64> {
+pub(super) fn number(value: &Bson) -> Option<u64> {
     match value {
         Bson::Int32(n) => u64::try_from(*n).ok(),
         Bson::Int64(n) => u64::try_from(*n).ok(),
@@ -328,12 +330,15 @@ fn with_bucket(detail: String, reply: &Document, documents: &[Bytes]) -> String 
     }
 }
 
+/// How a message begins that stands for a duplicate key; see [`is_there_already`].
+pub(super) const UNDECODABLE_KEY: &str = "KeyString format error";
+
 /// Whether the server refused a document because one with the same `_id` exists.
 ///
 /// For a clustered collection MongoDB 6.0 cannot format some keys, fractions among them, in its message about the duplicate, and
 /// answers with that error instead. Nothing else in an insert decodes a key.
 fn is_there_already(error: &Document) -> bool {
-    let undecodable = |text: &str| text.starts_with("KeyString format error");
+    let undecodable = |text: &str| text.starts_with(UNDECODABLE_KEY);
     error.get_i32("code").is_ok_and(|c| c == code::DUPLICATE_KEY) || error.get_str("errmsg").is_ok_and(undecodable)
 }
 

@@ -43,6 +43,7 @@ mod search_indexes;
 mod server;
 pub(crate) mod server_settings;
 pub mod target;
+pub(crate) mod withheld;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Namespace};
 use headwater_mongo::{message, shard_identity};
 use headwater_point::definitions;
 use headwater_protocol::redact;
@@ -15,7 +15,8 @@ use mongodb::{Client, Cursor};
 
 use super::address::LazyConnection;
 use super::data_collection::DataCollection;
-use super::{address, advice};
+use super::documents::number;
+use super::{address, advice, withheld};
 use crate::load::error::LoadError;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
@@ -88,6 +89,7 @@ pub struct Target {
     listener: Listener,
     is_waited_for: bool,
     has_login: bool,
+    pub(crate) withholds_messages: bool,
 }
 
 /// Called with the reason when a target cannot be written to at present, and with `None` when it can again.
@@ -184,6 +186,7 @@ impl Target {
             listener,
             is_waited_for: true,
             has_login,
+            withholds_messages: false,
         })
     }
 
@@ -191,6 +194,21 @@ impl Target {
     pub fn with_listener(mut self, hear: OnBlocked) -> Target {
         self.listener = Listener(Some(hear));
         self
+    }
+
+    /// Whether errors have only the codes of the server. A restore with rules needs that, since messages quote documents.
+    pub fn withholding_messages(self, withholds_messages: bool) -> Target {
+        Target {
+            withholds_messages,
+            ..self
+        }
+    }
+
+    fn message(&self, error: &Error) -> String {
+        match withheld::message(error) {
+            Some(code) if self.withholds_messages => code,
+            _ => message::plain(&error.to_string()),
+        }
     }
 
     /// The connection string without credentials.
@@ -316,6 +334,13 @@ impl Target {
         Ok(first_batch(&reply).next().is_none())
     }
 
+    /// The number of documents that fail a validator; `None` if the server does not evaluate it.
+    pub async fn count_failing(&self, name: &Namespace, validator: &Document) -> Result<Option<u64>, LoadError> {
+        let command = doc! { "count": &name.coll, "query": { "$nor": [validator.clone()] }, "hint": { "$natural": 1 } };
+        let reply = self.ask(&name.db, &command).await?;
+        Ok(reply.and_then(|reply| number(reply.get("n")?)))
+    }
+
     /// The names of all collections and views in a database.
     pub(super) async fn names(&self, db: &str) -> Result<BTreeSet<String>, LoadError> {
         let listed = async { self.client().await?.database(db).list_collection_names().await }.await;
@@ -351,7 +376,14 @@ impl Target {
                 let database = self.client().await?.database(db);
                 database.run_raw_command(without_time_limit(command.clone())).await
             };
-            let failure = match attempt.await {
+            let mut outcome = attempt.await;
+            if self.withholds_messages
+                && let Ok(reply) = &mut outcome
+            {
+                withheld::in_reply(reply);
+            }
+
+            let failure = match outcome {
                 Ok(reply) => match passing_write_error(&reply) {
                     None => return Ok(patience.rewarded(reply)),
                     // The primary has written it, and a retry would only wait for the majority again. A resumed load sends it
@@ -394,11 +426,11 @@ impl Target {
     /// The error of a request, for users.
     pub fn error(&self, what: &str, error: &Error) -> LoadError {
         let detail = error.get_custom::<String>().cloned();
-        let detail = detail.unwrap_or_else(|| message::plain(&error.to_string()));
+        let detail = detail.unwrap_or_else(|| self.message(error));
         match error_code(error) {
             Some(code::UNAUTHORIZED) => LoadError::Unauthorized {
                 what: what.to_owned(),
-                advice: advice::unauthorized(&detail, self.has_login),
+                advice: advice::unauthorized(&message::plain(&error.to_string()), self.has_login),
                 detail,
             },
             Some(code::NAMESPACE_EXISTS) => LoadError::Taken { what: what.to_owned() },
@@ -470,7 +502,7 @@ impl RetriedCommand<'_> {
             return Err(failure);
         };
         let target = self.target;
-        let failure = message::plain(&failure.to_string());
+        let failure = target.message(&failure);
         tracing::warn!(target = %target.shown, error = %failure, "restore target does not answer; retrying");
         let why = format!("the target {} does not answer: {failure}", target.shown);
         target.listener.notify(Some(&why));
