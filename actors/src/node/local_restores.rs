@@ -72,7 +72,7 @@ impl LocalRestores {
             (state.restores, state.last_restore) = (Default::default(), before)
         });
         let control = forked.await.map_err(RequestError::internal)?;
-        Ok(NodeContext { control, ..ctx.clone() })
+        Ok(NodeContext { control, ..ctx.clone() }.into_private())
     }
 
     /// Keeps a restore that was created in the control state of `set`, and carries it out. Returns its number, or that of a

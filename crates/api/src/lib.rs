@@ -110,7 +110,7 @@ impl Api {
     /// The services of a node that owns nothing and is in no cluster, over the control state of
     /// `headwater_recovery::control_to_read`; and their server, without which they do not answer.
     pub fn reading(ctx: NodeContext) -> (Arc<Api>, Arc<dyn Serve>) {
-        let node = Node::new(ctx);
+        let node = Node::new(ctx.into_private());
         node.member.only_read();
         let server = Server::of(node);
         (server.api.clone(), server)

@@ -142,6 +142,7 @@ features! {
         ExpiryTime: "Backups expire by a time that follows no jump of a clock.",
         CheckpointNumbers: "Checkpoints are numbered in the order in which they were opened.",
         KeyFiles: "The control state knows the key files of each node, and the keys that were replaced or revoked.",
+        RulesVersion2: "Rules have a version and lists, long ones lie in the store, and chunks follow their files.",
         SkippedCollections: "A restore can bring only accounts and settings.",
     }
 }

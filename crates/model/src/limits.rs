@@ -485,8 +485,16 @@ pub const PLANS_RUNNING_MAX: usize = 8;
 pub const PLANS_KEPT: usize = 64;
 /// Members of a cluster that a restore opens at once. Each may hold a memtable, and reads 16 MiB of oplog ahead.
 pub const MEMBERS_OPENED_AT_ONCE: usize = 8;
-/// The rules of a restore as JSON: half of its record, or about 300 ObjectIds in a filter.
-pub const RULES_MAX_BYTES: usize = RESTORE_TEXT_MAX_BYTES / 2;
+/// The rules of a restore as JSON, with their lists: about 400 000 ObjectIds. Each request for a plan carries them.
+pub const RULES_MAX_BYTES: usize = 16 * MIB;
+/// Rules up to this size take half of the record of their restore. Longer ones lie in the store.
+pub const RULES_IN_RECORD_MAX_BYTES: usize = RESTORE_TEXT_MAX_BYTES / 2;
+/// The memory for the lists in all filters of a restore: 100 000 ids in about 35 different filters.
+pub const RULE_LISTS_MEMORY_BYTES: usize = 512 * MIB;
+/// The file of a list, which may be in UTF-16 and have further columns.
+pub const RULE_LIST_FILE_MAX_BYTES: usize = 64 * MIB;
+/// The documents on which a plan tries its rules. A user waits for them, and a bucket gives so many in a few seconds.
+pub const RULES_TRIAL_BYTES: u64 = 64 << 20;
 /// The shortest secret of masks. Whoever guesses it can test guesses of the masked values.
 pub const MASK_SECRET_MIN_BYTES: usize = 16;
 /// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.

@@ -62,6 +62,13 @@ impl Namespace {
         }
     }
 
+    /// The collection with the files, if this one is named like their chunks in GridFS. That is only a convention of the
+    /// drivers, so both keep their own names for users.
+    pub fn gridfs_files(&self) -> Option<Namespace> {
+        let bucket = self.coll.strip_suffix(".chunks")?;
+        Some(Namespace::new(&self.db, format!("{bucket}.files")))
+    }
+
     /// The name by which users know this collection: that of its owner, or else its own.
     pub fn as_users_see(&self) -> Cow<'_, Namespace> {
         self.owner().map_or(Cow::Borrowed(self), |(owner, _)| Cow::Owned(owner))

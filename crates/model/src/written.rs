@@ -26,6 +26,11 @@ pub fn text(bytes: &[u8]) -> Result<String, NotText> {
     if bytes.len() > TEXT_FILE_MAX_BYTES {
         return Err(NotText::TooLarge);
     }
+    text_of_any_size(bytes)
+}
+
+/// Like [`text`], for a file with a limit of its own.
+pub fn text_of_any_size(bytes: &[u8]) -> Result<String, NotText> {
     let text = match bytes {
         [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest)?,
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes)?,

@@ -7,6 +7,7 @@ use headwater_host::Host;
 use headwater_host::memory_pool::MemoryPool;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::health::{Monitored, StoreHealth};
 use headwater_store::objects::Objects;
 use parking_lot::Mutex;
@@ -29,6 +30,8 @@ pub struct NodeContext {
     pub control: Control,
     /// The backing store. The objects of a deployment must be reached through [`crate::encryption`], since they may be encrypted.
     pub objects: Arc<dyn Objects>,
+    /// The objects that the control state names, if only this process has that state. They end with it.
+    pub private_objects: Option<MemoryObjects>,
     /// Whether the store answers and has space, judging by this node's requests.
     pub store_health: Arc<StoreHealth>,
     /// The number of this node.
@@ -64,12 +67,21 @@ impl NodeContext {
             objects: Arc::new(Monitored { objects, health }),
             block_caches: MemoryPool::new(tuning.pool_bytes(tuning.block_cache_bytes, limits::BLOCK_CACHE_BYTES)),
             memtables: MemoryPool::new(tuning.pool_bytes(tuning.memtable_bytes, limits::MEMTABLE_BUDGET_BYTES)),
+            private_objects: None,
             tuning,
             eras: Eras::default(),
             readers: Readers::default(),
             read_damage: Arc::default(),
             scratch_space: ScratchSpace::default(),
             history_checked: Arc::default(),
+        }
+    }
+
+    /// This context for a control state that only this process has.
+    pub fn into_private(self) -> NodeContext {
+        NodeContext {
+            private_objects: Some(MemoryObjects::new()),
+            ..self
         }
     }
 

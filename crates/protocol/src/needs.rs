@@ -222,6 +222,7 @@ impl Request for RestoreRequest {
         // Daemons of 0.2.0 restore the settings whenever the patterns match them.
         let adds_settings = *with_settings && !include.is_empty();
         let selects_accounts = *with_users && !all_users && !include.is_empty();
+        let newer_rules = rules.as_ref().and_then(|rules| rules.newer_part());
 
         // A daemon that does not know `all_users` always restores all accounts, and `replace_in_source` needs `rules`.
         Needs::default()
@@ -241,6 +242,11 @@ impl Request for RestoreRequest {
             .when(*with_settings, "--with-settings", Feature::ServerSettings)
             .when(adds_settings, "--with-settings", Feature::SettingsOnRequest)
             .when(rules.is_some(), "--filter or --rules", Feature::RestoreRules)
+            .when(
+                newer_rules.is_some(),
+                newer_rules.unwrap_or_default(),
+                Feature::RulesVersion2,
+            )
             .when(*verify, "--verify", Feature::ReadBack)
             .when(*skip_collections, "--skip-collections", Feature::SkippedCollections)
             .when(
@@ -386,6 +392,17 @@ mod tests {
                 ("to", json!({ "dbpath": "standalone" }), 3),
                 ("to", renamed, 4),
                 ("rules", json!({ "rules": [] }), 4),
+                ("rules", json!({ "version": 2, "rules": [] }), 5),
+                (
+                    "rules",
+                    json!({ "rules": [{ "ns": "*", "filter": "{a: DaysAgo(1)}" }] }),
+                    5,
+                ),
+                (
+                    "rules",
+                    json!({ "rules": [{ "ns": "*", "filter": " ".repeat(20_000) }] }),
+                    5,
+                ),
                 ("verify", json!(true), 5),
                 ("skip_collections", json!(true), 5),
             ],

@@ -122,7 +122,10 @@ async fn write_archive(
         let chunks = dump::archive(opened.source.clone(), chosen.clone(), &opened.version, written.clone());
         forward(set, id, chunks.map_err(RequestError::internal), out).await?;
         let left_out = reconcile(&chosen, &written.lock(), Vec::new());
-        (left_out, [opened.counts().await?, chosen.remarks.clone()].concat())
+        (
+            left_out,
+            [opened.conclude_rules().await?, chosen.remarks.clone()].concat(),
+        )
     };
     Ok((left_out, [skipped.warnings(), remarks].concat()))
 }

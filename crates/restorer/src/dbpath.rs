@@ -41,7 +41,7 @@ pub(super) async fn send(
     }
     let opened = source_of(set, id, restore, skipped).await?;
     sender.single(&*opened.source, &opened.chosen, topology).await?;
-    let counts = opened.counts().await?;
+    let of_rules = opened.conclude_rules().await?;
     let (left_out, remarks) = sender.finish().await?;
-    Ok((left_out, [counts, remarks].concat()))
+    Ok((left_out, [of_rules, remarks].concat()))
 }

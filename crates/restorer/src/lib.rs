@@ -15,6 +15,7 @@
 //! - [`mod@materialize`]: rebuilds a replica set at the instant of its plan.
 //! - [`mod@open`]: opens a planned restore as a source of documents; [`mod@archive`]: streams it.
 //! - [`mod@dbpath`]: the stream from which a command writes data directories.
+//! - [`mod@rules`]: tries filters and masks for a plan, and keeps long ones in the store.
 //! - [`mod@target`]: checks the target server before the restore.
 //! - [`mod@losses`]: warns of a point in time after a loss at the source.
 //! - [`mod@damage`]: rejects a restore that needs lost documents, or leaves them out.
@@ -47,6 +48,7 @@ mod planner;
 pub mod present;
 pub mod read_back;
 mod request;
+mod rules;
 pub mod runner;
 mod shared;
 mod stored;

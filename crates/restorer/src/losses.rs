@@ -3,20 +3,17 @@
 //! After a drop or a lost volume, `latest` is a true point in time, and lacks just what the user wants back. So the plan names the
 //! point before the loss. It rejects only a restore that would bring nothing, since nightly jobs restore `latest` too.
 
-use headwater_backup::replica_set::scratch::scratch_in_memory;
+use std::collections::BTreeSet;
+
 use headwater_cluster::{Hold, HoldCause, holds};
 use headwater_head::live::is_users;
-use headwater_model::Ts;
-use headwater_point::materialize::Extent;
+use headwater_model::{CollectionUuid, Ts};
 use headwater_point::naming::{Chosen, Item, Kind};
-use headwater_point::routing::Repeats;
-use headwater_point::rules::{RuleSet, Ruled};
-use headwater_point::skipping::Skipped;
+use headwater_point::rules::Ruled;
 use headwater_point::source::Source;
 use headwater_protocol::admin::{At, EarlierLoss, RestorePlanView, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
-use crate::open::Opening;
 use crate::request::selection;
 use crate::subject::Subject;
 
@@ -88,12 +85,8 @@ pub(crate) fn nothing_left(plan: &RestorePlanView) -> RequestError {
     )
 }
 
-/// Whether a restore has any document, account or setting. The request has its point in time fixed.
-pub(crate) async fn brings_anything(
-    subject: &Subject,
-    request: &RestoreRequest,
-    chosen: &Chosen,
-) -> Result<bool, RequestError> {
+/// The collections and settings of a restore that have documents, before any rule.
+pub(crate) fn filled(request: &RestoreRequest, chosen: &Chosen) -> BTreeSet<CollectionUuid> {
     // The directory of one member is planned without the documents of the others, and a cluster needs its empty members too.
     let has_uncounted_members = crate::cluster::only_member(request).is_some();
     let is_filled = |item: &&Item| {
@@ -104,33 +97,13 @@ pub(crate) async fn brings_anything(
             Kind::View(_) | Kind::Users | Kind::Roles | Kind::AuthSchema => false,
         }
     };
-    let filled = Vec::from_iter(chosen.items.iter().filter(is_filled).filter_map(Item::uuid));
+    chosen.items.iter().filter(is_filled).filter_map(Item::uuid).collect()
+}
 
-    if !chosen.accounts.is_empty() {
-        return Ok(true);
-    }
-    if filled.is_empty() {
-        return Ok(false);
-    }
-    let Some(rules) = &request.rules else {
-        return Ok(true);
-    };
-
-    // The counts of a plan are those before its rules, so only the documents show whether any is left.
-    let opening = Opening {
-        subject,
-        request,
-        restore: None,
-        scratch: scratch_in_memory(subject.anchor()).await?,
-        skipped: &Skipped::of(request),
-    };
-    let extent = Extent::Only(filled.iter().copied().collect());
-    let (source, version) = opening.source(extent, Repeats::Unnoticed).await?;
-    let rules = RuleSet::new(rules, &source.collections(), chosen, &version).map_err(RequestError::invalid)?;
-    let ruled = Ruled::new(source, rules).await?;
-
+/// Whether rules keep any document of these collections. The counts of a plan are those before its rules.
+pub(crate) async fn keep_anything(ruled: &Ruled, filled: &BTreeSet<CollectionUuid>) -> Result<bool, RequestError> {
     for uuid in filled {
-        let first_batch = ruled.rows(uuid, None).await?.next_batch().await?;
+        let first_batch = ruled.rows(*uuid, None).await?.next_batch().await?;
         if !first_batch.is_empty() {
             return Ok(true);
         }

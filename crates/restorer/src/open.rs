@@ -1,5 +1,6 @@
 //! Opens the data that a restore names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -12,7 +13,7 @@ use headwater_point::naming::{Chosen, Item};
 use headwater_point::plan::Plan;
 use headwater_point::routing::catalog::Catalog;
 use headwater_point::routing::{Merged, Repeats};
-use headwater_point::rules::{RuleSet, Ruled};
+use headwater_point::rules::{Origin, RuleSet, Ruled, files_of};
 use headwater_point::skipping::Skipped;
 use headwater_point::source::{Source, SourceError};
 use headwater_protocol::admin::{At, Destination, RestoreRequest};
@@ -29,6 +30,7 @@ use super::plan::plan_of_restore;
 use super::request::{chosen, selection};
 use super::subject::Subject;
 use crate::cluster;
+use crate::rules::long;
 use crate::stored::stored_request;
 
 /// What a restore writes to one server, dump or data directory.
@@ -39,14 +41,14 @@ pub struct RestoreSource {
     pub chosen: Chosen,
     /// The version of the servers that they came from.
     pub version: String,
-    ruled: Option<Arc<Ruled>>,
+    pub(crate) ruled: Option<Arc<Ruled>>,
 }
 
 impl RestoreSource {
-    /// What the rules have kept and changed, for people. The restore must have ended.
-    pub async fn counts(&self) -> Result<Vec<String>, SourceError> {
+    /// What the rules have done, for people. The restore must have ended, and a doubt about them may still fail it.
+    pub async fn conclude_rules(&self) -> Result<Vec<String>, SourceError> {
         match &self.ruled {
-            Some(ruled) => ruled.counts().await,
+            Some(ruled) => ruled.conclude().await,
             None => Ok(Vec::new()),
         }
     }
@@ -59,7 +61,7 @@ pub async fn source_of(
     restore: &Restore,
     skipped: &Skipped,
 ) -> Result<RestoreSource, RequestError> {
-    let kept = stored_request(id, restore)?;
+    let kept = long::whole_request(&set.ctx, id, restore).await?;
     let (request, subject) = (&kept.request, Subject::of_restore(set, kept.whole).await?);
     skipped.follow(request);
     let opening = Opening {
@@ -77,19 +79,22 @@ pub async fn source_of(
     let mut extent = Extent::Everything;
     if request.skip_collections || !selection(request)?.is_everything() {
         let (names, _) = opening.source(Extent::Definitions, Repeats::Unnoticed).await?;
-        extent = Extent::Only(
-            chosen(&*names, request)
-                .await?
-                .items
-                .iter()
-                .filter_map(Item::uuid)
-                .collect(),
-        );
+        let items = chosen(&*names, request).await?.items;
+        let mut uuids = BTreeSet::from_iter(items.iter().filter_map(Item::uuid));
+        if request.rules.is_some() {
+            let all = names.collections();
+            uuids.extend(items.iter().filter_map(|item| Some(files_of(item, &all)?.uuid)));
+        }
+        extent = Extent::Only(uuids);
     }
     let (mut source, version) = opening.source(extent, repeats).await?;
     let (mut all, mut ruled) = (chosen(&*source, request).await?, None);
     if let Some(rules) = &request.rules {
-        let set = RuleSet::new(rules, &source.collections(), &all, &version).map_err(RequestError::invalid)?;
+        let origin = Origin {
+            version: &version,
+            seconds: kept.view.at.t,
+        };
+        let set = RuleSet::new(rules, &source.collections(), &all, origin).map_err(RequestError::invalid)?;
         skipped.ignore_filtered(set.filters());
         let with_rules = Arc::new(Ruled::new(source, set).await?);
         (source, ruled) = (with_rules.clone(), Some(with_rules));

@@ -23,6 +23,7 @@ use crate::expiry::retry_if_expired;
 use crate::plan_jobs::{PlanJobs, ShownPlans};
 use crate::planner::{self, FixedPlan, PlanProgress, Planned};
 use crate::present::Present;
+use crate::rules::long;
 use crate::stored::stored_request;
 use crate::subject::Subject;
 use crate::view_of;
@@ -70,7 +71,9 @@ impl Orders {
             let mut view = self.inspected(&planned, &request).await?;
             view.behind = behind;
 
-            if planned.fixed.is_undamaged(&self.ctx.control.state()) {
+            // Long rules would fill the memory, so their order is planned again.
+            let is_small = request.rules.as_ref().is_none_or(|rules| rules.fit_into_record());
+            if is_small && planned.fixed.is_undamaged(&self.ctx.control.state()) {
                 self.plans.shown.keep(&self.name, request, planned.fixed.clone());
             }
             Ok(view)
@@ -107,12 +110,12 @@ impl Orders {
 
     /// Resumes a failed restore where it stopped, with the images of a new plan: those that it began with may be gone.
     pub async fn resume(&self, id: u64, restore: &Restore) -> Result<(), RequestError> {
-        let request = self.admitted(&stored_request(id, restore)?.request)?;
-        if request.to.is_streamed() {
+        if stored_request(id, restore)?.request.to.is_streamed() {
             let message = format!("restore {id} writes to files and cannot be resumed: run its command again");
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
 
+        let request = self.admitted(&long::whole_request(&self.ctx, id, restore).await?.request)?;
         retry_if_expired(|| async {
             let (planned, _) = self.planned(&request).await?;
             let uses = &planned.fixed.uses;
@@ -239,9 +242,14 @@ async fn submit_pinning(
 
 /// The restore, if the request matches. The instant is not compared, since planning fixed it.
 fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, RequestError> {
-    let there = stored_request(id, restore)?.request;
-    let at = wanted.at.clone();
-    if (RestoreRequest { at, ..there }) == *wanted {
+    let stored = stored_request(id, restore)?;
+    let has_same_rules = stored.rules_digest() == wanted.rules.as_ref().map(rules::digest).as_ref();
+    let there = RestoreRequest {
+        at: wanted.at.clone(),
+        rules: wanted.rules.clone(),
+        ..stored.request
+    };
+    if has_same_rules && there == *wanted {
         return view_of(id, restore);
     }
     let message = "that token belongs to another restore; choose a new one at random";
@@ -250,7 +258,10 @@ fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreVi
 
 /// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
 async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, RequestError> {
-    let FixedPlan { kept, uses } = plan;
+    let FixedPlan { mut kept, uses } = plan;
+    let request = kept.request.clone();
+    long::move_to_store(ctx, &mut kept).await?;
+
     let request_json = serde_json::to_string(&kept).map_err(RequestError::invalid)?;
     let command = Command::CreateRestore {
         token,
@@ -265,5 +276,5 @@ async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<Restor
     let state = ctx.control.state();
     let restore = state.restores.get(&id);
     let restore = restore.ok_or_else(|| not_found("restore", id))?;
-    same(id, restore, &kept.request)
+    same(id, restore, &request)
 }

@@ -1,6 +1,6 @@
 //! Plans the restore of a replica set or a sharded cluster: outlines the point in time, and chooses from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -14,11 +14,9 @@ use headwater_head::LostRange;
 use headwater_model::ids::CONFIG_SHARD;
 use headwater_model::{Feature, ReplicaSetId};
 use headwater_point::materialize::{Extent, PointInTimeData};
-use headwater_point::naming::Chosen;
 use headwater_point::plan::Plan;
 use headwater_point::routing::catalog::Catalog;
 use headwater_point::routing::{Merged, Repeats};
-use headwater_point::rules::{RuleSet, Ruled};
 use headwater_point::skipping::Skipped;
 use headwater_point::source::Source;
 use headwater_protocol::admin::{At, Behind, RestorePlanView, RestoreRequest};
@@ -31,12 +29,12 @@ use super::eras::cluster_time;
 use super::expiry::{retry_if_expired, with_cause};
 use super::inventory::image_ref;
 use super::materialize::{head_error, materialize};
-use super::open::Opening;
 use super::plan::{oplog_until, plan_at, view};
 use super::read_back::provenance;
 use super::request::{chosen, selection};
 use super::subject::Subject;
 use super::target::{RestoreTarget, refuse_stray_database};
+use crate::rules::plan::Trial;
 use crate::stored::StoredRequest;
 use crate::{cluster, losses};
 
@@ -283,13 +281,16 @@ async fn plan_once(
         at: outline.at,
         ..request.clone()
     };
-    let is_futile = !earlier_losses.is_empty() && !losses::brings_anything(subject, &request, &chosen).await?;
     view.after_losses = earlier_losses;
-    if !is_futile {
-        try_rules(subject, &request, (&*outline.source, &version), &chosen, &mut view).await?;
-    }
+
+    let target = RestoreTarget {
+        source: outline.source,
+        version,
+        chosen,
+    };
+    let is_futile = try_contents(subject, &request, &target, &mut view).await? == Contents::NoneAfterLoss;
     if request.verify {
-        view.verify = Some(provenance(&subject.anchor().ctx, view.at, &version));
+        view.verify = Some(provenance(&subject.anchor().ctx, view.at, &target.version));
     }
 
     let mut uses = BTreeMap::new();
@@ -302,45 +303,48 @@ async fn plan_once(
         merges_by_key: subject.is_cluster() && subject.anchor().ctx.control.state().has(Feature::MergeByKey),
         ..StoredRequest::new(request, view.clone(), subject.is_cluster())
     };
-    let source = outline.source;
     Ok(Planned {
         view,
-        target: RestoreTarget {
-            source,
-            version,
-            chosen,
-        },
+        target,
         fixed: FixedPlan { kept, uses },
         is_futile,
     })
 }
 
-/// Checks the rules of a request against the definitions, and its masks against the documents. So a misspelt one stops the restore
-/// before its first write.
-async fn try_rules(
+#[derive(PartialEq, Eq)]
+enum Contents {
+    AsPlanned,
+    /// No document, account or setting.
+    NoneAfterLoss,
+}
+
+/// Asks the two questions that may need documents, from one replay: whether a loss has left any, and whether the rules fit them.
+async fn try_contents(
     subject: &Subject,
     request: &RestoreRequest,
-    (outline, version): (&dyn Source, &str),
-    chosen: &Chosen,
+    target: &RestoreTarget,
     view: &mut RestorePlanView,
-) -> Result<(), RequestError> {
-    let Some(rules) = &request.rules else {
-        return Ok(());
-    };
-    let set = RuleSet::new(rules, &outline.collections(), chosen, version).map_err(RequestError::invalid)?;
-    let mut shown = set.view(rules);
-    if !set.masked().is_empty() {
-        let opening = Opening {
+) -> Result<Contents, RequestError> {
+    let needs_documents = !view.after_losses.is_empty() && target.chosen.accounts.is_empty();
+    let mut filled = BTreeSet::new();
+    if needs_documents {
+        filled = losses::filled(request, &target.chosen);
+        if filled.is_empty() {
+            return Ok(Contents::NoneAfterLoss);
+        }
+    }
+
+    if let Some(rules) = &request.rules {
+        let trial = Trial {
             subject,
             request,
-            restore: None,
-            scratch: scratch_in_memory(subject.anchor()).await?,
-            skipped: &Skipped::of(request),
+            rules,
         };
-        let (source, _) = opening.source(Extent::Only(set.masked()), Repeats::Unnoticed).await?;
-        Ruled::new(source, set).await?.try_masks(&mut shown).await?;
+        let ruled = trial.open(target, view, &filled).await?;
+        if needs_documents && !losses::keep_anything(&ruled, &filled).await? {
+            return Ok(Contents::NoneAfterLoss);
+        }
+        trial.run(&ruled, view).await?;
     }
-    view.remarks.splice(..0, headwater_point::rules::warnings(request));
-    view.rules = Some(shown);
-    Ok(())
+    Ok(Contents::AsPlanned)
 }

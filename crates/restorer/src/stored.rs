@@ -25,18 +25,27 @@ pub struct StoredRequest {
     /// Whether its cursor may follow the order of `_id` over all shards. A node before feature level 3 would misread that.
     #[serde(default)]
     pub merges_by_key: bool,
+    /// The object with its rules, if they are long. The request then has only their secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules_object: Option<String>,
 }
 
 impl StoredRequest {
     pub(super) fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
-        let rules = request.rules.as_ref().map_or(0, headwater_point::rules::size);
-        let view = shortened(view, VIEW_KEPT_BYTES.saturating_sub(rules));
+        let rules = request.rules.as_ref().filter(|rules| rules.fit_into_record());
+        let rules_bytes = rules.map_or(0, |rules| rules.encoded().len());
+        let view = shortened(view, VIEW_KEPT_BYTES.saturating_sub(rules_bytes));
         StoredRequest {
             request,
             view,
             whole,
             merges_by_key: false,
+            rules_object: None,
         }
+    }
+
+    pub(crate) fn rules_digest(&self) -> Option<&String> {
+        self.view.rules.as_ref().map(|rules| &rules.digest)
     }
 }
 
@@ -53,7 +62,10 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     view.bytes_left_out += left_out.iter().map(|n| n.bytes).sum::<u64>();
     view.backup_filter = few(view.backup_filter.as_slice()).pop();
     // Viewers and support bundles see this view, and a filter may quote personal data.
-    view.rules.iter_mut().for_each(|rules| rules.collections.clear());
+    if let Some(rules) = &mut view.rules {
+        rules.collections.clear();
+        rules.trial = None;
+    }
     let mut used = 0;
     view.search_indexes.retain(|index| {
         used += index.namespace.len() + index.name.len() + index.command.len();

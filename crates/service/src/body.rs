@@ -19,7 +19,7 @@ use crate::body_budget::{BodyBudget, BodyPermit};
 use crate::error::ApiError;
 use crate::{secrets, wired};
 
-/// The largest JSON body.
+/// The largest JSON body, without the rules of a restore.
 const JSON_MAX_BYTES: usize = limits::MIB;
 /// A client that sends nothing for this long is disconnected.
 const PIECE_DEADLINE: Duration = Duration::from_secs(30);
@@ -126,7 +126,12 @@ pub(crate) async fn call(
 
 /// Reads JSON.
 pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::Payload) -> Result<T, ApiError> {
-    let bytes = read(payload, declared(req), JSON_MAX_BYTES).await?;
+    let may_have_rules = req
+        .match_pattern()
+        .is_some_and(|route| route.ends_with("/restores") || route.ends_with("/restores/plan"));
+    let for_rules = if may_have_rules { limits::RULES_MAX_BYTES } else { 0 };
+
+    let bytes = read(payload, declared(req), JSON_MAX_BYTES + for_rules).await?;
     if str::from_utf8(&bytes).is_ok_and(headwater_model::redact::may_have_secret)
         && let Ok(mut value) = serde_json::from_slice(&bytes)
     {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_point::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::{RestoreState, RestoreView};
 
 use crate::cli::progress::Progress;
@@ -96,13 +97,20 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
         ))),
         RestoreState::Failed if verdict::differs(&view) => Some(Ok(view)),
         RestoreState::Failed => {
+            let why = view.error.unwrap_or_else(|| "the daemon reported no cause".to_owned());
+            let message = format!("restore {} failed: {why}", view.id);
+            if why.starts_with(FAILED_BY_DOUBT) {
+                return Some(Err(
+                    CommandError::new(Exit::Failed, message).help("fix the rules, and restore again")
+                ));
+            }
+
             let exit = if view.step == "verifying" {
                 Exit::Verification
             } else {
                 Exit::Failed
             };
-            let why = view.error.unwrap_or_else(|| "the daemon reported no cause".to_owned());
-            let failure = CommandError::new(exit, format!("restore {} failed: {why}", view.id));
+            let failure = CommandError::new(exit, message);
             let help = format!(
                 "fix the cause, then continue where it stopped with `headwater restores resume {}`",
                 view.id

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView};
+use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView, WARNING};
 
 use super::{Restore, addition, of, rules, search_commands, verdict};
 use crate::cli::past::printable;
@@ -75,6 +75,7 @@ impl Restore {
             facts.push(("verify", "every document is read back from the target".to_owned()));
         }
         let lists = [
+            ("warning", &rules::doubts(plan)),
             ("accounts", &plan.accounts),
             ("search index", &search_indexes.collect()),
             ("expires", &plan.expiring),
@@ -127,7 +128,8 @@ impl Restore {
         }
         text.push_str(&warning(done.plan.behind.as_ref()));
         for remark in &done.remarks {
-            text.push_str(&format!("note: {remark}\n"));
+            let label = if remark.starts_with(WARNING) { "" } else { "note: " };
+            text.push_str(&format!("{label}{remark}\n"));
         }
         for left_out in &done.left_out {
             text.push_str(&format!("left out: {left_out}\n"));

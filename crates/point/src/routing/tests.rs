@@ -8,7 +8,7 @@ use super::history::{Change, Step, Watched, key_of};
 use super::operations::Operation;
 use super::*;
 use crate::naming::{Selection, choose};
-use crate::rules::{RuleSet, Ruled};
+use crate::rules::{Origin, RuleSet, Ruled};
 use crate::skipping::Skipped;
 use crate::source::{InMemoryCollections, PointInTimeCollection, all_documents};
 
@@ -217,7 +217,10 @@ fn a_document_that_a_filter_leaves_out_displaces_none_with_its_id() {
             &serde_json::from_value(rules).unwrap(),
             &merged.collections(),
             &chosen,
-            "8.0.0",
+            Origin {
+                version: "8.0.0",
+                seconds: 0,
+            },
         )
         .unwrap();
         skipped.ignore_filtered(rules.filters());

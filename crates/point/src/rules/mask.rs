@@ -1,14 +1,15 @@
 //! Rewrites the masked values of a raw document. Pure.
 
+use std::collections::BTreeSet;
+
 use bson::{Bson, RawDocument, rawdoc};
 use headwater_model::limits;
 use headwater_oplog::raw::{self, BsonError, Element, Writer, kind};
 use headwater_protocol::admin::{Mask, MaskKind};
 
+use super::named::type_name;
+use super::path::{ANY, names};
 use super::pseudonym::Key;
-
-/// No mail reaches this domain (RFC 2606).
-const DOMAIN: &str = "@example.invalid";
 
 enum Action {
     Remove,
@@ -41,6 +42,8 @@ pub(super) struct Matches {
     pub is_found: bool,
     /// The values that it has replaced or removed.
     pub changed: u64,
+    /// The types of the values that `set` has replaced, other than null.
+    pub replaced: BTreeSet<u8>,
     /// The first result, for people.
     pub example: Option<String>,
 }
@@ -60,22 +63,16 @@ impl From<BsonError> for MaskError {
     }
 }
 
-/// The names of a path.
-pub(super) fn names(path: &str) -> Result<Vec<&str>, String> {
-    let names = Vec::from_iter(path.split('.'));
-    let is_name = |name: &&str| !name.is_empty() && !name.contains('\0') && !["*", "$", "$[]"].contains(name);
-    if names.iter().all(is_name) && names.len() < limits::BSON_MAX_DEPTH {
-        Ok(names)
-    } else {
-        Err(format!(
-            "{path:?} is not a path; write field names with dots between them, and nothing for arrays"
-        ))
-    }
-}
-
 fn insert(fields: &mut Fields, path: &[&str], leaf: Node) -> Option<()> {
     let (name, rest) = path.split_first()?;
     let known = fields.iter().position(|(known, _)| known == name.as_bytes());
+    // A field takes one branch, so `*` beside a name would miss that field.
+    if fields
+        .iter()
+        .any(|(other, _)| (other == ANY.as_bytes()) != (*name == ANY))
+    {
+        return None;
+    }
     if rest.is_empty() {
         return known.is_none().then(|| fields.push((name.as_bytes().into(), leaf)));
     }
@@ -91,6 +88,12 @@ fn insert(fields: &mut Fields, path: &[&str], leaf: Node) -> Option<()> {
 
 /// A name with dots counts as a path too, since its writer may have meant that.
 fn find<'a>(fields: &'a Fields, name: &[u8]) -> Option<&'a Node> {
+    if let [(only, node)] = &fields[..]
+        && only == ANY.as_bytes()
+    {
+        return Some(node);
+    }
+
     fields
         .iter()
         .find_map(|(known, node)| match (name.strip_prefix(&known[..])?, node) {
@@ -109,7 +112,7 @@ fn first_mask(fields: &Fields) -> usize {
 }
 
 impl Masks {
-    pub fn new(all: &[Mask], secret: &str) -> Result<Masks, String> {
+    pub fn new(all: &[Mask], key: Key) -> Result<Masks, String> {
         let mut fields = Fields::new();
         for (number, Mask { path, with, .. }) in all.iter().enumerate() {
             let action = match with {
@@ -122,19 +125,27 @@ impl Masks {
                 }
             };
             insert(&mut fields, &names(path)?, Node::Value(number, action))
-                .ok_or_else(|| format!("{path} overlaps the path of another mask; keep one of them"))?;
+                .ok_or_else(|| format!("{path} overlaps the path of another mask; use the wider path, or * in both"))?;
         }
         Ok(Masks {
             fields,
-            key: Key::of(secret),
+            key,
             all: all.to_vec(),
         })
     }
 
-    /// Appends a masked document. `matches` has an entry for each mask.
-    pub fn write(&self, out: &mut Vec<u8>, document: &[u8], matches: &mut [Matches]) -> Result<(), MaskError> {
+    /// Appends a masked document. `matches` has an entry for each mask. A spared document gets only the masks of `_id`, so that
+    /// masked references still find it.
+    pub fn write(
+        &self,
+        out: &mut Vec<u8>,
+        document: &[u8],
+        is_spared: bool,
+        matches: &mut [Matches],
+    ) -> Result<(), MaskError> {
         let mut pass = Pass {
             key: &self.key,
+            is_spared,
             out,
             matches,
         };
@@ -143,20 +154,19 @@ impl Masks {
 
     /// An error for people, without the value.
     pub fn explain(&self, error: &MaskError) -> String {
-        let name = |kind: u8| bson::spec::ElementType::from(kind).map_or_else(String::new, |kind| format!("{kind:?}"));
         match *error {
             MaskError::Type(number, kind) => {
                 let (mask, takes) = match self.all[number].with {
                     MaskKind::Email => ("email", "strings"),
                     _ => ("hash", "strings, integers, ObjectIds and UUIDs"),
                 };
-                let (path, kind) = (&self.all[number].path, name(kind));
+                let (path, kind) = (&self.all[number].path, type_name(kind));
                 format!("{path} has a value of type {kind}, and the mask {mask} takes only {takes}; use set or remove")
             }
             MaskError::Path(number, kind) => format!(
                 "the path {} leads into a value of type {}, which would stay unmasked; mask the field that has this value",
                 self.all[number].path,
-                name(kind)
+                type_name(kind)
             ),
             MaskError::Malformed => "a document cannot be read; run `headwater verify data`".to_owned(),
         }
@@ -165,6 +175,7 @@ impl Masks {
 
 struct Pass<'a> {
     key: &'a Key,
+    is_spared: bool,
     out: &'a mut Vec<u8>,
     matches: &'a mut [Matches],
 }
@@ -174,9 +185,10 @@ impl Pass<'_> {
         let writer = Writer::begin(self.out);
         for field in raw::elements(document) {
             let field = field?;
+            let is_spared = self.is_spared && depth == 0 && field.name != b"_id";
             match find(fields, field.name) {
-                Some(node) => self.value(field, node, depth + 1)?,
-                None => raw::element(self.out, field),
+                Some(node) if !is_spared => self.value(field, node, depth + 1)?,
+                _ => raw::element(self.out, field),
             }
         }
         Ok(writer.end(self.out)?)
@@ -197,6 +209,9 @@ impl Pass<'_> {
                 let new = raw::elements(holder).next().ok_or(MaskError::Malformed)??;
                 raw::name(self.out, new.kind, value.name);
                 self.out.extend_from_slice(new.value);
+                if !matches!(value.kind, kind::NULL | kind::UNDEFINED) {
+                    self.matches[*number].replaced.insert(value.kind);
+                }
                 number
             }
             // These say nothing about a person.
@@ -220,7 +235,7 @@ impl Pass<'_> {
             (Node::Value(number, action), _) => {
                 raw::name(self.out, value.kind, value.name);
                 let written = match action {
-                    Action::Email => self.key.write_text(self.out, value, DOMAIN),
+                    Action::Email => self.key.write_address(self.out, value),
                     _ => self.key.write(self.out, value),
                 };
                 written.ok_or(MaskError::Type(*number, value.kind))?;

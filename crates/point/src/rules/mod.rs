@@ -1,40 +1,46 @@
 //! Restores some documents and fields, and masks values, before a byte leaves the process that reads the store.
 //!
-//! Every doubt ends in an error, and no error has a value of a document.
+//! A *doubt* is a sign that a rule does not do what its author meant. It is an error in version 2, and otherwise a warning. Neither
+//! has a value of a document.
 //!
-//! - `set` gives each collection its rule, and rejects what a rule would break. Pure.
-//! - `mask` rewrites one document with the values of `pseudonym`. Pure.
-//! - `source` applies the rules to a [`crate::source::Source`], and counts.
+//! - `set` gives each collection its rule, by `precedence` and `gridfs`. `unique` and `validator` find what a rule would break.
+//! - `rewrite` is a compiled rule, with its `filter`, its `mask` and the values of `pseudonym`. `path` compares paths.
+//! - `source` applies the rules to a [`crate::source::Source`], and notes what the documents have at the `named` paths.
+//! - `trial` reads for a plan or a result, and `doubts` judges what it has found.
 
+mod doubts;
+mod filter;
+mod gridfs;
 mod mask;
+mod named;
+mod path;
+mod precedence;
 mod pseudonym;
+mod rewrite;
 mod set;
 mod source;
+mod trial;
+mod unique;
+mod validator;
 
-use headwater_model::{DeploymentName, limits};
-use headwater_protocol::admin::{Mask, MaskKind, RestorePlanView, RestoreRequest, RestoreRules};
+use bson::RawDocumentBuf;
+use headwater_model::{DeploymentName, limits, readable};
+use headwater_protocol::admin::{MaskKind, RestorePlanView, RestoreRequest, RestoreRules};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
+use crate::naming::Pattern;
+use filter::Compiler;
+pub use filter::Origin;
+pub use gridfs::files_of;
+use rewrite::Rewrite;
 pub use set::{Filters, RuleSet};
 pub use source::Ruled;
-
-fn encoded(rules: &RestoreRules) -> Vec<u8> {
-    serde_json::to_vec(rules).unwrap_or_default()
-}
-
-/// The bytes that rules take in the record of a restore, where they are JSON within JSON.
-pub fn size(rules: &RestoreRules) -> usize {
-    encoded(rules).len()
-}
+pub use trial::FAILED_BY_DOUBT;
+pub use validator::Validator;
 
 /// Identifies rules with their secret, so that a client can tell that a daemon has understood them.
 pub fn digest(rules: &RestoreRules) -> String {
-    hex::encode(&blake3::derive_key("headwater restore rules digest", &encoded(rules))[..8])
-}
-
-/// Whether a mask changes `_id`.
-fn is_of_id(mask: &Mask) -> bool {
-    mask.path.split('.').next() == Some("_id")
+    hex::encode(&blake3::derive_key("headwater restore rules digest", &rules.encoded())[..8])
 }
 
 /// Checks the rules of a request, as far as that needs no backup.
@@ -42,12 +48,16 @@ pub fn check(request: &RestoreRequest) -> Result<(), String> {
     let Some(rules) = &request.rules else {
         return Ok(());
     };
-    if size(rules) > limits::RULES_MAX_BYTES {
-        let most = limits::RULES_MAX_BYTES;
+    if !matches!(rules.version, None | Some(1 | 2)) {
+        return Err("this release knows the versions 1 and 2 of rules; write `version: 2`".to_owned());
+    }
+    if rules.encoded().len() > limits::RULES_MAX_BYTES {
+        let most = readable::bytes(limits::RULES_MAX_BYTES as u64);
         return Err(format!(
-            "the rules have more than {most} bytes; join rules with patterns such as db.*, or restore in parts with --ns-include"
+            "the rules have more than {most} with their lists; remove the ids that no snapshot has any more"
         ));
     }
+
     let needs_secret = rules
         .masks()
         .any(|mask| matches!(mask.with, MaskKind::Hash | MaskKind::Email));
@@ -66,7 +76,19 @@ pub fn check(request: &RestoreRequest) -> Result<(), String> {
     if request.with_users && rules.masks().next().is_some() {
         return Err("users have password hashes, which no mask covers; omit --with-users and --all-users".to_owned());
     }
-    rules.rules.iter().try_for_each(|rule| set::check(rule, rules))
+
+    let mut compiler = Compiler::new(rules, None);
+    for rule in &rules.rules {
+        Pattern::new(&rule.ns).map_err(|e| e.to_string())?;
+        Rewrite::new(rule, rules, &RawDocumentBuf::new(), &mut compiler)
+            .map_err(|why| format!("the rule for {}: {why}", rule.ns))?;
+    }
+    match compiler.unused_list() {
+        Some(name) => Err(format!(
+            "no filter uses the list {name}; write one such as \"{{_id: {{$nin: List('{name}')}}}}\""
+        )),
+        None => Ok(()),
+    }
 }
 
 /// What a plan with rules says first.

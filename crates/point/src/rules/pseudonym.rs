@@ -2,7 +2,10 @@
 //!
 //! Users keep masked copies side by side, so no release may change these results.
 
+use bson::Uuid;
+use bson::oid::ObjectId;
 use headwater_oplog::raw::{Element, kind};
+use headwater_protocol::admin::RestoreRules;
 use siphasher::sip::SipHasher24;
 
 /// Rounds of the Feistel network that permutes integers. The standard FF3 has as many.
@@ -13,6 +16,10 @@ const WIDTHS: [u32; 3] = [31, 53, 63];
 /// Subtypes of binary data.
 const OLD_UUID: u8 = 3;
 const UUID: u8 = 4;
+/// No mail reaches this domain (RFC 2606).
+const DOMAIN: &str = "@example.invalid";
+/// The digits of a text's pseudonym in version 2. All have two cases, and without vowels they spell no word.
+const LETTERS: &[u8; 16] = b"bdfgjkmnpqrtvwxz";
 
 /// The key that a secret gives.
 #[derive(Clone)]
@@ -20,14 +27,18 @@ pub(super) struct Key {
     of_values: [u8; 32],
     /// An integer takes eight rounds, and for so short an input SipHash is several times as fast as BLAKE3.
     of_rounds: SipHasher24,
+    /// Version 1 takes a string for its bytes, and version 2 for what it means.
+    is_version_2: bool,
 }
 
 impl Key {
-    pub fn of(secret: &str) -> Key {
+    pub fn of(rules: &RestoreRules) -> Key {
+        let secret = rules.secret.as_ref().map_or("", |secret| &secret.0);
         let of_rounds = blake3::derive_key("headwater restore masks 1 integers", secret.as_bytes());
         Key {
             of_values: blake3::derive_key("headwater restore masks 1", secret.as_bytes()),
             of_rounds: SipHasher24::new_with_key(&std::array::from_fn(|n| of_rounds[n])),
+            is_version_2: rules.is_version_2(),
         }
     }
 
@@ -44,11 +55,8 @@ impl Key {
                 let [16, 0, 0, 0, subtype @ (OLD_UUID | UUID), bytes @ ..] = value.value else {
                     return None;
                 };
-                let mut uuid = self.hash(bytes);
-                // Some drivers check the version and the variant.
-                (uuid[6], uuid[8]) = (uuid[6] & 0x0f | 0x40, uuid[8] & 0x3f | 0x80);
                 out.extend_from_slice(&[16, 0, 0, 0, *subtype]);
-                out.extend_from_slice(&uuid[..16]);
+                out.extend_from_slice(&self.uuid(bytes));
             }
             kind::INT32 => {
                 let number = self.permuted(i32::from_le_bytes(value.value.try_into().ok()?).into());
@@ -69,19 +77,90 @@ impl Key {
         Some(())
     }
 
-    /// Appends the pseudonym of a string, with 128 bits and a suffix. `None` for another type.
-    pub fn write_text(&self, out: &mut Vec<u8>, value: Element<'_>, suffix: &str) -> Option<()> {
-        let mut digits = [0; 32];
-        hex::encode_to_slice(
-            &self.hash(value.text().filter(|_| value.kind == kind::STRING)?)[..16],
-            &mut digits,
-        )
-        .ok()?;
-        out.extend_from_slice(&((digits.len() + suffix.len() + 1) as u32).to_le_bytes());
-        out.extend_from_slice(&digits);
-        out.extend_from_slice(suffix.as_bytes());
+    /// Appends the pseudonym of a string as an email address. `None` for another type.
+    pub fn write_address(&self, out: &mut Vec<u8>, value: Element<'_>) -> Option<()> {
+        self.write_text(out, value, DOMAIN)
+    }
+
+    fn write_text(&self, out: &mut Vec<u8>, value: Element<'_>, domain: &str) -> Option<()> {
+        if value.kind != kind::STRING {
+            return None;
+        }
+
+        let start = out.len();
+        out.extend_from_slice(&[0; 4]);
+        if self.is_version_2
+            && let Some(text) = value.str()
+        {
+            self.write_by_meaning(out, text, domain);
+        } else {
+            let mut digits = [0; 32];
+            hex::encode_to_slice(&self.hash(value.text()?)[..16], &mut digits).ok()?;
+            out.extend_from_slice(&digits);
+            out.extend_from_slice(domain.as_bytes());
+        }
         out.push(0);
+
+        let length = (out.len() - start - 4) as u32;
+        out[start..start + 4].copy_from_slice(&length.to_le_bytes());
         Some(())
+    }
+
+    /// Texts that differ only by case get pseudonyms that differ only by case. So they are equal, or distinct, under the same
+    /// collations as before.
+    fn write_by_meaning(&self, out: &mut Vec<u8>, text: &str, domain: &str) {
+        if text.is_empty() {
+            return;
+        }
+
+        let start = out.len();
+        let lower = text.to_lowercase();
+        if domain.is_empty()
+            && let Some(id) = self.of_id_text(&lower)
+        {
+            out.extend_from_slice(id.as_bytes());
+        } else {
+            for byte in &self.hash(lower.as_bytes())[..16] {
+                out.extend([byte >> 4, byte & 0x0f].map(|digit| LETTERS[usize::from(digit)]));
+            }
+        }
+        let end = out.len();
+        out.extend_from_slice(domain.as_bytes());
+
+        // Applications keep a copy in lower or in upper case for their searches, and it must still fit.
+        if text == lower {
+            return;
+        }
+        if text == lower.to_uppercase() {
+            return out[start..].make_ascii_uppercase();
+        }
+        for (letter, random) in out[start..end].iter_mut().zip(self.hash(text.as_bytes())) {
+            if random & 1 == 1 {
+                letter.make_ascii_uppercase();
+            }
+        }
+    }
+
+    /// For the text of an integer, an ObjectId or a UUID: the text of the pseudonym of that id.
+    fn of_id_text(&self, text: &str) -> Option<String> {
+        match text.len() {
+            24 => Some(hex::encode(&self.hash(&ObjectId::parse_str(text).ok()?.bytes())[..12])),
+            32 => Some(hex::encode(self.uuid(&hex::decode(text).ok()?))),
+            36 => Some(Uuid::from_bytes(self.uuid(&Uuid::parse_str(text).ok()?.bytes())).to_string()),
+            _ => {
+                // Otherwise "007" and "7" would collide.
+                let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text)?;
+                Some(self.permuted(number).to_string())
+            }
+        }
+    }
+
+    fn uuid(&self, bytes: &[u8]) -> [u8; 16] {
+        let mut hash = self.hash(bytes);
+        // Some drivers check the version and the variant.
+        hash[6] = hash[6] & 0x0f | 0x40;
+        hash[8] = hash[8] & 0x3f | 0x80;
+        std::array::from_fn(|n| hash[n])
     }
 
     /// Another integer with the same sign. No two have the same one, so unique indexes hold.

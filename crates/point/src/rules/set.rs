@@ -3,80 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bson::{Document, RawBsonRef, RawDocument, RawDocumentBuf, doc};
-use headwater_model::owner::Role;
+use bson::{Bson, RawBsonRef, RawDocument};
 use headwater_model::{CollectionUuid, Namespace, readable};
-use headwater_oplog::raw::{self, Writer};
 use headwater_protocol::admin::{MaskKind, OtherCollections, PlannedRule, RestoreRule, RestoreRules, RulesView};
-use headwater_query::{Collation, Context, Filter, Projection, QueryError, parse_document};
+use headwater_query::parse_document_with;
 
-use super::mask::{Masks, names};
+use super::filter::{Compiler, Origin};
+use super::gridfs::{FILES_ID, Following, files_of};
+use super::path::{covers, overlap};
+use super::precedence::{require_matches, rule_of, switched_off};
+use super::rewrite::Rewrite;
+use super::unique;
+use super::validator::Validator;
 use crate::definitions;
 use crate::naming::{Chosen, Item, Kind, Pattern};
 use crate::source::PointInTimeCollection;
-
-/// A rule as it applies to the documents of some collections.
-pub(super) struct Rewrite {
-    filter: Option<Filter>,
-    /// For a time series: the name under which the filter knows the `meta` of a bucket.
-    meta_field: Option<String>,
-    pub only: Option<Projection>,
-    pub masks: Masks,
-}
-
-impl Rewrite {
-    fn new(rule: &RestoreRule, rules: &RestoreRules, context: &Context) -> Result<Rewrite, String> {
-        let filter = rule
-            .filter
-            .as_deref()
-            .map(|text| Filter::parse_in(&parse_document(text)?, context));
-        let mut paths = Document::new();
-        for path in &rule.only {
-            names(path)?;
-            paths.insert(path, 1);
-        }
-        // A projection of a part of `_id` would cut it.
-        if rule.only.iter().any(|path| path.starts_with("_id.")) {
-            return Err("only keeps all of _id; remove its paths from the list".to_owned());
-        }
-        let paths = definitions::encode(&paths)?;
-        let only = (!rule.only.is_empty()).then(|| Projection::parse_in(&paths, context));
-        Ok(Rewrite {
-            filter: filter.transpose().map_err(|e| format!("the filter: {e}"))?,
-            meta_field: None,
-            only: only.transpose().map_err(|e| format!("only: {e}"))?,
-            masks: Masks::new(&rule.mask, rules.secret.as_ref().map_or("", |secret| &secret.0))?,
-        })
-    }
-
-    pub fn has_filter(&self) -> bool {
-        self.filter.is_some()
-    }
-
-    /// Whether a document, or a bucket of a time series, is kept.
-    pub fn keeps(&self, document: &[u8]) -> Result<bool, QueryError> {
-        let (Some(filter), Some(name)) = (&self.filter, &self.meta_field) else {
-            return self.filter.as_ref().map_or(Ok(true), |filter| filter.matches(document));
-        };
-        let mut measurement = Vec::new();
-        let writer = Writer::begin(&mut measurement);
-        if let Some(meta) = raw::find(document, "meta")? {
-            raw::name(&mut measurement, meta.kind, name.as_bytes());
-            measurement.extend_from_slice(meta.value);
-        }
-        writer.end(&mut measurement)?;
-        filter.matches(&measurement)
-    }
-}
-
-/// Checks what is wrong with a rule for any collection.
-pub(super) fn check(rule: &RestoreRule, rules: &RestoreRules) -> Result<(), String> {
-    Pattern::new(&rule.ns).map_err(|e| e.to_string())?;
-    let checked = Rewrite::new(rule, rules, &Context::new(&Collation::simple()));
-    checked
-        .map(drop)
-        .map_err(|why| format!("the rule for {}: {why}", rule.ns))
-}
 
 /// What becomes of the documents of a collection.
 pub(super) enum Action {
@@ -90,7 +31,32 @@ pub(super) struct Applied {
     pub name: Namespace,
     pub action: Action,
     /// The number of the rule, unless it is one of the others.
-    rule: Option<usize>,
+    pub rule: Option<usize>,
+    /// For the chunks of GridFS.
+    pub following: Option<Following>,
+    /// Files are read for their chunks even if the restore leaves them out.
+    pub is_restored: bool,
+}
+
+impl Applied {
+    pub fn rewrite(&self) -> Option<&Arc<Rewrite>> {
+        match &self.action {
+            Action::Rewrite(rewrite) => Some(rewrite),
+            Action::Keep | Action::Empty => None,
+        }
+    }
+
+    /// Whether it may lose documents.
+    pub fn is_filtered(&self) -> bool {
+        let has_filter = self.rewrite().is_some_and(|rewrite| rewrite.filter.is_some());
+        has_filter || self.following.is_some() || matches!(self.action, Action::Empty)
+    }
+
+    /// Whether it has chunks for which their files decide in place of the filter of its rule.
+    pub fn ignores_filter(&self) -> bool {
+        let has_filter = self.rewrite().is_some_and(|rewrite| rewrite.filter.is_some());
+        has_filter && self.following.is_some_and(|following| !following.has_own_filter)
+    }
 }
 
 /// The filters of a [`RuleSet`] by namespace, for the merge of shards, which comes before the rules.
@@ -114,57 +80,62 @@ impl std::fmt::Debug for Filters {
 }
 
 /// The rule of every collection that a restore writes.
-pub struct RuleSet(pub(super) BTreeMap<CollectionUuid, Applied>);
+#[derive(Default)]
+pub struct RuleSet {
+    pub(super) collections: BTreeMap<CollectionUuid, Applied>,
+    /// The doubts that need no document.
+    pub(super) doubts: BTreeSet<String>,
+    /// Whether a doubt is an error.
+    pub is_strict: bool,
+    /// The validators that documents may fail after their rule.
+    pub validators: Vec<Validator>,
+}
 
 impl RuleSet {
-    /// `all` are the collections of the backup, and `version` is that of its servers.
+    /// `all` are the collections of the backup.
     pub fn new(
         rules: &RestoreRules,
         all: &[PointInTimeCollection],
         chosen: &Chosen,
-        version: &str,
+        origin: Origin<'_>,
     ) -> Result<RuleSet, String> {
         let patterns = Result::<Vec<_>, _>::from_iter(rules.rules.iter().map(|rule| Pattern::new(&rule.ns)));
         let patterns = patterns.map_err(|e| e.to_string())?;
         require_matches(&patterns, all)?;
-        let (mut set, mut without_rule, mut known) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        for item in &chosen.items {
-            let (Kind::Collection | Kind::TimeSeries, Some(data)) = (&item.kind, &item.data) else {
-                continue;
-            };
-            let rule = rule_of(item, &patterns);
-            let action = match (rule, rules.others) {
-                (Some(number), _) => rewrite(item, (number, rules), version, &mut known),
-                (None, OtherCollections::Keep) => Ok(Action::Keep),
-                (None, OtherCollections::Empty) => Ok(Action::Empty),
-                (None, OtherCollections::Reject) => {
-                    if item.owner.is_none() {
-                        without_rule.push(&item.from);
-                    }
-                    continue;
-                }
-            };
-            let (name, action) = (
-                item.from.clone(),
-                action.map_err(|why| format!("{}: {why}", item.from))?,
-            );
-            set.insert(data.uuid, Applied { name, action, rule });
+
+        let has_documents = |item: &&Item| matches!(item.kind, Kind::Collection | Kind::TimeSeries);
+        let items = Vec::from_iter(chosen.items.iter().filter(has_documents));
+        let mut builder = Builder {
+            rules,
+            patterns,
+            compiler: Compiler::new(rules, Some(origin)),
+            shared: BTreeMap::new(),
+            set: RuleSet {
+                is_strict: rules.is_version_2(),
+                ..RuleSet::default()
+            },
+        };
+        for item in &items {
+            builder.add(item).map_err(|why| format!("{}: {why}", item.from))?;
         }
-        if !without_rule.is_empty() {
-            return Err(format!(
-                "no rule matches {}; add a rule, leave that out with --ns-exclude, or set `others: keep` or `others: empty`",
-                readable::some_of(&without_rule, without_rule.len())
-            ));
+        builder.require_rules(&items)?;
+
+        for item in &items {
+            if let (Some(chunks), Some(files)) = (&item.data, files_of(item, all)) {
+                builder
+                    .follow(chunks, files)
+                    .map_err(|why| format!("{}: {why}", files.namespace))?;
+            }
         }
-        let set = RuleSet(set);
-        set.require_whole_encryption(chosen)?;
-        Ok(set)
+
+        builder.set.require_whole_encryption(chosen)?;
+        Ok(builder.set)
     }
 
     /// Queries on encrypted fields give wrong results unless a collection and its state collections stay as they are.
     fn require_whole_encryption(&self, chosen: &Chosen) -> Result<(), String> {
         let is_changed = |item: &&Item| {
-            let applied = item.uuid().and_then(|uuid| self.0.get(&uuid));
+            let applied = item.uuid().and_then(|uuid| self.collections.get(&uuid));
             applied.is_some_and(|applied| !matches!(applied.action, Action::Keep))
         };
         // The encrypted collections come first, since their rules are those of their state collections too.
@@ -173,8 +144,8 @@ impl RuleSet {
 
         match encrypted.chain(states).find(is_changed) {
             Some(Item { from, .. }) => Err(format!(
-                "{from} belongs to Queryable Encryption, which no rule can change; give it a rule with only ns, or leave it out \
-                 with --ns-exclude"
+                "{from} belongs to Queryable Encryption, which no rule can change; leave it out with --ns-exclude. A rule \
+                 with only ns restores it whole and unmasked"
             )),
             None => Ok(()),
         }
@@ -182,126 +153,247 @@ impl RuleSet {
 
     /// Its filters.
     pub fn filters(&self) -> Filters {
-        let of = |one: &Applied| match &one.action {
-            Action::Rewrite(rule) => Some((one.name.clone(), rule.clone())),
-            Action::Keep | Action::Empty => None,
-        };
-        Filters(self.0.values().filter_map(of).collect())
+        let filtered = self.collections.values().filter(|one| !one.ignores_filter());
+        Filters(
+            filtered
+                .filter_map(|one| Some((one.name.clone(), one.rewrite()?.clone())))
+                .collect(),
+        )
     }
 
-    /// The collections with masks.
-    pub fn masked(&self) -> BTreeSet<CollectionUuid> {
-        let has_masks = |one: &Applied| matches!(&one.action, Action::Rewrite(rule) if !rule.masks.all.is_empty());
-        self.0
-            .iter()
-            .filter(|(_, one)| has_masks(one))
-            .map(|(uuid, _)| *uuid)
+    fn uuids(&self, is_wanted: impl Fn(&Applied) -> bool) -> BTreeSet<CollectionUuid> {
+        let wanted = self.collections.iter().filter(|(_, one)| is_wanted(one));
+        wanted.map(|(uuid, _)| *uuid).collect()
+    }
+
+    pub(super) fn masked(&self) -> BTreeSet<CollectionUuid> {
+        self.uuids(|one| one.is_restored && one.rewrite().is_some_and(|rule| !rule.masks.all.is_empty()))
+    }
+
+    pub(super) fn rewritten(&self) -> BTreeSet<CollectionUuid> {
+        self.uuids(|one| one.rewrite().is_some())
+    }
+
+    /// The collections of files that chunks follow.
+    pub fn followed(&self) -> BTreeSet<CollectionUuid> {
+        self.collections
+            .values()
+            .filter_map(|one| Some(one.following?.files))
             .collect()
     }
 
-    /// The rules for a plan, without examples.
+    /// The collections whose documents a plan reads.
+    pub fn tried(&self) -> BTreeSet<CollectionUuid> {
+        &self.rewritten() | &self.followed()
+    }
+
+    /// The rules for a plan, before they are tried.
     pub fn view(&self, rules: &RestoreRules) -> RulesView {
+        let restored = || self.collections.values().filter(|one| one.is_restored);
         let planned = |one: &Applied| PlannedRule {
             namespace: one.name.to_string(),
-            rule: match (&one.action, one.rule) {
-                (Action::Rewrite(_), Some(number)) => described(&rules.rules[number]),
-                (Action::Empty, _) => "no documents".to_owned(),
-                _ => "unchanged".to_owned(),
-            },
+            rule: described(one, rules),
             example: None,
+            documents_read: None,
+            documents_kept: None,
         };
-        let mut collections = Vec::from_iter(self.0.values().map(planned));
+        let mut collections = Vec::from_iter(restored().map(planned));
         collections.sort_by(|a, b| a.namespace.cmp(&b.namespace));
-        let leaves_out = |one: &Applied| match &one.action {
-            Action::Rewrite(rule) => rule.has_filter() || rule.only.is_some(),
-            action => matches!(action, Action::Empty),
-        };
+
+        let loses_fields = |one: &Applied| one.rewrite().is_some_and(|rule| rule.only.is_some());
         RulesView {
             digest: super::digest(rules),
-            is_filtered: self.0.values().any(leaves_out),
+            is_filtered: restored().any(|one| one.is_filtered() || loses_fields(one)),
             is_masked: !self.masked().is_empty(),
             collections,
+            trial: None,
         }
     }
 }
 
-/// The number of the rule for an item. A state collection has that of its owner, unless a rule has its very name.
-fn rule_of(item: &Item, patterns: &[Pattern]) -> Option<usize> {
-    let first = |name| patterns.iter().position(|pattern| pattern.matches(name));
-    match (&item.owner, first(&item.from)) {
-        (Some(_), Some(own)) if patterns[own].names_one_collection() => Some(own),
-        (Some(owner), _) => first(owner),
-        (None, own) => own,
+/// Collections with the same rule, collation and `metaField` share a [`Rewrite`].
+type Sharing = (Option<usize>, Vec<u8>, Option<String>);
+
+struct Builder<'a> {
+    rules: &'a RestoreRules,
+    /// One for each rule.
+    patterns: Vec<Pattern>,
+    compiler: Compiler<'a>,
+    shared: BTreeMap<Sharing, Arc<Rewrite>>,
+    set: RuleSet,
+}
+
+impl Builder<'_> {
+    fn add(&mut self, item: &Item) -> Result<(), String> {
+        let Some(data) = &item.data else { return Ok(()) };
+
+        let rule = rule_of(item, &self.patterns);
+        let action = match (rule, self.rules.others) {
+            (Some(number), _) => self.action(item, data, number)?,
+            (None, OtherCollections::Keep) => Action::Keep,
+            (None, OtherCollections::Empty | OtherCollections::Reject) => Action::Empty,
+        };
+
+        let applied = Applied {
+            name: item.from.clone(),
+            action,
+            rule,
+            following: None,
+            is_restored: true,
+        };
+        self.set.collections.insert(data.uuid, applied);
+        Ok(())
+    }
+
+    fn require_rules(&self, items: &[&Item]) -> Result<(), String> {
+        let without_rule = items
+            .iter()
+            .filter(|item| item.owner.is_none() && rule_of(item, &self.patterns).is_none());
+        let names = Vec::from_iter(without_rule.map(|item| &item.from));
+        if names.is_empty() || self.rules.others != OtherCollections::Reject {
+            return Ok(());
+        }
+
+        Err(format!(
+            "no rule matches {}; add a rule, leave that out with --ns-exclude, or set `others: empty`",
+            readable::some_of(&names, names.len())
+        ))
+    }
+
+    fn action(&mut self, item: &Item, data: &PointInTimeCollection, number: usize) -> Result<Action, String> {
+        let rules = self.rules;
+        let rule = &rules.rules[number];
+        for (later, pattern) in rules.rules.iter().zip(&self.patterns).skip(number + 1) {
+            if item.owner.is_none() && pattern.matches(&item.from) {
+                self.set.doubts.extend(switched_off(rule, later));
+            }
+        }
+        if rule.filter.is_none() && rule.only.is_empty() && rule.mask.is_empty() {
+            return Ok(Action::Keep);
+        }
+
+        let meta_field = match item.kind {
+            Kind::TimeSeries => Some(meta_field(rule, data)?),
+            _ => None,
+        };
+        if data.is_clustered() && rule.mask.iter().any(|mask| overlap(&mask.path, "_id")) {
+            return Err("it is clustered by _id, so _id cannot be masked".to_owned());
+        }
+
+        for doubt in unique::check(rule, data, rules.is_version_2())? {
+            self.set.doubts.insert(format!("{}: {doubt}", item.from));
+        }
+        self.set.validators.extend(Validator::of(item, rule));
+        self.rewrite(Some(number), data, meta_field).map(Action::Rewrite)
+    }
+
+    fn rewrite(
+        &mut self,
+        number: Option<usize>,
+        data: &PointInTimeCollection,
+        meta_field: Option<String>,
+    ) -> Result<Arc<Rewrite>, String> {
+        let collation = data.options.get_document("collation").cloned().unwrap_or_default();
+        let collation = definitions::encode(&collation)?;
+        let key = (number, collation.as_bytes().to_vec(), meta_field.clone());
+        if let Some(shared) = self.shared.get(&key) {
+            return Ok(shared.clone());
+        }
+
+        let rules = self.rules;
+        let unchanged = RestoreRule::default();
+        let rule = number.map_or(&unchanged, |number| &rules.rules[number]);
+        let mut rewrite = Rewrite::new(rule, rules, &collation, &mut self.compiler)?;
+        rewrite.meta_field = meta_field;
+        Ok(self.shared.entry(key).or_insert(Arc::new(rewrite)).clone())
+    }
+
+    /// Lets chunks follow their files, if a filter would part them.
+    fn follow(&mut self, chunks: &PointInTimeCollection, files: &PointInTimeCollection) -> Result<(), String> {
+        let Some(own) = self.set.collections.get(&chunks.uuid) else {
+            return Ok(());
+        };
+        let restored_files = self.set.collections.get(&files.uuid);
+        if let Some(doubt) = restored_files.and_then(|files| parted(own, files, self.rules)) {
+            self.set.doubts.insert(doubt);
+        }
+
+        let rule = own.rule;
+        let is_wide = rule.is_some_and(|number| self.patterns[number].matches(&files.namespace));
+        let filter = own.rewrite().and_then(|rewrite| rewrite.filter.as_ref());
+        let has_own_filter = filter.is_some_and(|filter| !is_wide || filter.comparisons.0.contains_key(FILES_ID));
+        let has_foreign_filter = filter.is_some() && !has_own_filter;
+
+        let rule_of_files = self
+            .patterns
+            .iter()
+            .position(|pattern| pattern.matches(&files.namespace));
+        let loses_files = match restored_files {
+            Some(files) => files.is_filtered(),
+            // In a restore of the chunks alone, a filter by `files_id` is not meant for the files.
+            None if has_own_filter && rule_of_files == rule => false,
+            None => rule_of_files.is_some_and(|number| self.rules.rules[number].filter.is_some()),
+        };
+        let would_part = loses_files || has_foreign_filter;
+        if !would_part || matches!(own.action, Action::Empty) {
+            return Ok(());
+        }
+
+        if restored_files.is_none() {
+            let only_read = Applied {
+                name: files.namespace.clone(),
+                action: Action::Rewrite(self.rewrite(rule_of_files, files, None)?),
+                rule: rule_of_files,
+                following: None,
+                is_restored: false,
+            };
+            self.set.collections.insert(files.uuid, only_read);
+        }
+
+        let following = Applied {
+            name: chunks.namespace.clone(),
+            action: Action::Rewrite(self.rewrite(rule, chunks, None)?),
+            rule,
+            following: Some(Following {
+                files: files.uuid,
+                has_own_filter,
+            }),
+            is_restored: true,
+        };
+        self.set.collections.insert(chunks.uuid, following);
+        Ok(())
     }
 }
 
-/// Every rule must be the first match of a collection in the backup, also of one that the restore leaves out. Otherwise it is
-/// misspelt, or lies behind a wider rule that would restore in the clear what it masks.
-fn require_matches(patterns: &[Pattern], all: &[PointInTimeCollection]) -> Result<(), String> {
-    // Files of 0.4.0 had to name the state collections, so a rule may still do that.
-    let name = |one: &PointInTimeCollection| match one.namespace.owner() {
-        Some((series, Role::Buckets)) => series,
-        _ => one.namespace.clone(),
+/// The doubt about files that would not find their chunks. Contents that the rules withhold are never added unasked.
+fn parted(chunks: &Applied, files: &Applied, rules: &RestoreRules) -> Option<String> {
+    let mask_at = |one: &Applied, path: &str| {
+        let mask = rules.rules[one.rule?]
+            .mask
+            .iter()
+            .find(|mask| overlap(&mask.path, path))?;
+        Some(mask.with.clone())
     };
-    let names = Vec::from_iter(all.iter().map(name));
-    let first = |name: &Namespace| patterns.iter().position(|pattern| pattern.matches(name));
-    let used = BTreeSet::from_iter(names.iter().filter_map(first));
-    let Some((_, unused)) = patterns.iter().enumerate().find(|(number, _)| !used.contains(number)) else {
-        return Ok(());
-    };
-    Err(match names.iter().find(|name| unused.matches(name)).and_then(first) {
-        Some(wider) => format!(
-            "the rule for {} never applies, since that for {} comes first; move it up",
-            unused.text(),
-            patterns[wider].text()
-        ),
-        None => format!(
-            "the rule for {} matches no collection in the backup; fix its ns",
-            unused.text()
-        ),
-    })
-}
 
-/// Collections with the same rule, collation and `metaField` share one.
-type Known = BTreeMap<(usize, Vec<u8>, Option<String>), Arc<Rewrite>>;
-
-fn rewrite(
-    item: &Item,
-    (number, rules): (usize, &RestoreRules),
-    version: &str,
-    known: &mut Known,
-) -> Result<Action, String> {
-    let rule = &rules.rules[number];
-    let Some(data) = item.data.as_ref().filter(|_| !described(rule).is_empty()) else {
-        return Ok(Action::Keep);
+    let fix = match (&files.action, &chunks.action) {
+        (Action::Empty, _) => return None,
+        (_, Action::Empty) => {
+            "exclude those with --ns-exclude, or give them a rule, which restores the contents of the kept files"
+        }
+        _ if mask_at(files, "_id") != mask_at(chunks, FILES_ID) => {
+            "give _id of the files and files_id of the chunks the same mask"
+        }
+        _ => return None,
     };
-    let meta_field = (item.kind == Kind::TimeSeries)
-        .then(|| meta_field(rule, data))
-        .transpose()?;
-    if data.is_clustered() && rule.mask.iter().any(super::is_of_id) {
-        return Err("it is clustered by _id, so _id cannot be masked".to_owned());
-    }
-    require_unique_keys(rule, data)?;
-    let collation = data
-        .options
-        .get_document("collation")
-        .ok()
-        .filter(|_| rule.filter.is_some());
-    let collation = definitions::encode(collation.unwrap_or(&doc! {}))?;
-    let key = (number, collation.as_bytes().to_vec(), meta_field.clone());
-    if let Some(shared) = known.get(&key) {
-        return Ok(Action::Rewrite(shared.clone()));
-    }
-    let collation = Collation::parse(&collation).map_err(|e| format!("its collation: {e}"))?;
-    let new = Rewrite::new(rule, rules, &Context::new(&collation).with_version(version))?;
-    let new = Arc::new(Rewrite { meta_field, ..new });
-    known.insert(key, new.clone());
-    Ok(Action::Rewrite(new))
+    Some(format!(
+        "the files of {} lose their chunks in {}; {fix}",
+        files.name, chunks.name
+    ))
 }
 
 /// The `metaField` of a time series, if a rule needs nothing else. Buckets hold all other values in columns, and in `control`.
 fn meta_field(rule: &RestoreRule, data: &PointInTimeCollection) -> Result<String, String> {
-    let fix = "give it a rule of its own, or leave it out with --ns-exclude";
+    let fix = "leave it out with --ns-exclude. A rule of its own restores it unmasked";
     if !rule.mask.is_empty() || !rule.only.is_empty() {
         return Err(format!("a time series takes neither mask nor only; {fix}"));
     }
@@ -309,7 +401,11 @@ fn meta_field(rule: &RestoreRule, data: &PointInTimeCollection) -> Result<String
         .options
         .get_document("timeseries")
         .and_then(|series| series.get_str("metaField"));
-    let filter: Option<RawDocumentBuf> = rule.filter.as_deref().and_then(|text| parse_document(text).ok());
+    // Only the paths matter here, so no function is evaluated.
+    let filter = rule
+        .filter
+        .as_deref()
+        .and_then(|text| parse_document_with(text, &|_, _| Some(Ok(Bson::Null))).ok());
     match (name, filter) {
         (Ok(name), Some(filter)) if reads_only(&filter, name) => Ok(name.to_owned()),
         (Ok(name), _) => Err(format!(
@@ -325,55 +421,23 @@ fn reads_only(filter: &RawDocument, field: &str) -> bool {
             Ok(("$and" | "$or" | "$nor", RawBsonRef::Array(clauses))) => clauses
                 .into_iter()
                 .all(|clause| matches!(clause, Ok(RawBsonRef::Document(clause)) if reads_only(clause, field))),
-            Ok((path, _)) => is_within(path, field),
+            Ok((path, _)) => covers(field, path),
             Err(_) => false,
         },
     )
 }
 
-/// Whether a path is another one, or leads into it.
-fn is_within(path: &str, other: &str) -> bool {
-    path.strip_prefix(other)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-}
-
-/// Rejects a rule that gives all documents the same key in a unique index.
-fn require_unique_keys(rule: &RestoreRule, data: &PointInTimeCollection) -> Result<(), String> {
-    let id = doc! { "name": "_id_", "key": { "_id": 1 }, "unique": true };
-    let is_set = |index: &Document, option: &str| crate::source::truthy(index, option);
-    for index in data.indexes.iter().chain([&id]).filter(|index| is_set(index, "unique")) {
-        let keys = Vec::from_iter(index.get_document("key").into_iter().flat_map(Document::keys));
-        let is_single = keys.len() == 1;
-        for key in keys {
-            // Such an index has no entry for a document without the field.
-            let skips_missing = is_set(index, "sparse") && is_single
-                || index
-                    .get_document("partialFilterExpression")
-                    .is_ok_and(|filter| filter.contains_key(key));
-            let is_kept =
-                rule.only.is_empty() || is_within(key, "_id") || rule.only.iter().any(|path| is_within(key, path));
-            let mut masks = rule
-                .mask
-                .iter()
-                .filter(|mask| is_within(key, &mask.path) || is_within(&mask.path, key));
-            let is_constant = masks.any(|mask| match mask.with {
-                MaskKind::Set(_) => true,
-                MaskKind::Remove => !skips_missing,
-                MaskKind::Hash | MaskKind::Email => false,
-            });
-            if is_constant || !is_kept && !skips_missing {
-                let name = index.get_str("name").unwrap_or_default();
-                return Err(format!(
-                    "the unique index {name} needs different values of {key}; keep that field, and mask it with hash or email"
-                ));
-            }
-        }
+/// What becomes of a collection, for people.
+fn described(one: &Applied, rules: &RestoreRules) -> String {
+    let mut rule = match one.action {
+        Action::Keep => return "unchanged".to_owned(),
+        Action::Empty => return "no documents".to_owned(),
+        Action::Rewrite(_) => one.rule.map(|number| rules.rules[number].clone()).unwrap_or_default(),
+    };
+    if one.ignores_filter() {
+        rule.filter = None;
     }
-    Ok(())
-}
 
-/// A rule for people; empty if it changes nothing.
-fn described(rule: &RestoreRule) -> String {
     let masks = rule.mask.iter().map(|mask| {
         let with = match &mask.with {
             MaskKind::Remove => "remove".to_owned(),
@@ -384,9 +448,15 @@ fn described(rule: &RestoreRule) -> String {
         format!("{}: {with}", mask.path)
     });
     let parts = [
+        (
+            "chunks",
+            Vec::from_iter(one.following.map(|_| "of the kept files".to_owned())),
+        ),
         ("filter", Vec::from_iter(rule.filter.clone())),
         ("only", rule.only.clone()),
         ("mask", masks.collect()),
+        ("spare", Vec::from_iter(rule.spare.clone())),
+        ("unmasked", rule.unmasked.clone()),
     ];
     let parts = parts.iter().filter(|(_, all)| !all.is_empty());
     Vec::from_iter(parts.map(|(name, all)| format!("{name} {}", all.join(", ")))).join("; ")

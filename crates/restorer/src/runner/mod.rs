@@ -28,6 +28,8 @@ use headwater_store::objects::tidied;
 use tokio::time::Instant;
 
 use crate::cursors;
+use crate::rules::long::NamedRules;
+use crate::rules::validators;
 use crate::{load_settings, old_cluster, source_of, stored_request};
 use reporter::ProgressReporter;
 
@@ -48,6 +50,8 @@ pub struct RestoreActor {
     set: Arc<ReplicaSetContext>,
     resting: BTreeMap<u64, RetryAfter>,
     tidied: bool,
+    /// As of the last removal of long rules.
+    named_rules: NamedRules,
 }
 
 struct RetryAfter {
@@ -62,6 +66,7 @@ impl RestoreActor {
             set,
             resting: BTreeMap::new(),
             tidied: false,
+            named_rules: NamedRules::default(),
         }
     }
 
@@ -79,6 +84,14 @@ impl RestoreActor {
             tidied("the cursors of ended restores", removed.await);
             self.tidied = true;
         }
+
+        let named_rules = NamedRules::of(state, &self.set.id);
+        if named_rules != self.named_rules {
+            let removed = named_rules.remove_unneeded(&self.set.ctx, &self.set.id).await;
+            tidied("the rules of ended restores", removed);
+            self.named_rules = named_rules;
+        }
+
         let over: Vec<u64> = self
             .resting
             .keys()
@@ -274,10 +287,16 @@ async fn carry_out(
         Destination::Uri(uri) => {
             let opened = source_of(&set, id, &restore, &reporter.skipped).await?;
             reporter.expect(opened.chosen.bytes());
-            let (target, settings) = (reached(uri, begun, &reporter).await?, settings(&opened.version));
+            let target = reached(uri, begun, &reporter)
+                .await?
+                .withholding_messages(opened.ruled.is_some());
+            let settings = settings(&opened.version);
             let loading = async {
                 let mut loaded = load(&*opened.source, &opened.chosen, &target, &settings, cursor, &*reporter).await?;
-                loaded.remarks.splice(..0, opened.counts().await?);
+                loaded.remarks.splice(..0, opened.conclude_rules().await?);
+                if let Some(ruled) = &opened.ruled {
+                    validators::report(&ruled.rules, &target, &mut loaded).await?;
+                }
                 Ok(loaded)
             };
             loading.await

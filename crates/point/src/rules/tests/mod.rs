@@ -1,9 +1,13 @@
+mod doubts;
+mod results;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
+use bytes::Bytes;
 use futures::executor::block_on;
-use headwater_protocol::admin::{At, Destination};
+use headwater_protocol::admin::{At, Destination, RulesView};
 use headwater_query::parse_document;
 use serde_json::{Value, json};
 
@@ -30,27 +34,65 @@ fn masks(all: Value) -> Value {
     json!([{ "ns": "shop.users", "mask": Vec::from_iter(all.as_object().unwrap().iter().map(mask)) }])
 }
 
-/// The source with rules, after all checks of a plan.
-fn planned(of: &PointInTimeCollection, documents: &[&str], rules: Value) -> Result<Ruled, String> {
-    let documents = documents
+fn encoded(documents: &[impl AsRef<str>]) -> Vec<Bytes> {
+    documents
         .iter()
-        .map(|text| parse_document(text).unwrap().into_bytes().into());
-    let source = InMemoryCollections::default().with(of.clone(), documents.collect());
-    let rules: RestoreRules = serde_json::from_value(json!({ "secret": SECRET, "rules": rules })).unwrap();
+        .map(|text| parse_document(text.as_ref()).unwrap().into_bytes().into())
+        .collect()
+}
+
+fn backup(collections: &[(&str, &[&str])]) -> InMemoryCollections {
+    let mut all = InMemoryCollections::default();
+    for (name, documents) in collections {
+        all = all.with(collection(name, doc! {}, Vec::new()), encoded(documents));
+    }
+    all
+}
+
+fn file(version: u32, rules: &Value) -> Value {
+    json!({ "version": version, "secret": SECRET, "others": "keep", "rules": rules })
+}
+
+/// The source with rules, after all checks of a plan for 1 February 1970.
+fn plan(source: &InMemoryCollections, file: Value) -> Result<(Ruled, RulesView), String> {
+    plan_within(source, file, &Selection::default(), u64::MAX)
+}
+
+fn plan_within(
+    source: &InMemoryCollections,
+    file: Value,
+    selection: &Selection,
+    budget: u64,
+) -> Result<(Ruled, RulesView), String> {
+    let rules: RestoreRules = serde_json::from_value(file).unwrap();
     check(&RestoreRequest {
         rules: Some(rules.clone()),
         ..RestoreRequest::everything(At::Latest, Destination::Archive)
     })?;
-    let chosen = choose(source.collections(), Vec::new(), &Selection::default()).unwrap();
-    let set = RuleSet::new(&rules, &source.collections(), &chosen, "8.0.0")?;
+
+    let chosen = choose(source.collections(), Vec::new(), selection).unwrap();
+    let origin = Origin {
+        version: "8.0.0",
+        seconds: 31 * 86_400,
+    };
+    let set = RuleSet::new(&rules, &source.collections(), &chosen, origin)?;
     let mut view = set.view(&rules);
-    let ruled = block_on(Ruled::new(Arc::new(source), set)).map_err(|e| e.to_string())?;
-    block_on(ruled.try_masks(&mut view)).map_err(|e| e.to_string())?;
-    Ok(ruled)
+    let ruled = block_on(Ruled::new(Arc::new(source.clone()), set)).map_err(|e| e.to_string())?;
+    block_on(ruled.try_for_plan(&mut view, budget)).map_err(|e| e.to_string())?;
+    Ok((ruled, view))
+}
+
+fn documents_of(ruled: &Ruled, name: &str) -> Vec<Document> {
+    let all = block_on(all_documents(ruled, collection(name, doc! {}, Vec::new()).uuid)).unwrap();
+    all.iter()
+        .map(|bytes| Document::from_reader(&bytes[..]).unwrap())
+        .collect()
 }
 
 fn restored(of: &PointInTimeCollection, documents: &[&str], rules: Value) -> Result<Vec<Document>, String> {
-    let all = block_on(all_documents(&planned(of, documents, rules)?, of.uuid)).map_err(|e| e.to_string())?;
+    let source = InMemoryCollections::default().with(of.clone(), encoded(documents));
+    let (ruled, _) = plan(&source, json!({ "secret": SECRET, "rules": rules }))?;
+    let all = block_on(all_documents(&ruled, of.uuid)).map_err(|e| e.to_string())?;
     Ok(all
         .iter()
         .map(|bytes| Document::from_reader(&bytes[..]).unwrap())
@@ -119,7 +161,7 @@ fn different_integers_get_different_pseudonyms_that_fit_their_type() {
 }
 
 #[test]
-fn every_doubt_is_an_error_without_a_value() {
+fn what_every_version_rejects_is_an_error_without_a_value() {
     let unique = |more: Document| {
         let mut index = doc! { "name": "u", "key": { "a.b": 1 }, "unique": true };
         index.extend(more);
@@ -230,7 +272,8 @@ fn a_restore_that_resumed_counts_all_documents() {
             "{t: 8}"
         }
     }));
-    let ruled = planned(&users(), &documents, rule).unwrap();
+    let source = backup(&[("shop.users", &documents)]);
+    let (ruled, _) = plan_within(&source, file(1, &rule), &Selection::default(), 0).unwrap();
     let rest = block_on(async {
         let first = ruled
             .rows(users().uuid, None)
@@ -251,7 +294,7 @@ fn a_restore_that_resumed_counts_all_documents() {
     });
     assert_eq!(rest, 100);
     assert_eq!(
-        block_on(ruled.counts()).unwrap(),
+        block_on(ruled.conclude()).unwrap(),
         ["the rules kept 100 of 300 documents, and masked 200 values"]
     );
 }

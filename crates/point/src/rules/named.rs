@@ -1,0 +1,276 @@
+//! The paths that a rule names, the types that it compares them with, and the types that documents have there. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bson::spec::ElementType;
+use headwater_oplog::raw::{self, Element, kind};
+
+use super::path::ANY;
+
+/// The name of a BSON type, for people.
+pub(super) fn type_name(kind: u8) -> String {
+    ElementType::from(kind).map_or_else(String::new, |kind| format!("{kind:?}"))
+}
+
+/// A type as comparisons see it: values of two of these are never equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ValueType {
+    Null,
+    Number,
+    String,
+    Array,
+    /// With its subtype, since the UUIDs of old drivers have another one.
+    Binary(u8),
+    Other(u8),
+}
+
+pub(super) type Types = BTreeSet<ValueType>;
+
+impl ValueType {
+    fn of(value: Element<'_>) -> ValueType {
+        match value.kind {
+            kind::NULL | kind::UNDEFINED => ValueType::Null,
+            kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DECIMAL128 => ValueType::Number,
+            kind::STRING | kind::SYMBOL | kind::REGEX => ValueType::String,
+            kind::ARRAY => ValueType::Array,
+            kind::BINARY => ValueType::Binary(value.value.get(4).copied().unwrap_or_default()),
+            other => ValueType::Other(other),
+        }
+    }
+
+    /// Null and an array do not show what a field is meant to hold. The elements of an array count by themselves.
+    pub fn is_telling(self) -> bool {
+        !matches!(self, ValueType::Null | ValueType::Array)
+    }
+}
+
+impl fmt::Display for ValueType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ValueType::Binary(4) => f.write_str("UUID"),
+            ValueType::Binary(subtype) => write!(f, "BinData({subtype})"),
+            ValueType::Other(kind) => f.write_str(&type_name(*kind)),
+            plain => write!(f, "{plain:?}"),
+        }
+    }
+}
+
+/// The key of a rule that names a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Filter,
+    Spare,
+    Only,
+    Mask,
+}
+
+impl Place {
+    pub fn key(self) -> &'static str {
+        match self {
+            Place::Filter => "filter",
+            Place::Spare => "spare",
+            Place::Only => "only",
+            Place::Mask => "mask",
+        }
+    }
+}
+
+/// A path in a rule.
+pub(super) struct NamedPath {
+    pub place: Place,
+    pub path: String,
+    /// The types of the values that it is compared with.
+    pub compared: Types,
+    pub may_be_absent: bool,
+}
+
+impl NamedPath {
+    /// Adds the types that a document has at this path, until no doubt is left.
+    pub fn observe(&self, document: &[u8], seen: &mut Types) {
+        if seen.is_empty() || !self.compared.is_subset(seen) {
+            self.search_fields(document, self.path.as_bytes(), seen);
+        }
+    }
+
+    fn search_fields(&self, document: &[u8], path: &[u8], seen: &mut Types) {
+        for field in members(document) {
+            if let Some(rest) = self.behind(field.name, path) {
+                self.search(field, rest, seen);
+            }
+        }
+    }
+
+    fn search(&self, value: Element<'_>, path: &[u8], seen: &mut Types) {
+        if path.is_empty() {
+            seen.insert(ValueType::of(value));
+        } else if let Some(document) = value.document() {
+            self.search_fields(document, path, seen);
+        }
+
+        let Some(array) = value.array() else { return };
+        for element in members(array) {
+            self.search(element, path, seen);
+        }
+        // Only filters take a number for a position.
+        if matches!(self.place, Place::Filter | Place::Spare) {
+            self.search_fields(array, path, seen);
+        }
+    }
+
+    /// What is left of a path behind a field, if it leads there.
+    fn behind<'a>(&self, name: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
+        if self.place != Place::Mask {
+            return if name.contains(&b'.') {
+                None
+            } else {
+                without_start(path, name)
+            };
+        }
+
+        // A mask takes a name with dots for a path, which may be longer than its own.
+        if without_start(name, path).is_some() {
+            return Some(&[]);
+        }
+        without_start(path, name).or_else(|| without_start(path, ANY.as_bytes()))
+    }
+}
+
+fn without_start<'a>(path: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
+    match path.strip_prefix(start)? {
+        [] => Some(&[]),
+        [b'.', rest @ ..] => Some(rest),
+        _ => None,
+    }
+}
+
+/// A malformed document ends early here, and fails where it is filtered or written.
+fn members(document: &[u8]) -> impl Iterator<Item = Element<'_>> {
+    raw::elements(document).flatten()
+}
+
+fn parts(value: Element<'_>) -> impl Iterator<Item = Element<'_>> {
+    value.document().or(value.array()).into_iter().flat_map(members)
+}
+
+/// The paths of a filter, each with the types that it is compared with.
+#[derive(Default)]
+pub(super) struct Comparisons(pub BTreeMap<String, Types>);
+
+impl Comparisons {
+    /// The filter must be valid.
+    pub fn of(filter: &[u8]) -> Comparisons {
+        let mut all = Comparisons::default();
+        for clause in members(filter) {
+            all.clause("", clause);
+        }
+        all
+    }
+
+    fn at(&mut self, path: &str) -> &mut Types {
+        self.0.entry(path.to_owned()).or_default()
+    }
+
+    /// A field or an operator that applies to the values at `path`, which is empty for the whole document.
+    fn clause(&mut self, path: &str, clause: Element<'_>) {
+        match clause.name {
+            b"$and" | b"$or" | b"$nor" => {
+                for inner in parts(clause).flat_map(parts) {
+                    self.clause(path, inner);
+                }
+            }
+            b"$elemMatch" => parts(clause).for_each(|inner| self.clause(path, inner)),
+            b"$expr" => self.expression(clause),
+            b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$regex" => self.operand(path, clause),
+            b"$in" | b"$nin" | b"$all" | b"$mod" => parts(clause).for_each(|member| self.condition(path, member)),
+            b"$not" => self.condition(path, clause),
+            b"$size" => _ = self.at(path).insert(ValueType::Array),
+            name if is_operator(name) => {}
+            name => self.condition(&joined(path, name), clause),
+        }
+    }
+
+    fn condition(&mut self, path: &str, condition: Element<'_>) {
+        if has_operators(condition) {
+            self.at(path);
+            parts(condition).for_each(|operator| self.clause(path, operator));
+        } else {
+            self.operand(path, condition);
+        }
+    }
+
+    fn operand(&mut self, path: &str, value: Element<'_>) {
+        let types = self.at(path);
+        // Null also matches a missing field, and the two bounds compare with every type.
+        if !matches!(value.kind, kind::NULL | kind::MIN_KEY | kind::MAX_KEY) {
+            types.insert(ValueType::of(value));
+        }
+
+        for part in parts(value) {
+            match value.kind {
+                kind::ARRAY => self.operand(path, part),
+                _ => self.operand(&joined(path, part.name), part),
+            }
+        }
+    }
+
+    fn expression(&mut self, expression: Element<'_>) {
+        if expression.name == b"$literal" {
+            return;
+        }
+        if let Some(path) = field_path(expression) {
+            self.at(path);
+        }
+
+        let arguments = Vec::from_iter(parts(expression));
+        match (expression.name, &arguments[..]) {
+            (b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$cmp", &[one, other]) => {
+                self.compare(one, other);
+                self.compare(other, one);
+            }
+            (b"$in", &[value, list]) if list.kind == kind::ARRAY => {
+                parts(list).for_each(|member| self.compare(value, member));
+            }
+            (b"$in", &[value, list]) => self.compare(list, value),
+            _ => {}
+        }
+        for argument in arguments {
+            self.expression(argument);
+        }
+    }
+
+    /// Notes a comparison of two expressions, if they are a path and a constant.
+    fn compare(&mut self, field: Element<'_>, value: Element<'_>) {
+        let is_computed = parts(value).next().is_some() || value.str().is_some_and(|text| text.starts_with('$'));
+        if !is_computed && let Some(path) = field_path(field) {
+            self.operand(path, value);
+        }
+    }
+}
+
+/// The fields of a DBRef begin with `$` too.
+fn is_operator(name: &[u8]) -> bool {
+    name.starts_with(b"$") && !matches!(name, b"$ref" | b"$id" | b"$db")
+}
+
+fn has_operators(value: Element<'_>) -> bool {
+    parts(value).next().is_some_and(|first| is_operator(first.name))
+}
+
+fn joined(path: &str, name: &[u8]) -> String {
+    let name = String::from_utf8_lossy(name);
+    if path.is_empty() {
+        name.into_owned()
+    } else {
+        format!("{path}.{name}")
+    }
+}
+
+/// The path that an expression such as `"$a.b"` reads.
+fn field_path(expression: Element<'_>) -> Option<&str> {
+    let text = expression.str()?;
+    match text.strip_prefix("$$") {
+        Some(variable) => variable.strip_prefix("ROOT.").or(variable.strip_prefix("CURRENT.")),
+        None => text.strip_prefix('$'),
+    }
+}

@@ -1,0 +1,151 @@
+//! Tries rules on the documents: on some for the plan, and on all for the result.
+
+use std::collections::BTreeMap;
+
+use headwater_model::readable;
+use headwater_protocol::admin::{RulesTrial, RulesView, WARNING};
+
+use super::doubts::{Doubts, Tally, Tried, require_matching_masks};
+use super::set::Action;
+use super::source::Ruled;
+use crate::source::{Source, SourceError};
+
+/// The result counts so many collections one by one. The control state keeps 16 remarks of a restore.
+const COLLECTIONS_COUNTED: usize = 6;
+/// An error or a result lists so many doubts, for the same reason.
+const DOUBTS_LISTED: usize = 5;
+
+/// How the error of a restore begins that has ended with a doubt. To resume it would change nothing.
+pub const FAILED_BY_DOUBT: &str =
+    "delete what this restore has written, since it may have data that the rules were to withhold";
+
+impl Ruled {
+    /// Reads about `budget` bytes, and adds the findings to a plan. A collection is read further until it has shown every mask
+    /// that it must have.
+    pub async fn try_for_plan(&self, view: &mut RulesView, mut budget: u64) -> Result<(), SourceError> {
+        // The small collections come first, and leave the rest of their share to the large ones.
+        let rewritten = self.rules.rewritten();
+        let mut waiting = self.collections();
+        waiting.retain(|one| rewritten.contains(&one.uuid));
+        waiting.sort_by_key(|one| one.bytes);
+
+        let mut all = Vec::new();
+        for (done, collection) in waiting.iter().enumerate() {
+            let Some(mut rows) = self.open(collection.uuid, None).await? else {
+                continue;
+            };
+            let share = budget / (waiting.len() - done) as u64;
+            while rows.read_batch().await?.is_some() {
+                if rows.tried.tally.bytes_read > share && rows.tried.unmatched_mask().is_none() {
+                    break;
+                }
+            }
+            budget = budget.saturating_sub(rows.tried.tally.bytes_read);
+            all.push(rows.tried);
+        }
+
+        require_matching_masks(&all).map_err(SourceError::Rule)?;
+        let doubts = self.doubts(&all).map_err(SourceError::Rule)?;
+        describe(&all, doubts, view);
+        Ok(())
+    }
+
+    /// The remarks of a restore that has ended: its doubts, and what was kept and changed. In version 2, a doubt fails it.
+    pub async fn conclude(&self) -> Result<Vec<String>, SourceError> {
+        let mut all = Vec::new();
+        for uuid in self.rules.rewritten() {
+            all.extend(self.tried_whole(uuid).await?);
+        }
+
+        let doubts = self
+            .doubts(&all)
+            .map_err(|doubts| SourceError::Rule(format!("{FAILED_BY_DOUBT}: {doubts}")))?;
+        let warnings = first_of(&doubts.settled)
+            .into_iter()
+            .map(|doubt| format!("{WARNING}{doubt}"));
+
+        all.retain(|one| one.applied.is_restored);
+        all.sort_by(|a, b| a.applied.name.cmp(&b.applied.name));
+        Ok(warnings.chain(self.counts(&all)).collect())
+    }
+
+    fn doubts(&self, all: &[Tried<'_>]) -> Result<Doubts, String> {
+        let mut doubts = Doubts::of(all);
+        doubts.settled.splice(..0, self.rules.doubts.iter().cloned());
+
+        if self.rules.is_strict && !doubts.settled.is_empty() {
+            return Err(first_of(&doubts.settled).join("\n"));
+        }
+        Ok(doubts)
+    }
+
+    /// The documents of a time series are its buckets.
+    fn counts(&self, all: &[Tried<'_>]) -> Vec<String> {
+        let has_masks = !self.rules.masked().is_empty();
+        let counted = |some: &[Tried<'_>]| {
+            let sum = |count: fn(&Tally) -> u64| some.iter().map(|one| count(&one.tally)).sum::<u64>();
+            let mut line = format!("kept {} of {} documents", sum(|one| one.kept), sum(|one| one.read));
+            if has_masks {
+                line += &format!(", and masked {} values", sum(Tally::changed));
+            }
+            if let spared @ 1.. = sum(|one| one.spared) {
+                line += &format!("; {spared} documents were spared");
+            }
+            line
+        };
+        let mut lines = vec![format!("the rules {}", counted(all))];
+
+        let emptied = all.iter().filter(|one| one.tally.kept == 0 && one.tally.read > 0);
+        let others = self
+            .rules
+            .collections
+            .values()
+            .filter(|one| matches!(one.action, Action::Empty));
+        let mut empty = Vec::from_iter(emptied.map(|one| one.applied).chain(others).map(|one| &one.name));
+        if !empty.is_empty() {
+            empty.sort();
+            lines.push(format!(
+                "no document was kept of {}",
+                readable::some_of(&empty, empty.len())
+            ));
+        }
+
+        if all.len() > 1 {
+            for one in all.iter().filter(|one| one.tally.kept > 0).take(COLLECTIONS_COUNTED) {
+                lines.push(format!("{}: {}", one.applied.name, counted(std::slice::from_ref(one))));
+            }
+        }
+        lines
+    }
+}
+
+fn first_of(doubts: &[String]) -> Vec<String> {
+    let mut first = Vec::from_iter(doubts.iter().take(DOUBTS_LISTED).cloned());
+    if let more @ 1.. = doubts.len() - first.len() {
+        first.push(format!("and {more} more doubts"));
+    }
+    first
+}
+
+fn describe(all: &[Tried<'_>], doubts: Doubts, view: &mut RulesView) {
+    let by_name = BTreeMap::from_iter(all.iter().map(|one| (one.applied.name.to_string(), one)));
+    for planned in &mut view.collections {
+        let Some(Tried { rewrite, tally, .. }) = by_name.get(&planned.namespace) else {
+            continue;
+        };
+
+        let met = rewrite.masks.all.iter().zip(&tally.matches);
+        let examples =
+            Vec::from_iter(met.filter_map(|(mask, met)| Some(format!("{}: {}", mask.path, met.example.as_ref()?))));
+        planned.example = (!examples.is_empty()).then(|| examples.join(", "));
+        planned.documents_read = Some(tally.read);
+        planned.documents_kept = Some(tally.kept);
+    }
+
+    view.trial = Some(RulesTrial {
+        documents_read: all.iter().map(|one| one.tally.read).sum(),
+        is_complete: all.iter().all(|one| one.tally.is_whole),
+        doubts: doubts.settled,
+        open_doubts: doubts.open,
+    });
+}
