@@ -98,3 +98,15 @@ pub fn encrypting_pymongo(script: &str) -> Result<Command> {
     command.env("PYTHONPATH", std::env::join_paths(packages)?);
     Ok(command)
 }
+
+/// Python with the packages of a `requirements.txt` that pins each of them.
+pub fn python_with(requirements: &str) -> Result<Command> {
+    let pinned = requirements.lines().filter_map(|line| line.split_once("=="));
+    let packages = pinned
+        .map(|(name, version)| python_package(name, version))
+        .collect::<Result<Vec<_>>>()?;
+
+    let mut command = Command::new("python3");
+    command.arg("-B").env("PYTHONPATH", std::env::join_paths(packages)?);
+    Ok(command)
+}

@@ -15,6 +15,7 @@ mod options;
 mod plans;
 mod read_back;
 mod replacing;
+mod rule_doubts;
 pub mod rules;
 mod search_indexes;
 mod settings;
