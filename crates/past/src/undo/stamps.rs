@@ -19,6 +19,9 @@ const ZONES: RangeInclusive<i64> = -48..=56;
 /// The seconds of the years 2001 to 2106. No number lies here in two units.
 const PLAUSIBLE_SECONDS: RangeInclusive<i64> = 1_000_000_000..=u32::MAX as i64;
 
+/// The numbers by which frameworks count the updates of a document. A plain `version` is often data.
+const REVISIONS: [&[u8]; 3] = [b"__v", b"_version", b"lock_version"];
+
 /// The time in which a write happened.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Period {
@@ -48,6 +51,14 @@ pub(super) fn are_stamps(name: &[u8], writes: &[(Value<'_>, Period)]) -> bool {
     // An entity tag is renewed together with the stamp, and any new value serves.
     if name == b"_etag" {
         return writes.iter().all(|(value, _)| value.0 == kind::STRING);
+    }
+    if REVISIONS.contains(&name) {
+        let numbers = writes
+            .iter()
+            .map(|&((kind, value), _)| Element { kind, name, value }.number());
+        return numbers
+            .collect::<Option<Vec<_>>>()
+            .is_some_and(|numbers| numbers.is_sorted());
     }
 
     let fits = |zone| writes.iter().all(|(value, period)| period.has(*value, zone));
