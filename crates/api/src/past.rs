@@ -96,9 +96,7 @@ impl Past {
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
             .await?;
         answer(&self.past_reads, subject, &options, |reading, out| async move {
-            reading
-                .despite_grooms(|| reading.changes(&request, &selector, &runs, &out))
-                .await
+            reading.despite_grooms(|| reading.changes(&request, &runs, &out)).await
         })
         .await
     }

@@ -39,7 +39,7 @@ impl Past {
         let since = self.since(name, request.selection.since.as_ref(), &intent.selector)?;
         let since = since.ok_or_else(|| {
             RequestError::invalid(
-                "an undo needs --since or --written-by, or --incident; `headwater changes` prints the command",
+                "an undo needs --since or --written-by, or --incident or --row; `headwater changes` prints the command",
             )
         })?;
         let (past, name) = (self.clone(), name.clone());
@@ -50,7 +50,7 @@ impl Past {
         .await
     }
 
-    /// Where a selection begins: as it says, or before the incident or the first of the runs that it names.
+    /// Where a selection begins: as it says, or before the incident, the rows or the first of the runs that it names.
     pub(crate) fn since(
         &self,
         name: &DeploymentName,
@@ -60,8 +60,8 @@ impl Past {
         if given.is_some() {
             return Ok(given.cloned());
         }
-        if let Some(id) = &selector.incident {
-            return Ok(Some(At::Position(id.since.into())));
+        if let Some([since, _]) = selector.bounds() {
+            return Ok(Some(At::Position(since.into())));
         }
         let runs = self.runs(name);
         let begins = selector.written_by.iter().map(|id| {
@@ -109,11 +109,7 @@ impl Past {
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
         intent.runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
-        let end = intent
-            .selector
-            .incident
-            .as_ref()
-            .map(|id| At::Position(id.until.into()));
+        let end = intent.selector.bounds().map(|[_, until]| At::Position(until.into()));
         let until = request.selection.until.or(end).unwrap_or(At::Latest);
         let mut plan = reading.plan_undo(&intent, &since, &until, out).await?;
         plan.view.server = Some(server);

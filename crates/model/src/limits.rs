@@ -394,6 +394,8 @@ pub const UNIQUE_VALUES_MAX: usize = 1000;
 pub const UNDONE_RUNS_MAX: usize = 8;
 /// Rules in the id of an incident. Most have one or two; with this many, the id still fits into a command line.
 pub const INCIDENT_RULES_MAX: usize = 200;
+/// Rows that one selection names, and that one incident leaves. Each change is compared with all of them.
+pub const SELECTED_ROWS_MAX: usize = 500;
 /// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
 pub const CHANGE_SHAPES_MAX: usize = 1000;
 /// Rows that a request sorts in memory before it writes them to scratch storage. An undo has five such sorts.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use headwater_model::Ts;
 
-use super::bursts::PAUSE_SECONDS;
+use super::activity::{PAUSE, millis};
 
 /// One `dropDatabase`, as one replica set logged it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl DroppedDatabases {
     /// A collection is dropped.
     pub fn drop_collection(&mut self, db: &str, at: Ts) {
         let run = self.runs.entry(db.to_owned()).or_default();
-        let goes_on = |(_, last): &(Ts, Ts)| run.begun.is_some() || at.seconds() - last.seconds() <= PAUSE_SECONDS;
+        let goes_on = |(_, last): &(Ts, Ts)| run.begun.is_some() || millis(at) - millis(*last) <= PAUSE;
         run.drops = Some((run.drops.filter(goes_on).map_or(at, |(first, _)| first), at));
     }
 

@@ -4,20 +4,24 @@
 //! * [`listing`] and [`scan`]: its definitions and documents as BSON.
 //! * [`live`]: the source itself; [`source_diff`] compares an instant with it, [`rewind`] writes the differences back.
 //! * [`stretches`]: the parts of the oplog that can be replayed (pure); [`replay`]: their changes, one by one.
-//! * [`bursts`] and [`versions`]: what users see of those changes; [`incidents`]: which of them stand out (pure).
+//! * [`search`] reads a [`backup`] into an `activity`, lists that as `rows`, and finds its `incidents`; a [`change_set`] is the id
+//!   of either. [`versions`]: the changes of one document.
 //! * [`selector`] chooses changes (pure), [`journal`] sorts them by document, and [`undo`] takes them back.
 //! * [`writer`]: the writes of undo and rewind; [`runs`]: how those are found in the oplog.
 //! * [`meter`]: counts what a request reads.
 //!
 //! Every error here ends a user's request and is never retried, so errors are [`RequestError`]s.
 
-pub mod bursts;
+mod activity;
+pub mod backup;
+pub mod change_set;
 pub mod dataset;
 pub mod diff;
 pub mod dropped_databases;
-pub mod incidents;
+mod incidents;
 pub mod journal;
 mod json;
+mod kind;
 pub mod listing;
 pub mod live;
 pub mod meter;
@@ -25,8 +29,10 @@ pub mod query;
 mod renames;
 pub mod replay;
 pub mod rewind;
+mod rows;
 pub mod runs;
 pub mod scan;
+pub mod search;
 pub mod selector;
 pub mod source_diff;
 mod spool;
@@ -40,7 +46,7 @@ use std::collections::BTreeSet;
 use headwater_head::HeadError;
 use headwater_model::{Namespace, limits, readable};
 use headwater_oplog::key::DocumentKey;
-use headwater_oplog::raw::{Element, kind};
+use headwater_oplog::raw::{self, Element};
 use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::past::{BsonBatch, PastLine};
@@ -117,7 +123,7 @@ fn named_keys(filter: &Filter) -> Option<BTreeSet<DocumentKey>> {
 /// A document as a value.
 fn whole(document: &[u8]) -> Element<'_> {
     Element {
-        kind: kind::DOCUMENT,
+        kind: raw::kind::DOCUMENT,
         name: b"",
         value: document,
     }

@@ -14,6 +14,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_oplog::record::{CappedOrder, Record};
 use headwater_point::definitions;
+use headwater_point::expiry::Expiry;
 use headwater_point::materialize::{PointInTimeData, described, limit_memtable};
 use headwater_point::naming::Namespaces;
 use headwater_point::routing::history::Watched;
@@ -113,20 +114,13 @@ pub struct Redefined {
     pub sets_expiry: bool,
 }
 
-/// What a search needs to know of a collection to judge its changes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Profile {
-    /// About how many documents it has.
-    pub documents: u64,
-    /// Whether the server deletes from it, because of a TTL index or a cap.
-    pub expires: bool,
-}
-
 /// One change.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// The first instant that shows it.
     pub at: Ts,
+    /// When it was made within the second of `at`, by the clock of its server.
+    pub millisecond: u16,
     /// Its kind.
     pub operation: Operation,
     /// Its collection.
@@ -195,6 +189,7 @@ pub struct Replay<'a> {
     position: Optime,
     /// The instant that shows the current entry.
     visible_at: Ts,
+    millisecond: u16,
     origin: Option<Origin>,
     is_migration: bool,
     /// The effects of the current entry that are not applied yet.
@@ -230,6 +225,7 @@ impl<'a> Replay<'a> {
             unread: SliceEntries::default(),
             position: head.applied(),
             visible_at: Ts::ZERO,
+            millisecond: 0,
             origin: None,
             is_migration: false,
             effects: VecDeque::new(),
@@ -248,16 +244,30 @@ impl<'a> Replay<'a> {
         self.warned = (names, after);
     }
 
-    /// The collections where the replay begins.
-    pub fn profiles(&self) -> Vec<(Namespace, Profile)> {
-        let profile = |found: &Collection| Profile {
-            documents: self.head.estimate_documents(found.uuid()).unwrap_or_default(),
-            expires: found.is_capped()
-                || has_expiry(found.options())
-                || found.indexes().iter().any(|spec| has_expiry(spec)),
-        };
+    /// About how many documents each collection has where the replay begins.
+    pub(crate) fn sizes(&self) -> Vec<(Namespace, u64)> {
+        let size = |found: &Collection| self.head.estimate_documents(found.uuid()).unwrap_or_default();
         let all = self.head.collections();
-        all.map(|found| (found.namespace().clone(), profile(found))).collect()
+        all.map(|found| (found.namespace().clone(), size(found))).collect()
+    }
+
+    /// Whether a collection is capped, after the last event.
+    pub(crate) fn is_capped(&self, uuid: CollectionUuid) -> bool {
+        self.head.collection(uuid).is_some_and(Collection::is_capped)
+    }
+
+    /// Whether the documents of a collection can expire, after the last event.
+    pub(crate) fn expires(&self, uuid: CollectionUuid) -> bool {
+        let found = self.head.collection(uuid);
+        found.is_some_and(|found| has_expiry(found.options()) || found.indexes().iter().any(|spec| has_expiry(spec)))
+    }
+
+    /// The rule by which they do.
+    pub(crate) fn expiry(&self, uuid: CollectionUuid) -> Expiry {
+        let found = self.head.collection(uuid);
+        found
+            .map(|found| Expiry::of(found.options(), found.indexes()))
+            .unwrap_or_default()
     }
 
     /// The next change of interest.
@@ -329,6 +339,7 @@ impl<'a> Replay<'a> {
         let entry = Entry::read(bytes).map_err(RequestError::internal)?;
         self.position = entry.position;
         self.visible_at = commit_time(&entry).unwrap_or(entry.position.ts);
+        self.millisecond = millisecond(bytes, self.visible_at).unwrap_or_default();
         (self.origin, self.is_migration) = (Origin::of(&entry), entry.from_migrate);
         if entry.op == Op::Command && entry.command().is_ok_and(|command| command.name == b"dropDatabase") {
             let name = String::from_utf8_lossy(entry.ns);
@@ -463,6 +474,7 @@ impl<'a> Replay<'a> {
             && (namespaces.contains(namespace) || renamed_to.is_some_and(|to| namespaces.contains(to)));
         is_wanted.then(|| Event {
             at,
+            millisecond: self.millisecond,
             operation,
             namespace: namespace.clone(),
             renamed_to: renamed_to.cloned(),
@@ -511,6 +523,12 @@ impl<'a> Replay<'a> {
 
 fn has_expiry(spec: &[u8]) -> bool {
     matches!(raw::find(spec, "expireAfterSeconds"), Ok(Some(_)))
+}
+
+/// The millisecond of an entry within the second of a position. If the server's clock is elsewhere, the nearest one.
+fn millisecond(entry: &[u8], at: Ts) -> Option<u16> {
+    let wall = i64::from_le_bytes(raw::find(entry, "wall").ok()??.value.try_into().ok()?);
+    Some(wall.saturating_sub(i64::from(at.seconds()) * 1000).clamp(0, 999) as u16)
 }
 
 /// The time at which a transaction over several shards commits on all of them. Its entries come later.

@@ -10,9 +10,9 @@ use headwater_model::{Namespace, Ts};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 
-use super::incidents::{hash, operation_code};
+use super::change_set::{hash, operation_code};
+use super::kind::Kind;
 use super::replay::{Event, Origin};
-use super::selector::Kind;
 
 /// A run changes definitions within this time of its plan. Commands have no session in the oplog, so only that marks them.
 const STEPS_WITHIN_SECONDS: u32 = 3600;
@@ -53,6 +53,8 @@ pub struct Footprint {
     steps: u64,
     /// The number of selected changes; 0 if it may leave others of their kinds and their time.
     pub(super) changes: u64,
+    /// Whether it selects an incident, and leaves nothing of it but rows that the user has excluded.
+    pub(super) settles_incident: bool,
 }
 
 impl Footprint {
@@ -62,6 +64,7 @@ impl Footprint {
             kinds: bits(name, &[]),
             steps: 0,
             changes: if is_whole { u32::MAX.into() } else { 0 },
+            settles_incident: false,
         }
     }
 
@@ -128,7 +131,13 @@ impl Run {
             until,
             planned,
             reverts,
-            footprint: Footprint { kinds, steps, changes },
+            footprint:
+                Footprint {
+                    kinds,
+                    steps,
+                    changes,
+                    settles_incident,
+                },
             node,
             ..
         } = self;
@@ -138,6 +147,7 @@ impl Run {
         if reverts.is_empty() {
             path += &format!("&kinds={kinds:x}&steps={steps:x}&changes={changes}");
             path.extend(node.map(|node| format!("&node={node}")));
+            path.extend(settles_incident.then_some("&settles"));
         }
         path
     }
@@ -157,6 +167,7 @@ impl Run {
                     kinds: u128::from_str_radix(kinds, 16).ok()?,
                     steps: u64::from_str_radix(field("steps=")?, 16).ok()?,
                     changes: field("changes=")?.parse().ok()?,
+                    settles_incident: field("settles").is_some(),
                 })
             })?,
             node: field("node=").and_then(|node| node.parse().ok()),
@@ -166,7 +177,7 @@ impl Run {
 }
 
 /// The recorded runs of a deployment.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Runs(BTreeMap<RunId, Run>);
 
 impl FromIterator<Run> for Runs {
@@ -219,6 +230,12 @@ impl Runs {
         !later.any(|other| other.reverts.contains(&run.id) && self.stands(other))
     }
 
+    /// Whether one of these runs has ended with nothing left of an incident between two positions.
+    pub(super) fn have_settled(&self, ids: &[RunId], first: Ts, last: Ts) -> bool {
+        let mut runs = ids.iter().filter_map(|id| self.0.get(id));
+        runs.any(|run| run.is_complete && run.footprint.settles_incident && run.covers(first) && run.covers(last))
+    }
+
     /// The number of changes that these runs have taken back for certain.
     pub(super) fn completed(&self, ids: &[RunId]) -> u64 {
         let runs = ids.iter().filter_map(|id| self.0.get(id)).filter(|run| run.is_complete);
@@ -251,6 +268,7 @@ mod tests {
                 kinds: u128::MAX,
                 steps: u64::MAX,
                 changes: u64::MAX,
+                settles_incident: true,
             },
             node: Some(u64::MAX),
             ..run.clone()

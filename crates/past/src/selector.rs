@@ -1,4 +1,4 @@
-//! Decides which changes a request means. Pure.
+//! Decides which changes a request means.
 //!
 //! The oplog has neither the statement nor its filter, and an `updateMany` has no session. So the usual mistake has no id, and
 //! is selected by its shape: the paths that it wrote, and the lack of a session.
@@ -6,49 +6,23 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use headwater_model::{Namespace, limits};
-use headwater_oplog::raw;
-use headwater_oplog::record::{ChangeBody, Record};
+use headwater_model::{Namespace, Ts, limits};
 use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 use headwater_query::{Collation, Filter};
 
-use super::incidents::{IncidentId, hash};
+use super::Lines;
+use super::backup::{Backup, numbered};
+use super::change_set::ChangeSet;
+use super::kind::{canonical, fields_of};
 use super::query::parsed;
-use super::replay::{Detail, Event, Origin};
+use super::replay::{Detail, Event, Interest, Origin};
 use super::runs::RunId;
 
-/// The path of an update that is logged as a whole document.
-pub(super) const WHOLE: &str = "*";
-
-/// What changes have in common if one statement can have made them.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Kind {
-    pub namespace: Namespace,
-    pub operation: Operation,
-    pub has_session: bool,
-    /// As in `--fields`; empty for other operations than updates.
-    pub fields: String,
-}
-
-impl Kind {
-    /// The kind of a change, and the hash of the values that an update wrote; 0 if it has none.
-    pub fn of(event: &Event) -> (Kind, u32) {
-        let (fields, values) = match &event.detail {
-            Detail::Document(_, record) => written(event.operation, record),
-            Detail::Definition(_) => Default::default(),
-        };
-        let kind = Kind {
-            namespace: event.namespace.clone(),
-            operation: event.operation,
-            has_session: event.origin.is_some(),
-            fields,
-        };
-        (kind, values)
-    }
-}
+/// A shard logs its part of a transaction within this time of the commit, also after an election.
+const LOGGED_WITHIN_SECONDS: u32 = 300;
 
 #[derive(Clone, Copy, Debug)]
 enum Sessions {
@@ -65,7 +39,15 @@ pub struct Selector {
     /// The runs whose writes are selected.
     pub written_by: Vec<RunId>,
     /// The incident whose changes are selected.
-    pub incident: Option<IncidentId>,
+    pub incident: Option<ChangeSet>,
+    /// The rows that are selected, beside the incident.
+    pub(crate) rows: Vec<ChangeSet>,
+    /// The rows that are not selected.
+    pub(crate) except_rows: Vec<ChangeSet>,
+    /// The transactions of the incident.
+    transactions: BTreeSet<(u128, i64)>,
+    /// The collections that any transaction changed in the time of the incident.
+    tied: BTreeSet<Namespace>,
     operations: Vec<Operation>,
     fields: Vec<String>,
     session: Option<Sessions>,
@@ -101,6 +83,15 @@ impl Selector {
                 "an incident has no writes of runs; pass either --incident or --written-by",
             ));
         }
+        if selection.rows.len() + selection.except_rows.len() > limits::SELECTED_ROWS_MAX {
+            let most = limits::SELECTED_ROWS_MAX;
+            return Err(RequestError::invalid(format!(
+                "--row and --except-row take at most {most} rows; select the changes by --ns, --op, --since and --until"
+            )));
+        }
+        let rows = |ids: &[String], option: &str| -> Result<Vec<ChangeSet>, RequestError> {
+            ids.iter().map(|id| ChangeSet::parse(id, option)).collect()
+        };
         let session = |text: &str| match text {
             "none" => Ok(Sessions::Without),
             "any" => Ok(Sessions::Any),
@@ -122,13 +113,96 @@ impl Selector {
                 .iter()
                 .map(|id| id.parse())
                 .collect::<Result<_, _>>()?,
-            incident: selection.incident.as_deref().map(str::parse).transpose()?,
+            incident: selection
+                .incident
+                .as_deref()
+                .map(|id| ChangeSet::parse(id, "--incident"))
+                .transpose()?,
+            rows: rows(&selection.rows, "--row")?,
+            except_rows: rows(&selection.except_rows, "--except-row")?,
+            transactions: BTreeSet::new(),
+            tied: BTreeSet::new(),
             operations: selection.operations.clone(),
             fields: selection.fields.iter().map(|list| canonical(list)).collect(),
             session: selection.session.as_deref().map(session).transpose()?,
             transaction: selection.transaction.as_deref().map(transaction).transpose()?,
             filters,
         })
+    }
+
+    /// Reads which transactions the incident has. Until then, only the changes that its rules name are selected.
+    pub(crate) async fn find_transactions(&mut self, backup: &dyn Backup, out: &Lines) -> Result<(), RequestError> {
+        let Some(incident) = self.incident.as_ref().filter(|id| id.has_whole_transactions) else {
+            return Ok(());
+        };
+        let delay = if backup.is_cluster() { LOGGED_WITHIN_SECONDS } else { 0 };
+        let until = Ts::end_of_second(incident.until.seconds().saturating_add(delay));
+        let window = backup.stretches(incident.since, until).await?;
+
+        let everything = Interest::everything();
+        for (member, stretch) in numbered(&window) {
+            let Some(mut replay) = backup.replay(member, stretch, &everything, out).await? else {
+                continue;
+            };
+            replay.warn_only_of(&Namespaces::Nothing, Ts::MAX);
+            while let Some(event) = replay.next().await? {
+                self.note_transaction(&event)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Selects the whole transaction of a change, if the incident has that change.
+    pub(crate) fn note_transaction(&mut self, event: &Event) -> Result<(), RequestError> {
+        if let Some(origin) = event.origin.filter(|origin| origin.is_transaction)
+            && let Some(incident) = self
+                .incident
+                .as_ref()
+                .filter(|id| id.has_whole_transactions && id.covers(event.at))
+        {
+            self.tied.insert(event.namespace.clone());
+            if incident.has(event) {
+                self.transactions.insert(origin.id());
+            }
+        }
+
+        if self.transactions.len() > limits::WRITE_DEPENDENCIES_MAX {
+            let most = limits::WRITE_DEPENDENCIES_MAX;
+            return Err(RequestError::invalid(format!(
+                "the incident has more than {most} transactions; search and undo shorter time ranges, the latest first"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The incident and the rows.
+    fn sets(&self) -> impl Iterator<Item = &ChangeSet> {
+        self.incident.iter().chain(&self.rows)
+    }
+
+    /// The changes of the incident and the rows come after the first position, and up to the second.
+    pub fn bounds(&self) -> Option<[Ts; 2]> {
+        let since = self.sets().map(|set| set.since).min()?;
+        let until = self.sets().map(|set| set.until).max()?;
+        Some([since, until])
+    }
+
+    /// Whether a change belongs to the incident, whatever the other options say.
+    pub(crate) fn is_of_incident(&self, event: &Event) -> bool {
+        let is_tied = event
+            .origin
+            .is_some_and(|origin| self.transactions.contains(&origin.id()));
+        is_tied && is_of_users(event) || self.incident.as_ref().is_some_and(|id| id.has(event))
+    }
+
+    /// Whether a change is in one of the selected rows.
+    pub(crate) fn is_of_rows(&self, event: &Event) -> bool {
+        self.rows.iter().any(|row| row.has(event))
+    }
+
+    /// Whether the user has excluded the row of a change.
+    pub(crate) fn is_excepted(&self, event: &Event) -> bool {
+        self.except_rows.iter().any(|row| row.has(event))
     }
 
     /// Whether the selection depends on the contents of documents.
@@ -150,17 +224,13 @@ impl Selector {
     /// Whether an undo follows the changes of a collection.
     pub fn follows(&self, event: &Event) -> bool {
         let is_default = self.namespaces == Namespaces::OfUsers;
-        match &self.incident {
-            None => event.is_in(&self.namespaces) || is_default && holds_views(&event.namespace),
-            Some(id) => {
-                (event.is_in(&self.namespaces) || is_default && is_of_users(event))
-                    && event
-                        .renamed_to
-                        .iter()
-                        .chain([&event.namespace])
-                        .any(|name| id.may_concern(name))
-            }
+        if self.sets().next().is_none() {
+            return event.is_in(&self.namespaces) || is_default && holds_views(&event.namespace);
         }
+
+        let may_concern = |name: &Namespace| self.tied.contains(name) || self.sets().any(|set| set.may_concern(name));
+        (event.is_in(&self.namespaces) || is_default && is_of_users(event))
+            && event.renamed_to.iter().chain([&event.namespace]).any(may_concern)
     }
 
     /// Whether a change in a chosen collection is selected, as far as its oplog entry shows.
@@ -186,7 +256,8 @@ impl Selector {
                 .is_none_or(|wanted| origin.map(Origin::id) == Some(wanted))
             && (self.written_by.is_empty() || session.is_some_and(|id| self.written_by.contains(&RunId::of(id))))
             && (self.fields.is_empty() || record.is_some_and(has_fields))
-            && self.incident.as_ref().is_none_or(|id| id.has(event))
+            && (self.sets().next().is_none() || self.is_of_incident(event) || self.is_of_rows(event))
+            && !self.is_excepted(event)
     }
 
     /// Whether the document before and after a change meets the filters.
@@ -234,94 +305,4 @@ fn session_id(text: &str) -> Option<u128> {
 /// A session as servers print it.
 pub(super) fn session_text(id: u128) -> String {
     bson::Uuid::from_bytes(id.to_be_bytes()).to_string()
-}
-
-/// A list of paths with commas between them, sorted and without repetitions.
-fn canonical(list: &str) -> String {
-    Vec::from_iter(list.split(',').collect::<BTreeSet<_>>()).join(",")
-}
-
-/// The paths that an update names, as `--fields` takes them; empty for other operations. A path ends at an array.
-pub(super) fn fields_of(operation: Operation, record: &Record) -> String {
-    written(operation, record).0
-}
-
-/// Those paths, and a hash of their new values if the update is logged as a difference.
-fn written(operation: Operation, record: &Record) -> (String, u32) {
-    let body = match record {
-        _ if operation != Operation::Update => return Default::default(),
-        Record::Changes(changes) => changes.first().map(|change| &change.body),
-        _ => None,
-    };
-    let (mut paths, mut values) = (Vec::new(), 0);
-    match body {
-        Some(ChangeBody::V2(diff)) => values = of_diff(diff, "", &mut paths) as u32,
-        Some(ChangeBody::V1 { modifiers, .. }) => {
-            let operators = raw::elements(modifiers)
-                .flatten()
-                .filter_map(|operator| operator.document());
-            for field in operators.flat_map(raw::elements).flatten() {
-                // This format does not tell a position in an array from a name of digits.
-                let path = String::from_utf8_lossy(field.name);
-                let names = path
-                    .split('.')
-                    .enumerate()
-                    .take_while(|(n, name)| *n == 0 || name.parse::<u32>().is_err());
-                paths.push(Vec::from_iter(names.map(|(_, name)| name)).join("."));
-            }
-        }
-        _ => return (WHOLE.to_owned(), 0),
-    }
-    (canonical(&paths.join(",")), values)
-}
-
-/// Returns the hash of the values. It does not depend on whether the fields existed.
-fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>) -> u64 {
-    let path = |name: &[u8]| [prefix, &String::from_utf8_lossy(name)].concat();
-    let mut values = 0;
-    for section in raw::elements(diff).flatten() {
-        let mut fields = raw::elements(section.value).flatten();
-        match section.name.strip_prefix(b"s") {
-            Some(name) if fields.next().is_some_and(|first| first.name == b"a") => {
-                paths.push(path(name));
-                values ^= hash(&[name, section.value]);
-            }
-            Some(name) => values ^= hash(&[name, &of_diff(section.value, &(path(name) + "."), paths).to_be_bytes()]),
-            None => fields.for_each(|field| {
-                paths.push(path(field.name));
-                values ^= hash(&[field.name, field.value]);
-            }),
-        }
-    }
-    values
-}
-
-#[cfg(test)]
-mod tests {
-    use bson::doc;
-    use headwater_oplog::diff::NameOrder;
-    use headwater_oplog::record::{CappedOrder, Change};
-
-    use super::*;
-
-    #[test]
-    fn both_formats_of_updates_give_the_same_paths() {
-        let diff = doc! { "d": { "z": false }, "sb": { "u": { "c": 1 }, "slist": { "a": true, "u3": 1 } } };
-        let modifiers = doc! { "$v": 1, "$set": { "b.c": 1, "b.list.3": 1, "b.list.4.x": 1 }, "$unset": { "z": true } };
-        let [diff, modifiers] = [diff, modifiers].map(|body| Bytes::from(body.to_vec().unwrap()));
-        for body in [
-            ChangeBody::V2(diff),
-            ChangeBody::V1 {
-                modifiers,
-                order: NameOrder::Bytewise,
-            },
-        ] {
-            let record = Record::Changes(vec![Change {
-                body,
-                upsert: None,
-                place: CappedOrder::None,
-            }]);
-            assert_eq!(fields_of(Operation::Update, &record), "b.c,b.list,z");
-        }
-    }
 }

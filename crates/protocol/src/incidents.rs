@@ -16,6 +16,12 @@ pub struct Incident {
     pub summary: String,
     /// Why it stands out, for people.
     pub reason: String,
+    /// What the changes do to the data.
+    #[serde(default)]
+    pub harm: Harm,
+    /// Unusual changes of its seconds that it does not select. An undo is complete once each is selected or excluded.
+    #[serde(default)]
+    pub left: Vec<LeftRow>,
     /// What is left to do.
     pub state: IncidentState,
     /// The runs of undo or rewind that took back any of it.
@@ -28,8 +34,33 @@ pub struct Incident {
     pub last: Position,
     /// The changes by collection and operation, oldest first.
     pub parts: Vec<IncidentPart>,
-    /// The selection for an undo, with the filters of the search. Null without an id, and once it is undone.
+    /// The selection for an undo, with the filters of the search. Null without an id, and once it is undone. Additions and small
+    /// changes have one only in a narrowed search.
     pub selection: Option<Selection>,
+}
+
+/// What the changes of an incident do to the data, the gravest first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Harm {
+    /// They delete or overwrite much.
+    #[default]
+    Destruction,
+    /// They delete or overwrite no more than people at work do.
+    Small,
+    /// They add documents, or add fields to a small part of a collection.
+    Addition,
+}
+
+/// Changes that may belong to an incident.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LeftRow {
+    /// Their id, for `rows` or `except_rows` of a selection.
+    pub row: String,
+    /// What they are, for people.
+    pub summary: String,
 }
 
 /// What is left to do about an incident.
@@ -59,7 +90,7 @@ pub struct IncidentPart {
     pub operation: Operation,
     /// The number of changes.
     pub count: u64,
-    /// Whether that number may include ordinary changes, which an undo leaves out.
+    /// Whether that number may include ordinary changes, which an undo leaves out. Only 0.4.0 estimates.
     pub is_estimate: bool,
     /// The first change.
     pub first: Position,

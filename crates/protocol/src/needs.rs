@@ -280,6 +280,8 @@ impl Request for Selection {
             filter_after,
             written_by,
             incident,
+            rows,
+            except_rows,
         } = self;
 
         Needs::default()
@@ -290,6 +292,8 @@ impl Request for Selection {
             .when(filter_after.is_some(), "--filter-after", Feature::ChangeSelection)
             .when(!written_by.is_empty(), "--written-by", Feature::ChangeSelection)
             .when(incident.is_some(), "--incident", Feature::Incidents)
+            .when(!rows.is_empty(), "--row", Feature::Rows)
+            .when(!except_rows.is_empty(), "--except-row", Feature::Rows)
     }
 }
 
@@ -308,6 +312,9 @@ impl Request for ChangesRequest {
             transaction: _,
             written_by: _,
             incident: _,
+            rows: _,
+            except_rows: _,
+            fold,
             find_incidents,
             example,
             limit: _,
@@ -318,6 +325,7 @@ impl Request for ChangesRequest {
             .needs()
             .when(*example, "an example of a change", Feature::ChangeSelection)
             .when(*find_incidents, "a search for incidents", Feature::Incidents)
+            .when(*fold, "folded rows", Feature::Rows)
     }
 }
 
@@ -432,6 +440,9 @@ mod tests {
                 ("example", json!(true), 3),
                 ("incident", json!("a"), 4),
                 ("find_incidents", json!(true), 4),
+                ("rows", json!(["a"]), 5),
+                ("except_rows", json!(["a"]), 5),
+                ("fold", json!(true), 5),
             ],
         );
         assert_levels::<UndoRequest>(

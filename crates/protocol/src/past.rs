@@ -143,13 +143,22 @@ pub struct ChangesRequest {
     /// The id of an incident.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
+    /// The ids of rows. Only their changes are selected, beside those of `incident`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<String>,
+    /// The ids of rows whose changes are not selected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_rows: Vec<String>,
+    /// Whether the ordinary changes of each kind are one row, whatever their pauses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fold: bool,
     /// Whether lines `incident` report what stands out. The daemon then also reads the hour before the search.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub find_incidents: bool,
     /// Whether a line `difference` shows one of the changes: the `_id`, and the fields that differ.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub example: bool,
-    /// The most bursts that are returned: drops and renames first, then the largest.
+    /// The most bursts that are returned: drops, renames and those of incidents first, then the largest.
     pub limit: Option<u64>,
     /// The member and the limits.
     #[serde(default)]
@@ -172,6 +181,9 @@ impl ChangesRequest {
             transaction: selection.transaction,
             written_by: selection.written_by,
             incident: selection.incident,
+            rows: selection.rows,
+            except_rows: selection.except_rows,
+            fold: false,
             find_incidents: true,
             example: false,
             limit: Some(limit),
@@ -194,6 +206,8 @@ impl ChangesRequest {
             transaction: self.transaction.clone(),
             written_by: self.written_by.clone(),
             incident: self.incident.clone(),
+            rows: self.rows.clone(),
+            except_rows: self.except_rows.clone(),
         }
     }
 }
@@ -344,10 +358,15 @@ pub enum PastLine {
     Error(RequestError),
 }
 
-/// Changes of one kind in one collection, close together in time.
+/// A row of a search: changes of one kind in one collection. Each change is in one row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Burst {
+    /// Selects exactly these changes, in `rows` of a selection that has the filters of the search. Null for collections of the server,
+    /// and from a daemon before 0.5.0.
+    pub row: Option<String>,
+    /// The ordinary work that the changes are, if a rule shows that.
+    pub routine: Option<Routine>,
     /// The collection, by the name that it had then.
     pub namespace: String,
     /// Whether a `dropDatabase` made the changes. `namespace` is then `DATABASE.*`, and `count` the number of collections.
@@ -366,22 +385,37 @@ pub struct Burst {
     /// The last change.
     pub last: Position,
     /// The paths that the updates wrote, with commas between them; `*` for whole documents. Null for other operations, and for
-    /// the rare sets of paths, which share a burst.
+    /// paths that differ within the row.
     pub fields: Option<String>,
     /// `none`, the id of the one session that made the changes, or `any` for several.
     pub session: Option<String>,
     /// The one transaction that made the changes, as `ID:N`.
     pub transaction: Option<String>,
-    /// Whether it is steady traffic, or a peak within that. The ends of a peak are guessed.
+    /// Whether it is steady traffic.
     #[serde(default)]
     pub is_steady: bool,
     /// The run of undo or rewind that made the changes.
     pub run: Option<String>,
     /// The id of the incident that has the changes, if incidents were asked for.
     pub incident: Option<String>,
-    /// Selects exactly these changes for an undo. Null for steady traffic, rare paths, the writes of runs, and what an undo leaves
-    /// to a person.
+    /// Selects exactly these changes without `row`. Null where only that can, and for steady traffic, the writes of runs, and what an
+    /// undo leaves to a person.
     pub selection: Option<Selection>,
+}
+
+/// Ordinary work, which is never an incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Routine {
+    /// A TTL index deleted the documents, by a rule and dates that were unchanged.
+    Expiry,
+    /// A capped collection was full.
+    Cap,
+    /// A worker deleted documents one by one that had been inserted moments before.
+    Queue,
+    /// A collection with Queryable Encryption was compacted.
+    Compaction,
 }
 
 /// A document from one point in time on.

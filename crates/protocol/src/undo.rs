@@ -16,7 +16,7 @@ pub struct Selection {
     /// The operations; all by default.
     #[serde(default)]
     pub operations: Vec<Operation>,
-    /// Only changes after this point in time. It is required without `incident` or `written_by`.
+    /// Only changes after this point in time. It is required without `incident`, `rows` or `written_by`.
     pub since: Option<At>,
     /// Only changes up to and including this point in time.
     pub until: Option<At>,
@@ -39,6 +39,33 @@ pub struct Selection {
     /// Only the changes of the incident with this id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
+    /// The ids of rows. Only their changes are selected, beside those of `incident`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<String>,
+    /// The ids of rows whose changes are not selected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_rows: Vec<String>,
+}
+
+impl Selection {
+    /// Whether it says more than where to begin.
+    pub fn is_narrowed(&self) -> bool {
+        let everything = Selection {
+            since: self.since.clone(),
+            ..Selection::default()
+        };
+        *self != everything
+    }
+
+    /// Its filters alone. An id does not have them, so they go with the ids that a search has found.
+    pub fn filters(&self) -> Selection {
+        Selection {
+            filter: self.filter.clone(),
+            filter_before: self.filter_before.clone(),
+            filter_after: self.filter_after.clone(),
+            ..Selection::default()
+        }
+    }
 }
 
 /// Takes back the selected changes at the source, and keeps all others.
@@ -121,6 +148,9 @@ pub struct UndoView {
     /// Damage of the selected incident that stays or returns beside the conflicts, for people.
     #[serde(default)]
     pub left: Vec<String>,
+    /// The ids of the rows among that. Each belongs into `rows` or `except_rows` of the selection.
+    #[serde(default)]
+    pub left_rows: Vec<String>,
     /// One planned write: the `_id` and the fields that differ, as they are and as they will be.
     pub example: Option<DocumentDiff>,
     /// The id of this run, for `written_by`; null before the first write.

@@ -7,6 +7,7 @@
 //! - `undo`: reads what the plan of an undo needs.
 
 pub mod answer;
+mod backup;
 mod changes;
 mod reach;
 pub mod reading;

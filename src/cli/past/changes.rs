@@ -1,21 +1,21 @@
 //! `headwater changes`: finds a mistake in the stored oplog.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 use headwater_model::{Feature, Ts};
-use headwater_protocol::incidents::{Incident, IncidentPart};
+use headwater_protocol::admin::At;
+use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{Burst, ChangesRequest, Operation, PastLine};
 use headwater_protocol::undo::Selection;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::json;
 
-use super::answer::Answer;
-use super::incidents::{advice, label};
+use super::answer::{Answer, Facts};
+use super::incidents::{is_lesser, label, paragraphs, undo_command};
 use super::selection::Selecting;
 use super::{Limits, printable};
 use crate::cli::complete;
@@ -24,8 +24,10 @@ use crate::output::{Format, table};
 
 /// The table shows so much of a list of paths; JSON has all.
 const FIELDS_WIDTH: usize = 40;
-/// It shows so many kinds of ordinary changes, and parts of one incident, so that it fits a screen.
+/// It shows so many rows of each incident, and of ordinary changes, so that it fits a screen. A command names as many.
 const ROWS_SHOWN: usize = 8;
+const NOTHING_STANDS_OUT: &str = "Nothing stands out. If you know of a mistake, give its rows to undo as --row ID, or narrow the search with\n\
+                                  --ns, --op, --fields or --filter, which prints the command.";
 
 /// Search the stored oplog for incidents and other changes, by default those of the last hour.
 #[derive(Clone, Debug, Args)]
@@ -59,16 +61,16 @@ impl Changes {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named::or_only(client, self.source).await?;
         let selection = self.selection.resolved(client, &source).await?;
-        let (since, until) = (selection.since.clone(), selection.until.clone());
-        let is_folded = !self.all
-            && selection
-                == Selection {
-                    since,
-                    until,
-                    ..Selection::default()
-                };
-        let mut request = ChangesRequest::of(selection, self.limit, self.limits.options(&source));
+        let is_short = !self.all && !selection.is_narrowed();
+
+        let mut request = ChangesRequest::of(selection.clone(), self.limit, self.limits.options(&source));
         request.find_incidents = client.has(Feature::Incidents).await?;
+        request.fold = is_short && format == Format::Table && client.has(Feature::Rows).await?;
+        if request.fold {
+            // The table says by itself how many rows it hides.
+            request.limit = None;
+        }
+
         let mut answer = Answer::ask(client, &source, "changes", &request).await?;
         let (mut bursts, mut incidents) = (Vec::new(), Vec::new());
         while let Some(line) = answer.next().await? {
@@ -87,106 +89,123 @@ impl Changes {
         result["bursts"] = json!(bursts);
         result["incidents"] = json!(incidents);
         format.print(&result, |_| {
-            let (rows, hidden) = if is_folded && request.find_incidents {
-                folded(&bursts, &incidents)
-            } else {
-                (
-                    bursts
-                        .iter()
-                        .map(|burst| (burst.clone(), note(burst, &incidents)))
-                        .collect(),
-                    0,
-                )
-            };
-            let mut shown = text(&rows).trim_end().to_owned();
-            shown.extend((hidden > 0).then(|| format!("\n… and {hidden} more; --all lists every burst")));
-            shown.extend(
-                (request.find_incidents && !rows.is_empty()).then(|| format!("\n\n{}", advice(&source, &incidents))),
-            );
-            shown
+            let mut rows = Vec::from_iter(&bursts);
+            if is_short && request.find_incidents {
+                rows = most_telling(&bursts, &incidents);
+                rows.truncate(self.limit as usize);
+            }
+
+            let mut table = text(&rows, &incidents).trim_end().to_owned();
+            if rows.len() < bursts.len() {
+                table += &format!("\n… and {} more; --all lists every burst", bursts.len() - rows.len());
+            }
+
+            let mut parts = vec![table];
+            parts.extend(paragraphs(&source, &incidents));
+            if selection.is_narrowed() {
+                let is_whole = (bursts.len() as u64) < self.limit;
+                let found = found_selection(&selection, &answer.facts, &bursts, is_whole);
+                if !is_offered(&bursts, &incidents) {
+                    parts.extend(found.map(|found| {
+                        format!(
+                            "To take back all that this search has found:\n  {}",
+                            undo_command(&source, &found)
+                        )
+                    }));
+                }
+            } else if request.find_incidents && !bursts.is_empty() && incidents.iter().all(is_lesser) {
+                parts.push(NOTHING_STANDS_OUT.to_owned());
+            }
+            parts.join("\n\n")
         })
     }
+}
+
+/// The place of the incident that has a row.
+fn incident_of(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
+    incidents
+        .iter()
+        .position(|one| one.id.is_some() && one.id == burst.incident)
+}
+
+/// The place of the incident that leaves a row.
+fn left_by(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
+    let leaves = |one: &Incident| one.left.iter().any(|left| Some(&left.row) == burst.row.as_ref());
+    incidents.iter().position(|one| !is_lesser(one) && leaves(one))
 }
 
 fn note(burst: &Burst, incidents: &[Incident]) -> String {
-    let incident = incidents
+    if let Some(run) = &burst.run {
+        format!("written by {run}")
+    } else if let Some(number) = incident_of(burst, incidents) {
+        label(number, &incidents[number])
+    } else if let Some(number) = left_by(burst, incidents) {
+        format!("left by incident {}", number + 1)
+    } else {
+        json!(burst.routine).as_str().unwrap_or("-").to_owned()
+    }
+}
+
+/// The largest rows of each incident, and then of the other changes.
+fn most_telling<'a>(bursts: &'a [Burst], incidents: &[Incident]) -> Vec<&'a Burst> {
+    let section = |burst: &Burst| {
+        let incident = incident_of(burst, incidents).or_else(|| left_by(burst, incidents));
+        incident.unwrap_or(incidents.len())
+    };
+
+    let mut rows = Vec::from_iter(bursts);
+    rows.sort_by_cached_key(|burst| {
+        let is_notable = burst.incident.is_some() || burst.run.is_some() || burst.operation == Operation::Drop;
+        (
+            section(burst),
+            Reverse((is_notable, burst.routine.is_some(), burst.count)),
+        )
+    });
+
+    let sections = rows.chunk_by(|a, b| section(a) == section(b));
+    sections
+        .flat_map(|rows| rows.iter().copied().take(ROWS_SHOWN))
+        .collect()
+}
+
+/// Whether the rows are those of one incident, whose paragraph says what to do.
+fn is_offered(bursts: &[Burst], incidents: &[Incident]) -> bool {
+    let mut of_clients = bursts.iter().filter(|burst| burst.run.is_none());
+    incidents.len() == 1 && of_clients.all(|burst| incident_of(burst, incidents).is_some())
+}
+
+/// Selects what a search has found: by its rows if those are few and `is_whole`, and else by its own options.
+fn found_selection(search: &Selection, facts: &Facts, bursts: &[Burst], is_whole: bool) -> Option<Selection> {
+    let is_of_runs = !search.written_by.is_empty();
+    let can_be_undone = |burst: &&Burst| burst.run.is_some() == is_of_runs && burst.operation != Operation::Create;
+    let ids: Option<Vec<String>> = bursts
         .iter()
-        .position(|one| one.id.is_some() && one.id == burst.incident);
-    match (&burst.run, incident) {
-        (Some(run), _) => format!("written by {run}"),
-        (_, Some(number)) => label(number, &incidents[number]),
-        _ => "-".to_owned(),
-    }
-}
+        .filter(can_be_undone)
+        .map(|burst| burst.row.clone())
+        .collect();
 
-/// The rows of the incidents, then one for each kind of other change, and the number of rows that are left out.
-fn folded(bursts: &[Burst], incidents: &[Incident]) -> (Vec<(Burst, String)>, usize) {
-    let (mut rows, mut hidden) = (Vec::new(), 0);
-    for (number, incident) in incidents.iter().enumerate() {
-        let parts = incident.parts.iter().take(ROWS_SHOWN);
-        rows.extend(parts.map(|part| (as_burst(part), label(number, incident))));
-        hidden += incident.parts.len().saturating_sub(ROWS_SHOWN);
-    }
-    let mut kinds = BTreeMap::<_, Burst>::new();
-    for burst in bursts.iter().filter(|burst| burst.incident.is_none()) {
-        let fields = burst.fields.as_ref().filter(|_| burst.run.is_none());
-        let has_session = burst.session.as_deref() != Some("none");
-        let kind = kinds.entry((&burst.namespace, burst.operation, fields, has_session, &burst.run));
-        kind.and_modify(|sum| {
-            sum.count += burst.count;
-            sum.last = sum.last.max(burst.last);
-            sum.is_steady |= burst.is_steady;
-            sum.transaction = None;
-            sum.fields.take_if(|fields| Some(&*fields) != burst.fields.as_ref());
-            if sum.session != burst.session {
-                sum.session = Some("any".to_owned());
-            }
-        })
-        .or_insert_with(|| burst.clone());
-    }
-    let mut others: Vec<Burst> = kinds.into_values().collect();
-    others.sort_by_key(|burst| Reverse((burst.run.is_some(), burst.operation == Operation::Drop, burst.count)));
-    hidden += others.len().saturating_sub(ROWS_SHOWN);
-    rows.extend(
-        others
-            .iter()
-            .take(ROWS_SHOWN)
-            .map(|burst| (burst.clone(), note(burst, &[]))),
-    );
-    (rows, hidden)
-}
-
-fn as_burst(part: &IncidentPart) -> Burst {
-    Burst {
-        namespace: part.namespace.clone(),
-        is_database: part.is_database,
-        operation: part.operation,
-        renamed_to: None,
-        count: part.count,
-        before: Ts(Ts::from(part.first).0.saturating_sub(1)).into(),
-        first: part.first,
-        last: part.last,
-        fields: part.fields.clone(),
-        session: Some(match &part.sessions[..] {
-            [one] => one.clone(),
-            _ => "any".to_owned(),
+    match ids {
+        Some(rows) if rows.is_empty() => None,
+        Some(rows) if is_whole && !is_of_runs && rows.len() <= ROWS_SHOWN => Some(Selection {
+            rows,
+            ..search.filters()
         }),
-        transaction: None,
-        is_steady: false,
-        run: None,
-        incident: None,
-        selection: None,
+        _ => Some(Selection {
+            since: facts.from.map(At::Position),
+            until: facts.to.map(At::Position),
+            ..search.clone()
+        }),
     }
 }
 
-fn text(rows: &[(Burst, String)]) -> String {
+fn text(rows: &[&Burst], incidents: &[Incident]) -> String {
     let zone = TimeZone::system();
     let time = |seconds: u32| {
         Timestamp::from_second(seconds.into())
             .unwrap_or_default()
             .to_zoned(zone.clone())
     };
-    let row = |(burst, note): &(Burst, String)| {
+    let row = |burst: &Burst| {
         let (first, last) = (time(burst.first.t), time(burst.last.t));
         let end = match first.date() == last.date() {
             true if first == last => "",
@@ -203,7 +222,8 @@ fn text(rows: &[(Burst, String)]) -> String {
             session(burst),
             Ts::from(burst.before).to_string(),
             Ts::from(burst.last).to_string(),
-            note.clone(),
+            note(burst, incidents),
+            burst.row.as_deref().unwrap_or("-").to_owned(),
         ]
     };
     let header = [
@@ -216,10 +236,11 @@ fn text(rows: &[(Burst, String)]) -> String {
         "time before",
         "last change",
         "note",
+        "row",
     ];
     table(
         &header,
-        rows.iter().map(row).collect(),
+        rows.iter().copied().map(row).collect(),
         "No change matches. --since searches further back.",
     )
 }
@@ -242,4 +263,69 @@ fn session(burst: &Burst) -> String {
         Some(_) => "one",
     };
     format!("{session}{}", if burst.is_steady { ", steady" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_protocol::admin::Position;
+
+    use super::*;
+
+    fn position(second: u32) -> Position {
+        Ts::new(second, 1).into()
+    }
+
+    fn shop() -> Named {
+        Named {
+            deployment: "shop".parse().unwrap(),
+            member: None,
+        }
+    }
+
+    #[test]
+    fn a_narrowed_search_has_a_command_with_its_rows_or_else_its_options() {
+        let at = position(7);
+        let row = json!({
+            "row": "a", "namespace": "shop.orders", "operation": "delete", "count": 1, "before": at, "first": at, "last": at,
+        });
+        let row: Burst = serde_json::from_value(row).unwrap();
+        let search = Selection {
+            operations: vec![Operation::Delete],
+            filter: Some("{n:1}".to_owned()),
+            ..Selection::default()
+        };
+        let facts = Facts {
+            from: Some(position(5)),
+            to: Some(position(9)),
+            ..Facts::default()
+        };
+
+        for (rows, wanted) in [
+            (0, None),
+            (2, Some("--row a,a --filter '{n:1}'")),
+            (9, Some("--op delete --filter '{n:1}' --since 5,1 --until 9,1")),
+        ] {
+            let found = found_selection(&search, &facts, &vec![row.clone(); rows], true);
+            assert_eq!(
+                found.map(|found| undo_command(&shop(), &found)),
+                wanted.map(|options| format!("headwater undo shop {options} --to-uri URI"))
+            );
+        }
+    }
+
+    #[test]
+    fn a_partly_undone_incident_does_not_get_the_command_that_has_failed() {
+        let at = position(7);
+        let incident = json!({
+            "id": "x", "summary": "", "reason": "", "state": "partly_undone", "undone_by": ["r"], "before": at, "first": at,
+            "last": at, "parts": [], "selection": { "incident": "x" }, "left": [{ "row": "y", "summary": "1 insert" }],
+        });
+
+        let shown = paragraphs(&shop(), &[serde_json::from_value(incident).unwrap()]).concat();
+        assert_eq!(shown.matches("headwater undo").count(), 1, "{shown}");
+        assert!(
+            shown.contains("URI --dry-run") && shown.contains("row y: 1 insert"),
+            "{shown}"
+        );
+    }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use headwater_model::{Namespace, Ts};
-use headwater_protocol::incidents::{Incident, IncidentState};
+use headwater_protocol::incidents::{Harm, Incident, IncidentState};
+use headwater_protocol::undo::Selection;
 
 use super::selection::options;
 use super::{printable, quoted};
@@ -12,6 +13,8 @@ use crate::output::pairs;
 
 /// A command names so many collections, and otherwise their databases.
 const COLLECTIONS_NAMED: usize = 6;
+/// So many additions and small changes get a line.
+const LESSER_SHOWN: usize = 5;
 
 /// How the table marks the changes of an incident.
 pub(super) fn label(number: usize, incident: &Incident) -> String {
@@ -21,51 +24,91 @@ pub(super) fn label(number: usize, incident: &Incident) -> String {
         IncidentState::PartlyUndone => ", partly undone",
         IncidentState::Undone => ", undone",
     };
-    format!("incident {}{state}", number + 1)
+    match incident.harm {
+        Harm::Small if is_lesser(incident) => format!("small change{state}"),
+        Harm::Addition if is_lesser(incident) => format!("addition{state}"),
+        _ => format!("incident {}{state}", number + 1),
+    }
 }
 
-/// One paragraph for each incident.
-pub(super) fn advice(source: &Named, incidents: &[Incident]) -> String {
-    if incidents.is_empty() {
-        return "Nothing stands out. If you know of a mistake, narrow the search with --ns, --op, --fields or --filter until\n\
-                it shows only that, and give the same options to undo."
-            .to_owned();
+/// Whether an incident is only listed, apart from those that destroy data.
+pub(super) fn is_lesser(incident: &Incident) -> bool {
+    incident.harm != Harm::Destruction && incident.selection.is_none()
+}
+
+/// The command that takes back a selection.
+pub(super) fn undo_command(source: &Named, selection: &Selection) -> String {
+    match source.member {
+        // The changes of one shard are only a part of what an undo would select.
+        Some(_) => "search the whole deployment to get this command".to_owned(),
+        None => format!(
+            "headwater undo {} {} --to-uri URI",
+            source.deployment,
+            options(selection)
+        ),
     }
-    let paragraphs = incidents.iter().enumerate().map(|(number, incident)| {
-        let mut lines = vec![("  why", printable(&incident.reason))];
-        lines.extend((!incident.undone_by.is_empty()).then(|| ("  run", incident.undone_by.join(", "))));
-        match &incident.selection {
-            Some(selection) => {
-                if number == 0 {
-                    lines.extend(ways_to_read(source, incident));
-                }
-                lines.push(match source.member {
-                    // The changes of one shard are only a part of what an undo would select.
-                    Some(_) => ("  undo", "search the whole deployment to get this command".to_owned()),
-                    None => (
-                        "  undo",
-                        format!(
-                            "headwater undo {} {} --to-uri URI",
-                            source.deployment,
-                            options(selection)
-                        ),
-                    ),
-                });
-            }
-            None if incident.state == IncidentState::Undone => {}
-            None => {
-                let hint = "if they are a mistake, select them with --session or --filter, here and in undo";
-                lines.push(("  next", hint.to_owned()));
-            }
-        }
-        format!(
-            "I{}: {}\n{}",
-            &label(number, incident)[1..],
+}
+
+/// One paragraph for each incident, and one for all lesser ones.
+pub(super) fn paragraphs(source: &Named, incidents: &[Incident]) -> Vec<String> {
+    let grave = incidents
+        .iter()
+        .enumerate()
+        .filter(|(_, incident)| !is_lesser(incident));
+    let mut paragraphs = Vec::from_iter(grave.map(|(number, incident)| paragraph(source, number, incident)));
+
+    let is_listed = |incident: &&Incident| is_lesser(incident) && incident.state != IncidentState::Undone;
+    let lesser = incidents.iter().filter(is_listed).take(LESSER_SHOWN);
+    let lines = String::from_iter(lesser.filter_map(|incident| {
+        Some(format!(
+            "\n  {}: --incident {}",
             printable(&incident.summary),
-            pairs(&lines)
-        )
-    });
-    Vec::from_iter(paragraphs).join("\n")
+            incident.id.as_ref()?
+        ))
+    }));
+    if !lines.is_empty() {
+        paragraphs.push(format!(
+            "Additions and small changes, which are mostly intended:{lines}"
+        ));
+    }
+    paragraphs
+}
+
+fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
+    let mut lines = vec![("  why", printable(&incident.reason))];
+    if !incident.undone_by.is_empty() {
+        lines.push(("  run", incident.undone_by.join(", ")));
+    }
+
+    match (&incident.selection, incident.state) {
+        (_, IncidentState::Undone) => {}
+        (None, _) => lines.push(("  next", "if they are a mistake, give their rows to undo".to_owned())),
+        // The same command would end as it did. Its plan says what is left, and which command comes next.
+        (Some(selection), IncidentState::PartlyUndone) if source.member.is_none() => {
+            lines.push(("  check", format!("{} --dry-run", undo_command(source, selection))));
+        }
+        (Some(selection), _) => {
+            if number == 0 {
+                lines.extend(ways_to_read(source, incident));
+            }
+            lines.push(("  undo", undo_command(source, selection)));
+        }
+    }
+
+    for left in &incident.left {
+        lines.push(("  left", format!("row {}: {}", left.row, printable(&left.summary))));
+    }
+    if !incident.left.is_empty() {
+        let hint = "add --row ID for each that belongs to the mistake, and --except-row ID for each other";
+        lines.push(("", hint.to_owned()));
+    }
+
+    let summary = printable(&incident.summary);
+    format!(
+        "I{}: {summary}\n{}",
+        &label(number, incident)[1..],
+        pairs(&lines).trim_end()
+    )
 }
 
 /// The commands that show the collections of an incident as they were before it.

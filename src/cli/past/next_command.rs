@@ -28,6 +28,7 @@ impl Arguments {
         for word in typed {
             match word.split_once('=') {
                 Some((flag, value)) if flag.starts_with("--") => words.extend([flag, value].map(str::to_owned)),
+                _ if word == "--dry-run" => {}
                 _ => words.push(word),
             }
         }
@@ -63,6 +64,16 @@ impl Arguments {
         }
         line
     }
+}
+
+/// The advice for an undo of an incident that has left these rows.
+pub(super) fn advice_on_rows(typed: &Arguments, rows: &[String]) -> String {
+    let command = typed.line();
+    let rows = rows.join(",");
+    format!(
+        "if the rows that are left belong to the mistake:\n  {command} --row {rows}\n\
+         if they do not:\n  {command} --except-row {rows}"
+    )
 }
 
 /// The advice for an undo that has left these conflicts. Each command has a line of its own.

@@ -4,10 +4,12 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
+use headwater_model::Ts;
 use headwater_protocol::admin::At;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
+use super::changes::operation_name;
 use super::{quoted, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
@@ -18,6 +20,12 @@ pub(super) struct Selecting {
     /// Only the changes of this incident, which `headwater changes` prints
     #[arg(long, value_name = "ID", conflicts_with = "written_by")]
     incident: Option<String>,
+    /// The changes of these rows of `headwater changes`, alone or beside those of --incident
+    #[arg(long, value_name = "ID[,ID]", value_delimiter = ',')]
+    row: Vec<String>,
+    /// Not the changes of these rows
+    #[arg(long, value_name = "ID[,ID]", value_delimiter = ',')]
+    except_row: Vec<String>,
     /// Only these namespaces: db.coll, db.* or *; may be repeated [default: all user collections]
     #[arg(long, value_name = "PATTERN")]
     ns: Vec<String>,
@@ -83,17 +91,37 @@ impl Selecting {
             filter_after: self.filter_after,
             written_by: self.written_by,
             incident: self.incident,
+            rows: self.row,
+            except_rows: self.except_row,
         })
     }
 }
 
-/// The selection of an incident, as options for a shell.
+/// A selection as options for a shell. Its times must be positions.
 pub(super) fn options(selection: &Selection) -> String {
+    let list = |values: &[String]| Vec::from_iter((!values.is_empty()).then(|| values.join(",")));
+    let one = |value: &Option<String>| Vec::from_iter(value.clone());
+    let position = |at: &Option<At>| match at {
+        Some(At::Position(position)) => vec![Ts::from(*position).to_string()],
+        _ => Vec::new(),
+    };
+    let operations = Vec::from_iter(selection.operations.iter().copied().map(operation_name));
+
     let flags = [
-        ("incident", &selection.incident),
-        ("filter", &selection.filter),
-        ("filter-before", &selection.filter_before),
-        ("filter-after", &selection.filter_after),
+        ("incident", one(&selection.incident)),
+        ("row", list(&selection.rows)),
+        ("except-row", list(&selection.except_rows)),
+        ("written-by", list(&selection.written_by)),
+        ("ns", selection.namespaces.clone()),
+        ("op", list(&operations)),
+        ("fields", selection.fields.clone()),
+        ("session", one(&selection.session)),
+        ("transaction", one(&selection.transaction)),
+        ("filter", one(&selection.filter)),
+        ("filter-before", one(&selection.filter_before)),
+        ("filter-after", one(&selection.filter_after)),
+        ("since", position(&selection.since)),
+        ("until", position(&selection.until)),
     ];
     let options = flags
         .iter()

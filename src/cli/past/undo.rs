@@ -40,6 +40,7 @@ const SHOWN: usize = 10;
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater undo shop --incident dcjn0krb0hd209bc70n4848 --to-uri mongodb://writer@db1
+  headwater undo shop --row dcjn0krb0hd209bc70n4848 --to-uri mongodb://writer@db1
   headwater undo shop --ns shop.members --fields tier --since 15:25 --until 15:26 --to-uri mongodb://writer@db1 --dry-run
   headwater undo shop --ns 'school.*' --op drop --since -1h --to-uri-file writer.uri
   headwater undo shop --written-by 5f0c1e2a9b7d4c31 --to-uri-file writer.uri\n")]
@@ -136,12 +137,20 @@ impl Undo {
         }
         format.print(&report, |report| report.text(&self.name))?;
         let conflicts = report.view.conflicts + report.view.definition_conflicts;
-        if report.view.is_complete() || self.writing.dry_run {
+        if report.view.is_complete() {
+            return Ok(());
+        }
+
+        let advice = report.advice(&self.name);
+        if self.writing.dry_run {
+            if format == Format::Table {
+                errln!("help: {advice}");
+            }
             return Ok(());
         }
         if conflicts == 0 {
             let message = "the selected changes are reverted, but damage of the incident is left";
-            return Err(CommandError::new(Exit::Incomplete, message).help(printable(&report.view.left.join("; "))));
+            return Err(CommandError::new(Exit::Incomplete, message).help(advice));
         }
         let conflicts = counted(conflicts as usize, "conflict");
         let message = match (&report.view.run, report.view.left.is_empty()) {
@@ -149,9 +158,6 @@ impl Undo {
             (_, true) => format!("everything is reverted except for {conflicts}"),
             (_, false) => format!("the selected changes are reverted except for {conflicts}, and more damage is left"),
         };
-        let shown = report.groups.values().flat_map(|(_, first)| first);
-        let known: Vec<_> = shown.chain(&report.conflict_list).collect();
-        let advice = next_command::advice(Arguments::of_process(), &self.name, &report.facts, &known);
         Err(CommandError::new(Exit::Incomplete, message).help(advice))
     }
 }
@@ -214,6 +220,23 @@ impl Report {
             ))),
             (Err(failure), _) => Err(failure),
         }
+    }
+
+    /// What to do about all that an undo leaves.
+    fn advice(&self, name: &DeploymentName) -> String {
+        let shown = self.groups.values().flat_map(|(_, first)| first);
+        let conflicts: Vec<_> = shown.chain(&self.conflict_list).collect();
+
+        let mut advice = if conflicts.is_empty() {
+            printable(&self.view.left.join("; "))
+        } else {
+            next_command::advice(Arguments::of_process(), name, &self.facts, &conflicts)
+        };
+        if !self.view.left_rows.is_empty() {
+            advice.push('\n');
+            advice += &next_command::advice_on_rows(&Arguments::of_process(), &self.view.left_rows);
+        }
+        advice
     }
 
     fn add(&mut self, conflict: UndoConflict, format: Format) {

@@ -186,6 +186,10 @@ async fn undo_under_traffic(trio: &ThreeDaemons, orders: &Collection<Document>, 
             .update_many(doc! { "n": { "$lt": 20_000 } }, doc! { "$set": { "price": 0 } })
             .await?;
         let found = run("changes shop").await?;
+        ensure!(
+            found.matches("headwater undo ").count() == 1,
+            "only the mistake may get a command"
+        );
         let (_, advised) = found
             .split_once("headwater undo ")
             .context("the mistake was not found")?;

@@ -8,7 +8,7 @@ use crate::live::Live;
 use crate::past::{answer, each, position, read};
 
 /// More kinds of changes than the table of `changes` shows by default.
-const COLLECTIONS: usize = 10;
+const COLLECTIONS: usize = 20;
 
 /// A dropped collection among ordinary writes.
 pub async fn found(live: &Live) -> Result<()> {
@@ -50,8 +50,28 @@ pub async fn found(live: &Live) -> Result<()> {
         ensure!(each(bursts, "namespace") == json!(["club.offers"]), "{bursts}");
     }
 
-    let undo = format!("undo shop --incident {id} --to-uri {} --yes", live.source.uri());
-    live.says(0, &undo).await?;
+    let rows = each(&changes["bursts"], "row");
+    let rows = Vec::from_iter(rows.as_array().into_iter().flatten().filter_map(|row| row.as_str()));
+    let (dropped, ordinary) = rows.split_last().context("no rows")?;
+    let except = format!("--except-row {}", ordinary.join(","));
+    let others = format!("{} --since {before}", ordinary.join(","));
+    for (command, arguments) in [("changes --row", *dropped), ("changes --except-row", others.as_str())] {
+        let found = read(live, command, &format!("{arguments} shop")).await?;
+        ensure!(each(&found["bursts"], "row") == json!([dropped]), "{found}");
+    }
+    let without_ordinary = json!({ "since": position(&before)?, "except_rows": ordinary, "fold": true });
+    for request in [json!({ "rows": [dropped] }), without_ordinary] {
+        let found = answer(live, "changes", &request).await?.all("burst");
+        ensure!(each(&found, "row") == json!([dropped]), "{found}");
+    }
+
+    let uri = live.source.uri();
+    let plan = live
+        .says(0, &format!("undo shop --row {dropped} --to-uri {uri} --dry-run"))
+        .await?;
+    ensure!(plan.stdout.contains("5 documents"), "{plan:?}");
+    live.says(0, &format!("undo shop --incident {id} {except} --to-uri {uri} --yes"))
+        .await?;
     ensure!(offers.count_documents(doc! {}).await? == 5);
     Ok(())
 }

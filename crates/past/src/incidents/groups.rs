@@ -1,351 +1,319 @@
-//! Puts suspects that belong together into one group. Pure.
+//! Decides what belongs to an incident, and what it names as left. Pure.
 //!
-//! Joining too much takes back good writes, and joining too little needs a second command. So a common time is enough only for
-//! statements, and inserts never begin a group that destroys data: what came before an accident is its victim.
+//! Including too much takes back good writes, while naming too much only asks the user. So whatever is in doubt is named.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_model::Ts;
+use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
-use super::id::Writer;
-use super::ordinary::Background;
-use super::series::{REST_SECONDS, Span};
-use super::suspects::{EXPIRY_SECONDS, MASS, Role, Suspect, are_related, sessions};
-use crate::bursts::PAUSE_SECONDS;
-use crate::dropped_databases::DroppedDatabase;
-use crate::runs::RunId;
+use super::bursts::Burst;
+use super::precedent::{Frequency, Precedents};
+use super::sets::connected;
+use super::suspects::{REST, Suspect};
+use crate::activity::{Millis, PAUSE, Place, Places, Span, millis};
+use crate::kind::are_related;
 
-/// A suspect is compared with so many before it. The drops of thousands of collections still form a chain.
-const NEIGHBOURS: usize = 300;
+/// The seconds of an incident reach this far beyond its first and its last change.
+const MARGIN: Millis = 1000;
+/// The next write of the same request follows within this time.
+const REQUEST: Millis = 50;
+/// The server deletes expired documents once a minute, and that can take as long again.
+const EXPIRY: Millis = 120_000;
+/// Jobs drop what they have created within this time.
+const BRIEF: Millis = 600_000;
 
-/// The suspects of one incident, each with one part.
+/// The changes of one incident.
 pub(super) struct Group<'a> {
-    pub members: Vec<Suspect<'a>>,
-    /// The runs that took back any of it.
-    pub runs: Vec<RunId>,
+    pub suspects: Vec<Suspect<'a>>,
+    pub harm: Harm,
+    /// The changes that its rules name.
+    pub named: Places,
+    /// Those, and the rest of their transactions.
+    pub selected: Places,
+    /// The rows that may belong to it, and are not selected.
+    pub left: Vec<Places>,
 }
 
-impl Group<'_> {
-    pub fn total(&self) -> Span {
-        Span::sum(self.members.iter().map(|one| &one.total))
-    }
+impl<'a> Precedents<'a> {
+    /// The groups of the search.
+    pub fn groups(&self, bursts: &[Vec<Burst>]) -> Vec<Group<'a>> {
+        let sets = connected(
+            self.suspects(bursts),
+            |one| one.span,
+            EXPIRY,
+            |a, b| self.are_linked(a, b),
+        );
+        let all = Vec::from_iter(
+            sets.iter()
+                .flatten()
+                .map(|one| (one.kind, one.span, one.places.clone())),
+        );
 
-    pub fn role(&self) -> Role {
-        self.members.iter().map(|one| one.role).max().unwrap_or(Role::Minor)
-    }
-}
+        let mut groups = Vec::from_iter(sets.into_iter().filter_map(|suspects| self.group(suspects)));
+        for group in &mut groups {
+            let time = self.activity.span(group.suspects.iter().flat_map(|one| &one.places));
+            let mut left = self.unusual_around(group, &time, bursts);
+            for (kind, span, places) in &all {
+                // Documents that were inserted earlier are not its work. A new job strikes again and again.
+                let is_near =
+                    span.gap(&time) <= PAUSE && (kind.operation != Operation::Insert || span.last > time.first);
+                let is_repeated = span.gap(&time) <= EXPIRY && group.suspects.iter().any(|own| own.kind == *kind);
+                if (is_near || is_repeated) && self.activity.is_uncut(span.first, time.first) {
+                    left.extend(places);
+                }
+            }
 
-impl<'a> Background<'a> {
-    /// The groups within the search.
-    pub fn groups(&self, suspects: Vec<Suspect<'a>>) -> Vec<Group<'a>> {
-        // What a run has taken back is apart from what it has not.
-        let mut by_runs = BTreeMap::<Vec<RunId>, Vec<Suspect<'a>>>::new();
-        for one in &suspects {
-            for part in one.parts.iter().filter(|part| part.first > self.activity.since) {
-                let runs = self.activity.reverted_by(one.kind, part);
-                let seconds: u32 = one.parts.iter().map(Span::duration).sum();
-                by_runs.entry(runs).or_default().push(Suspect {
-                    usual: one.usual * f64::from(part.duration()) / f64::from(seconds),
-                    role: one.role,
-                    value: one.value,
-                    is_of_pool: one.is_of_pool,
-                    ..Suspect::new(one.kind, one.writer, vec![*part])
-                });
-            }
+            let left = Vec::from_iter(left.difference(&group.selected).copied());
+            let rows = left.chunk_by(|a, b| a.series == b.series);
+            group.left = rows.map(|row| row.iter().copied().collect()).collect();
         }
-        let mut groups = Vec::new();
-        for (runs, suspects) in by_runs {
-            let leads = |one: &Suspect<'_>| one.role >= Role::Doubtful && one.kind.operation != Operation::Insert;
-            let (leading, mut others): (Vec<_>, Vec<_>) = suspects.into_iter().partition(leads);
-            let mut found = self.linked(leading);
-            for members in &mut found {
-                self.complete(members, &mut others);
+
+        // A lesser suspect can share a transaction or a session with a graver one, and is then part of that incident.
+        groups.sort_by_key(|group| (group.harm, std::cmp::Reverse(group.selected.len())));
+        let mut taken = Places::new();
+        groups.retain(|group| {
+            let mut own = group.suspects.iter().flat_map(|one| &one.places);
+            let is_new = own.any(|place| !taken.contains(place));
+            if is_new {
+                taken.extend(&group.selected);
             }
-            others.retain(|one| one.role > Role::Minor);
-            found.extend(self.linked(others));
-            groups.extend(found.into_iter().map(|members| Group {
-                members,
-                runs: runs.clone(),
-            }));
-        }
+            is_new
+        });
         groups
     }
 
-    fn linked(&self, mut suspects: Vec<Suspect<'a>>) -> Vec<Vec<Suspect<'a>>> {
-        suspects.sort_by_key(|one| one.total.first);
-        let (mut parents, mut recent) = (Vec::from_iter(0..suspects.len()), Vec::<usize>::new());
-        for (number, one) in suspects.iter().enumerate() {
-            recent.retain(|earlier| suspects[*earlier].total.gap(&one.total) <= EXPIRY_SECONDS);
-            for earlier in recent.iter().rev().take(NEIGHBOURS) {
-                if root(&mut parents, *earlier) != root(&mut parents, number)
-                    && self.are_linked(&suspects[*earlier], one)
-                {
-                    unite(&mut parents, *earlier, number);
-                }
-            }
-            recent.push(number);
-        }
-        // A new job strikes at equal intervals.
-        let mut strikes = BTreeMap::<_, BTreeMap<usize, u32>>::new();
-        for (number, one) in suspects.iter().enumerate() {
-            let times = strikes.entry(one.kind).or_default();
-            times
-                .entry(root(&mut parents, number))
-                .or_insert(one.total.first.seconds());
-        }
-        for times in strikes.into_values() {
-            for three in Vec::from_iter(times).windows(3) {
-                let [one, other] = [0, 1].map(|n| three[n].1.abs_diff(three[n + 1].1));
-                if one.abs_diff(other) <= PAUSE_SECONDS {
-                    three
-                        .iter()
-                        .for_each(|(number, _)| unite(&mut parents, three[0].0, *number));
-                }
-            }
-        }
-        let mut groups = BTreeMap::<usize, Vec<Suspect<'a>>>::new();
-        for (number, one) in suspects.into_iter().enumerate() {
-            groups.entry(root(&mut parents, number)).or_default().push(one);
-        }
-        groups.into_values().collect()
-    }
-
+    /// Whether two suspects are parts of one action.
     fn are_linked(&self, earlier: &Suspect<'a>, later: &Suspect<'a>) -> bool {
-        let (a, b, gap) = (earlier.kind, later.kind, earlier.total.gap(&later.total));
-        let is_same_collection = a.namespace == b.namespace;
-        if (earlier.role == Role::Unclear) != (later.role == Role::Unclear) {
+        let activity = self.activity;
+        if !activity.is_uncut(earlier.span.first, later.span.first) {
             return false;
         }
-        let database = self.dropped_database(earlier);
-        if self.causes_expiry(earlier, later) || database.is_some() && database == self.dropped_database(later) {
+
+        let database = activity.dropped_database(earlier.places[0]);
+        let is_same_database = database.is_some() && database == activity.dropped_database(later.places[0]);
+        let is_same_collection = earlier.kind.namespace == later.kind.namespace;
+        let can_hasten = matches!(earlier.kind.operation, Operation::Update | Operation::Modify);
+        if is_same_database || is_same_collection && can_hasten && self.is_hastened(later) {
             return true;
         }
-        let is_same_session = matches!(earlier.writer, Writer::One(_)) && earlier.writer == later.writer;
-        let is_same_work = is_same_collection
-            && (a.operation, a.has_session) == (b.operation, b.has_session)
-            && are_related(&a.fields, &b.fields);
-        if is_same_session || is_same_work {
-            return gap <= REST_SECONDS;
+
+        let gap = earlier.span.gap(&later.span);
+        let mut common = earlier.writers.intersection(&later.writers);
+        let share_session = common.any(|writer| writer.is_one_session());
+        match [earlier, later].map(|one| one.kind.operation == Operation::Insert) {
+            [false, false] => {}
+            [true, true] => return share_session && gap <= MARGIN && self.is_pure(earlier) && self.is_pure(later),
+            [true, false] => return self.is_work_of(earlier, later),
+            [false, true] => return self.is_work_of(later, earlier),
         }
-        let is_statement = |one: &Suspect<'_>| match one.kind.operation {
-            Operation::Modify => false,
-            Operation::Update if one.kind.has_session => false,
-            Operation::Delete if !one.kind.has_session => true,
-            _ => !one.is_paced(),
-        };
-        // The drop of a new collection is a job's, unless the others are as new.
-        let created = |one: &Suspect<'_>| self.activity.created(&one.kind.namespace, one.total.first);
-        let are_as_new = || {
-            let both = created(earlier).zip(created(later));
-            both.is_some_and(|(one, other)| one.seconds().abs_diff(other.seconds()) <= PAUSE_SECONDS)
-        };
-        let is_of_database = |one: &Suspect<'_>| self.dropped_database(one).is_some();
-        let is_certain = |one: &Suspect<'_>| one.role != Role::Doubtful || is_of_database(one);
-        gap <= PAUSE_SECONDS
-            && is_statement(earlier)
-            && is_statement(later)
-            && (earlier.role == later.role
-                || is_same_collection
-                || is_certain(earlier) && is_certain(later)
-                || are_as_new())
-    }
 
-    /// The end of the `dropDatabase` that made a drop.
-    pub fn dropped_database(&self, one: &Suspect<'_>) -> Option<Ts> {
-        let mut all = self.activity.actions.dropped_databases.iter();
-        let has_it = |db: &&DroppedDatabase| {
-            one.kind.operation == Operation::Drop
-                && db.db == one.kind.namespace.db
-                && (db.since..=db.last).contains(&one.total.first)
-        };
-        all.find(has_it).map(|db| db.last)
-    }
-
-    /// Whether a new rule or wrong dates can have made the server delete documents.
-    fn causes_expiry(&self, cause: &Suspect<'_>, deletions: &Suspect<'_>) -> bool {
-        let definitions = &self.activity.definitions;
-        cause.kind.namespace == deletions.kind.namespace
-            && cause.total.first < deletions.total.first
-            && cause.total.gap(&deletions.total) <= EXPIRY_SECONDS
-            && match cause.kind.operation {
-                Operation::Update => true,
-                Operation::Modify | Operation::CreateIndex => definitions
-                    .iter()
-                    .any(|one| one.sets_expiry && one.span.first == cause.total.first),
-                _ => false,
-            }
-            && self.expires(deletions.kind)
-    }
-
-    /// Adds the changes that do not stand out by themselves.
-    fn complete(&self, members: &mut Vec<Suspect<'a>>, others: &mut Vec<Suspect<'a>>) {
-        let (leading, time) = (members.clone(), Span::sum(members.iter().map(|one| &one.total)));
-        let mut by_name = BTreeMap::<_, Vec<&Suspect<'a>>>::new();
-        for one in &leading {
-            by_name.entry(&one.kind.namespace).or_default().push(one);
+        // A few changes, or a small one, are only taken for part of an action that they adjoin.
+        let are_grave = [earlier, later].iter().all(|one| one.harm == Some(Harm::Destruction));
+        if gap > if are_grave { PAUSE } else { MARGIN } || earlier.kind == later.kind && earlier.kind.is_of_data() {
+            return false;
         }
-        let drops = leading.iter().filter(|one| one.kind.operation == Operation::Drop);
-        let drops: BTreeSet<Ts> = drops.map(|one| one.total.first).collect();
-        others.retain(|other| {
-            let mut own = by_name.get(&other.kind.namespace).into_iter().flatten();
-            let joined = match other.kind.operation {
-                Operation::Rename => drops.contains(&other.total.first).then(|| other.clone()),
-                Operation::Insert if other.role != Role::Unclear => self.inserts(other, own.copied(), &time),
-                _ => {
-                    let is_of = |one: &&Suspect<'a>| {
-                        self.causes_expiry(one, other)
-                            || !other.is_of_documents() && self.causes_expiry(other, one)
-                            || is_remainder(other, one)
-                    };
-                    own.any(is_of).then(|| other.clone())
-                }
-            };
-            members.extend(joined.clone());
-            joined.is_none()
-        });
-        let scripts = leading.iter().filter_map(|one| match one.writer {
-            Writer::One(session) if one.is_of_documents() => Some(session),
-            _ => None,
-        });
-        for session in BTreeSet::from_iter(scripts) {
-            self.add_work_of(session, members);
-        }
-        others.retain(|other| !members.iter().any(|one| is_same(one, other)));
-        by_name.values().for_each(|own| self.add_common_paths(own, members));
+
+        let is_same_work =
+            earlier.kind.is_sibling_of(later.kind) && are_related(&earlier.kind.fields, &later.kind.fields);
+        let lack_sessions = !earlier.kind.has_session && !later.kind.has_session;
+        let are_statements = earlier.is_bulk && later.is_bulk && self.is_brief(earlier) == self.is_brief(later);
+        let are_pure = self.is_pure(earlier) && self.is_pure(later);
+        are_grave && is_same_work
+            || are_pure && (share_session || lack_sessions && (are_statements || run_together(earlier, later)))
     }
 
-    /// Inserts that refill what an incident has emptied, or alternate with its changes.
-    fn inserts<'s>(
-        &self,
-        inserts: &Suspect<'a>,
-        leading: impl Iterator<Item = &'s Suspect<'a>>,
-        time: &Span,
-    ) -> Option<Suspect<'a>>
-    where
-        'a: 's,
-    {
-        let leading: Vec<_> = leading
-            .filter(|one| one.is_of_documents() || one.kind.operation == Operation::Drop)
-            .collect();
-        let (own, span) = (Span::sum(leading.iter().map(|one| &one.total)), inserts.total);
-        let has = |operation| leading.iter().any(|one| one.kind.operation == operation);
-        let is_upsert = leading
-            .iter()
-            .any(|one| (one.kind.operation, one.writer) == (Operation::Update, inserts.writer))
-            && [(span.first, own.first), (span.last, own.last)]
-                .iter()
-                .all(|(a, b)| a.seconds().abs_diff(b.seconds()) <= 1)
-            && span.last > own.first
-            && self.activity.documents(&inserts.kind.namespace, span.first) > 0;
-        let is_emptied = has(Operation::Delete) || has(Operation::Drop);
-        let is_between = span.overlaps(&own) && span.count >= 3 && is_emptied;
-        let is_joined = match span.first > own.first {
-            _ if is_upsert && span.count >= 2 => return Some(inserts.clone()),
-            true if is_between => span.last.seconds() <= time.last.seconds() + PAUSE_SECONDS,
-            true => is_emptied && span.count >= MASS && span.gap(&own) <= PAUSE_SECONDS,
-            false => is_between && span.last <= own.last,
-        };
-        is_joined.then(|| from(inserts, own.first))
+    /// Whether inserts refill what a suspect has emptied, or alternate with its changes. Earlier ones are its victims.
+    fn is_work_of(&self, inserts: &Suspect<'a>, other: &Suspect<'a>) -> bool {
+        let refills = inserts.kind.namespace == other.kind.namespace
+            && matches!(other.kind.operation, Operation::Delete | Operation::Drop)
+            && inserts.span.first > other.span.first
+            && inserts.span.gap(&other.span) <= PAUSE;
+        let alternates = run_together(inserts, other) && !inserts.writers.is_disjoint(&other.writers);
+        (refills || alternates) && self.is_pure(inserts)
     }
 
-    /// Adds what else a script did while it ran.
-    fn add_work_of(&self, session: u128, members: &mut Vec<Suspect<'a>>) {
-        let own = members.iter().filter(|one| one.writer == Writer::One(session));
-        let (time, names) = (
-            Span::sum(own.clone().map(|one| &one.total)),
-            BTreeSet::from_iter(own.map(|one| &one.kind.namespace)),
-        );
-        let kinds = self
+    /// Whether no ordinary write can be expected among the changes of a suspect.
+    fn is_pure(&self, suspect: &Suspect<'_>) -> bool {
+        suspect.is_bulk || self.frequency_of_kind(suspect.places[0].series, suspect.span.begin) != Frequency::Usual
+    }
+
+    /// Whether a TTL index made most of the deletions, because of a new date or rule.
+    fn is_hastened(&self, suspect: &Suspect<'_>) -> bool {
+        let hastened = self
             .activity
-            .kinds
-            .iter()
-            .filter(|(_, series)| series.sessions.contains_key(&session));
-        for (_, one) in kinds
-            .flat_map(|(kind, series)| sessions(kind, series))
-            .filter(|(id, _)| *id == session)
-        {
-            let (is_same_collection, span) = (names.contains(&one.kind.namespace), one.total);
-            if !one.is_of_documents()
-                || span.first <= self.activity.since
-                || members.iter().any(|other| is_same(other, &one))
-            {
+            .marks(&suspect.places)
+            .map(|mark| u64::from(mark.hastened));
+        2 * hastened.sum::<u64>() > suspect.span.count
+    }
+
+    /// Whether a suspect is the drop of a new collection, which is often a job's.
+    pub fn is_brief(&self, suspect: &Suspect<'_>) -> bool {
+        let created = self.activity.created(&suspect.kind.namespace, suspect.span.first);
+        suspect.kind.operation == Operation::Drop
+            && self.activity.dropped_database(suspect.places[0]).is_none()
+            && created.is_some_and(|created| suspect.span.begin - millis(created) <= BRIEF)
+    }
+
+    /// Adds the changes that do not stand out by themselves; `None` if no suspect does.
+    fn group(&self, suspects: Vec<Suspect<'a>>) -> Option<Group<'a>> {
+        let activity = self.activity;
+        let harm = suspects.iter().filter_map(|one| one.harm).min()?;
+        let mut named = Places::from_iter(suspects.iter().flat_map(|one| one.places.iter().copied()));
+        let time = activity.span(&named);
+        let seconds = time.widened(MARGIN);
+        let sessions = BTreeSet::from_iter(activity.marks(&named).map(|mark| mark.writer));
+
+        for (series, places) in self.around(&seconds) {
+            if self.frequency_of_kind(series, seconds.begin) != Frequency::Rare {
                 continue;
             }
-            // A document whose shard key changes may move in a transaction, as the first or the last of all.
-            if is_same_collection
-                && span.is_in_transactions
-                && span.gap(&time) <= 1
-                && one.kind.operation != Operation::Update
-            {
-                members.push(one);
-            } else if span.overlaps(&time)
-                && (is_same_collection || span.count >= 3 || span.is_in_transactions)
-                && span.last.seconds() <= time.last.seconds() + PAUSE_SECONDS
-                && (span.first >= time.first || span.count >= 3 && span.is_paced(true) || span.last <= time.last)
-            {
-                members.push(from(&one, time.first));
+            named.extend(places.into_iter().filter(|place| {
+                let writer = activity.mark(*place).writer;
+                let shares_session = writer.is_one_session() && sessions.contains(&writer);
+                shares_session && !self.is_victim(*place, &suspects) || self.is_between_deletions(*place, &suspects)
+            }));
+        }
+        named.extend(self.causes(&suspects));
+
+        let transactions = BTreeSet::from_iter(activity.marks(&named).filter_map(|mark| mark.transaction()));
+        let mut selected = named.clone();
+        let time = activity.span(&named);
+        for (number, series) in activity.series.iter().enumerate() {
+            let is_tied = |mark: &usize| {
+                series.marks[*mark]
+                    .transaction()
+                    .is_some_and(|id| transactions.contains(&id))
+            };
+            selected.extend(activity.of_clients(number, series.between(&time).filter(is_tied)));
+        }
+
+        Some(Group {
+            suspects,
+            harm,
+            named,
+            selected,
+            left: Vec::new(),
+        })
+    }
+
+    /// Whether a change inserted documents before suspects damaged their collection. To take it back would delete what they lost.
+    fn is_victim(&self, place: Place, suspects: &[Suspect<'a>]) -> bool {
+        let kind = self.activity.kind(place);
+        let damage = suspects.iter().find(|one| one.kind.namespace == kind.namespace);
+        kind.operation == Operation::Insert && damage.is_some_and(|one| self.activity.mark(place).last < one.span.first)
+    }
+
+    /// Whether a change inserted documents that suspects deleted again, as tests do. Without it, an undo would bring those back.
+    fn is_between_deletions(&self, place: Place, suspects: &[Suspect<'a>]) -> bool {
+        let kind = self.activity.kind(place);
+        let mark = self.activity.mark(place);
+        kind.operation == Operation::Insert
+            && suspects.iter().any(|one| {
+                (&one.kind.namespace, one.kind.operation) == (&kind.namespace, Operation::Delete)
+                    && one.span.first < mark.first
+                    && self
+                        .activity
+                        .marks(&one.places)
+                        .any(|later| later.first > mark.last && later.born >= mark.first.seconds())
+            })
+    }
+
+    /// The changes of definitions that caused suspects: a rename that replaced a collection, and a new TTL index.
+    fn causes(&self, suspects: &[Suspect<'a>]) -> Vec<Place> {
+        let activity = self.activity;
+        let drops = suspects.iter().filter(|one| one.kind.operation == Operation::Drop);
+        let drops = BTreeSet::from_iter(drops.map(|one| one.span.first));
+
+        let mut found = Vec::new();
+        for (number, series) in activity.series.iter().enumerate() {
+            if series.kind.operation == Operation::Rename {
+                let replacing = (0..series.marks.len()).filter(|mark| drops.contains(&series.marks[*mark].first));
+                found.extend(activity.of_clients(number, replacing));
             }
         }
+        for deletions in suspects.iter().filter(|one| self.is_hastened(one)) {
+            let indexes = activity.places_of(&deletions.kind.namespace, Operation::CreateIndex);
+            found.extend(indexes.filter(|place| {
+                let mark = activity.mark(*place);
+                (0..=EXPIRY).contains(&(deletions.span.begin - mark.begin))
+                    && mark.first > activity.since
+                    && activity.definition(*place).is_some_and(|index| index.sets_expiry)
+            }));
+        }
+        found
     }
 
-    /// A statement on several fields changes only one of them in some documents, and customers may change that one too.
-    fn add_common_paths(&self, leading: &[&Suspect<'a>], members: &mut Vec<Suspect<'a>>) {
-        let is_statement =
-            |one: &&&Suspect<'a>| (one.kind.operation, one.writer) == (Operation::Update, Writer::Without);
-        let updates: Vec<_> = leading.iter().filter(is_statement).collect();
-        let kinds = BTreeSet::from_iter(updates.iter().map(|one| one.kind));
-        let paths = BTreeSet::from_iter(kinds.iter().flat_map(|kind| kind.fields.split(',')));
-        let time = Span::sum(updates.iter().map(|one| &one.total));
-        let Some(first) = kinds.first().filter(|_| kinds.len() > 1 && !time.is_paced(false)) else {
-            return;
-        };
-        for (kind, series) in self.activity.kinds_of(&first.namespace) {
-            let during = Span::sum(series.seconds.iter().filter(|span| span.overlaps(&time)));
-            if (kind.operation, kind.has_session) == (Operation::Update, false)
-                && during.count > 0
-                && kind.fields.split(',').all(|path| paths.contains(path))
-                && !members.iter().any(|one| one.kind == kind)
-            {
-                let (first, last) = (during.first.max(time.first), during.last.min(time.last));
-                members.push(Suspect {
-                    usual: 1.0,
-                    is_estimate: true,
-                    ..Suspect::new(kind, Writer::Without, vec![Span { first, last, ..during }])
-                });
+    /// The changes of clients in the time of a span, by series. New collections and those for a job's own use harm nothing.
+    fn around(&self, time: &Span) -> BTreeMap<usize, Vec<Place>> {
+        let activity = self.activity;
+        let mut found = BTreeMap::new();
+        for (number, series) in activity.series.iter().enumerate() {
+            let mut places = activity.of_clients(number, series.during(time));
+            places.retain(|place| activity.mark(*place).first > activity.since);
+            let Some(last) = places.last().map(|place| activity.mark(*place).last) else {
+                continue;
+            };
+
+            let name = &series.kind.namespace;
+            let is_of_new_collection = matches!(series.kind.operation, Operation::Create | Operation::CreateIndex)
+                && activity
+                    .created(name, last)
+                    .is_some_and(|at| millis(at) + 1000 > time.begin);
+            if !is_of_new_collection && !self.is_scratch(name, last) {
+                found.insert(number, places);
             }
         }
+        found
+    }
+
+    /// The changes in the seconds of a group that are rare, or that ordinary work hardly explains.
+    fn unusual_around(&self, group: &Group<'a>, time: &Span, bursts: &[Vec<Burst>]) -> Places {
+        let activity = self.activity;
+        let mut found = Places::from_iter(group.suspects.iter().flat_map(|one| one.doubtful.iter().copied()));
+        let own_series = BTreeSet::from_iter(
+            group
+                .suspects
+                .iter()
+                .flat_map(|one| &one.places)
+                .map(|place| place.series),
+        );
+
+        // The slow part of a statement, or its last batch, can be further away.
+        for margin in [REQUEST, MARGIN, PAUSE, REST] {
+            let time = time.widened(margin);
+            for (series, mut places) in self.around(&time) {
+                places.retain(|place| !group.selected.contains(place) && !found.contains(place));
+                if margin > MARGIN {
+                    let is_uncut = |place: &Place| activity.is_uncut(activity.mark(*place).first, time.first);
+                    places.retain(|place| own_series.contains(&series) && is_uncut(place));
+                }
+
+                let count = activity.span(&places).count;
+                let has_past = margin <= MARGIN || self.observed(time.begin) >= time.duration();
+                let is_new = self.past(series, time.begin + margin).is_empty();
+                if count == 0 || !(has_past || is_new) || !self.is_surprising(series, &Span { count, ..time }) {
+                    continue;
+                }
+
+                // Amid traffic, only a burst is unusual.
+                let near = bursts[series]
+                    .iter()
+                    .filter(|burst| burst.is_distinct && burst.span.gap(&time) == 0);
+                let mut of_bursts = Vec::from_iter(near.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
+                of_bursts.retain(|place| !group.selected.contains(place) && !found.contains(place));
+                if of_bursts.is_empty() || self.past(series, time.begin).is_empty() {
+                    found.extend(places);
+                }
+                found.extend(of_bursts);
+            }
+        }
+        found
     }
 }
 
-/// Whether a few changes are those of one more session of a script.
-fn is_remainder(few: &Suspect<'_>, many: &Suspect<'_>) -> bool {
-    let is_worker = matches!((few.writer, many.writer), (Writer::One(_), Writer::One(_))) && few.kind == many.kind;
-    few.role == Role::Minor && is_worker && few.total.overlaps(&many.total)
-}
-
-fn is_same(one: &Suspect<'_>, other: &Suspect<'_>) -> bool {
-    one.kind == other.kind && [other.writer, Writer::Any].contains(&one.writer) && one.total.overlaps(&other.total)
-}
-
-/// A suspect without its changes before a position.
-fn from<'a>(suspect: &Suspect<'a>, first: Ts) -> Suspect<'a> {
-    let mut rest = suspect.clone();
-    rest.is_estimate = rest.total.first < first;
-    rest.total.first = rest.total.first.max(first);
-    rest
-}
-
-fn root(parents: &mut [usize], mut number: usize) -> usize {
-    while parents[number] != number {
-        parents[number] = parents[parents[number]];
-        number = parents[number];
-    }
-    number
-}
-
-/// The earliest suspect of a group is its root.
-fn unite(parents: &mut [usize], one: usize, other: usize) {
-    let (one, other) = (root(parents, one), root(parents, other));
-    parents[one.max(other)] = one.min(other);
+/// Whether two suspects begin and end together, as the steps of one loop do.
+fn run_together(one: &Suspect<'_>, other: &Suspect<'_>) -> bool {
+    let overlap = one.span.first < other.span.last && other.span.first < one.span.last;
+    overlap && (one.span.begin - other.span.begin).abs() <= MARGIN && (one.span.end - other.span.end).abs() <= MARGIN
 }

@@ -8,10 +8,11 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use super::Intent;
-use crate::bursts::PAUSE_SECONDS;
-use crate::incidents::{Activity, IncidentId, MASS, are_related, described};
+use crate::activity::{Activity, Cause, PAUSE, millis};
+use crate::change_set::{ChangeSet, Writer};
+use crate::incidents::{Judgement, MASS, described};
+use crate::kind::{Kind, WHOLE, are_related};
 use crate::replay::Event;
-use crate::selector::{Kind, WHOLE};
 
 /// Similar changes within this time of a selection get a warning: a statement can stall, and users round times.
 pub const NEARBY_SECONDS: u32 = 60;
@@ -19,9 +20,8 @@ pub const NEARBY_SECONDS: u32 = 60;
 const WARNINGS: usize = 3;
 /// The changes up to this long after a selection show what incident it is part of.
 const HISTORY_SECONDS: u32 = 600;
-/// The slow part of a statement would show within this time of its peak. The first and the last seconds of the replay show the
-/// traffic, so this leaves three quarters of a minute between them.
-const FLANK_SECONDS: u32 = 15;
+/// Traffic does not reach this multiple of its rate by chance.
+const EXCESS: f64 = 3.0;
 
 /// What a plan says beside its counts.
 #[derive(Default)]
@@ -29,17 +29,31 @@ pub(super) struct Findings {
     pub warnings: Vec<String>,
     /// Damage of the selected incident that stays.
     pub left: Vec<String>,
+    /// The ids of the rows among that.
+    pub left_rows: Vec<String>,
     /// About how many selected changes are ordinary ones.
     pub uncertain: u64,
 }
 
-/// When a change that fits the rules of an incident came, if not within it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Time {
-    Before,
-    AtOnce,
-    After,
-    Later,
+/// The changes of one kind that the rules of an incident would select at another time.
+#[derive(Default)]
+struct Repeats {
+    /// Whether applications make such changes too.
+    is_mixed: bool,
+    earlier: u64,
+    just_before: u64,
+    just_after: u64,
+    /// After those, within a minute of the incident.
+    soon: u64,
+    later: u64,
+}
+
+/// What the replay has shown of a row that an incident leaves.
+#[derive(Clone, Default)]
+struct LeftRow {
+    is_seen: bool,
+    /// Its changes that the user has neither selected nor excluded.
+    open: Option<IncidentPart>,
 }
 
 /// The changes around a selection.
@@ -55,24 +69,27 @@ pub(super) struct Leftovers<'a> {
     activity: Option<Activity<'a>>,
     /// The changes of the incident that other options leave out.
     omitted: u64,
-    repeated: BTreeMap<(Time, Kind), u64>,
-    /// The changes outside the incident that fit a rule which applications follow too, by rule and second.
-    ordinary: BTreeMap<(usize, u32), u64>,
-    /// The last second of the replay that is counted.
-    end: u32,
+    repeats: BTreeMap<Kind, Repeats>,
+    left_rows: Vec<LeftRow>,
 }
 
-fn count<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
-    if counts.len() < limits::CHANGE_SHAPES_MAX || counts.contains_key(&key) {
-        *counts.entry(key).or_default() += 1;
+/// The entry of a kind, unless there are too many.
+fn entry<T: Default>(kinds: &mut BTreeMap<Kind, T>, kind: Kind) -> Option<&mut T> {
+    let has_room = kinds.len() < limits::CHANGE_SHAPES_MAX || kinds.contains_key(&kind);
+    has_room.then(|| kinds.entry(kind).or_default())
+}
+
+fn count(counts: &mut BTreeMap<Kind, u64>, kind: Kind) {
+    if let Some(count) = entry(counts, kind) {
+        *count += 1;
     }
 }
 
 impl<'a> Leftovers<'a> {
     pub fn new(intent: &'a Intent, [since, until, end]: [Ts; 3]) -> Leftovers<'a> {
         let begin = Ts::new(since.seconds().saturating_sub(NEARBY_SECONDS), 0);
-        let end = end.min(Ts::new(until.seconds().saturating_add(HISTORY_SECONDS), 0));
-        let is_manual = intent.selector.incident.is_none() && intent.selector.written_by.is_empty();
+        let incident = intent.selector.incident.as_ref();
+        let is_manual = incident.is_none() && intent.selector.written_by.is_empty();
         Leftovers {
             intent,
             since,
@@ -82,9 +99,8 @@ impl<'a> Leftovers<'a> {
             nearby: BTreeMap::new(),
             activity: is_manual.then(|| Activity::new([begin, begin, end], &intent.runs)),
             omitted: 0,
-            repeated: BTreeMap::new(),
-            ordinary: BTreeMap::new(),
-            end: end.seconds().min(until.seconds().saturating_add(NEARBY_SECONDS)),
+            repeats: BTreeMap::new(),
+            left_rows: vec![LeftRow::default(); incident.map_or(0, |id| id.left.len())],
         }
     }
 
@@ -92,43 +108,86 @@ impl<'a> Leftovers<'a> {
     pub fn add(&mut self, event: &Event, is_followed: bool, selected: Option<Kind>) {
         let after = event.at.seconds().saturating_sub(self.until.seconds());
         self.begin = self.begin.min(event.at);
-        if let Some(activity) = self.activity.as_mut().filter(|_| after < HISTORY_SECONDS) {
-            activity.add(event, selected.is_some());
+
+        // The activity only serves a warning, so the plan goes on without it if memory is short.
+        if after < HISTORY_SECONDS {
+            self.activity
+                .take_if(|activity| activity.add(event, selected.is_some(), Cause::Client).is_err());
         }
-        if let Some(kind) = selected {
-            return count(&mut self.selected, kind);
-        }
+
+        let is_decided = selected.is_some() || self.intent.selector.is_excepted(event);
         if let Some(id) = &self.intent.selector.incident {
-            self.compare(event, id);
+            let is_named = self.add_to_left_rows(event, id, is_decided);
+            if !is_decided && !is_named {
+                self.compare(event, id);
+            }
         }
-        if is_followed && after <= NEARBY_SECONDS && event.operation.is_of_document() {
-            count(&mut self.nearby, Kind::of(event).0);
+
+        if let Some(kind) = selected {
+            count(&mut self.selected, kind);
+        } else if is_followed && after <= NEARBY_SECONDS && event.operation.is_of_document() {
+            count(&mut self.nearby, Kind::of(event));
         }
     }
 
+    /// Returns whether a change is in a row that the incident leaves.
+    fn add_to_left_rows(&mut self, event: &Event, id: &ChangeSet, is_decided: bool) -> bool {
+        let Some(number) = id.left.iter().position(|row| row.has(event)) else {
+            return false;
+        };
+        let row = &mut self.left_rows[number];
+        row.is_seen = true;
+        if is_decided {
+            return true;
+        }
+
+        let session = Writer::of(event.origin).to_string();
+        let open = row.open.get_or_insert_with(|| IncidentPart {
+            namespace: event.namespace.to_string(),
+            is_database: false,
+            operation: event.operation,
+            count: 0,
+            is_estimate: false,
+            first: event.at.into(),
+            last: event.at.into(),
+            fields: Kind::of(event).exact_fields().map(str::to_owned),
+            sessions: vec![session.clone()],
+        });
+        open.count += 1;
+        if open.sessions != [session] {
+            open.sessions = vec![Writer::Any.to_string()];
+        }
+        true
+    }
+
     /// Compares a change that is not selected with the rules of the incident.
-    fn compare(&mut self, event: &Event, id: &IncidentId) {
-        let Some(number) = id.rules_for(event).into_iter().next() else {
-            return;
-        };
-        let time = match event.at.seconds().saturating_sub(id.until.seconds()) {
-            _ if id.has(event) => return self.omitted += 1,
-            _ if event.at <= id.since => Time::Before,
-            _ if event.at <= id.until => return,
-            0..=PAUSE_SECONDS if event.origin.is_some() => Time::AtOnce,
-            0..=NEARBY_SECONDS => Time::After,
-            _ => Time::Later,
-        };
-        let kind = Kind::of(event).0;
-        if !self.intent.runs.that_reverted(&kind, event.at, event.at).is_empty() {
+    fn compare(&mut self, event: &Event, id: &ChangeSet) {
+        if self.intent.selector.is_of_incident(event) {
+            self.omitted += 1;
             return;
         }
-        match (id.rules[number].is_mixed, time) {
-            (true, Time::Later) => {}
-            (true, _) => *self.ordinary.entry((number, event.at.seconds())).or_default() += 1,
-            // These are the documents that the incident damaged.
-            (false, Time::Before) if event.operation == Operation::Insert => {}
-            (false, _) => count(&mut self.repeated, (time, kind)),
+        let Some(rule) = id.rule_like(event) else { return };
+
+        let kind = Kind::of(event);
+        if id.covers(event.at) || !self.intent.runs.that_reverted(&kind, event.at, event.at).is_empty() {
+            return;
+        }
+        let Some(repeats) = entry(&mut self.repeats, kind) else {
+            return;
+        };
+
+        repeats.is_mixed = rule.is_mixed;
+        let time = millis(event.at);
+        if time < millis(id.since) - PAUSE {
+            repeats.earlier += 1;
+        } else if event.at <= id.since {
+            repeats.just_before += 1;
+        } else if time <= millis(id.until) + PAUSE {
+            repeats.just_after += 1;
+        } else if event.at.seconds() - id.until.seconds() <= NEARBY_SECONDS {
+            repeats.soon += 1;
+        } else {
+            repeats.later += 1;
         }
     }
 
@@ -136,116 +195,112 @@ impl<'a> Leftovers<'a> {
     pub fn findings(&mut self, filtered: u64) -> Findings {
         let mut findings = Findings::default();
         if let Some(id) = &self.intent.selector.incident {
-            self.of_incident(id, filtered, &mut findings);
-        }
-        let incidents = self.activity.as_mut().map(|all| all.incidents(&Selection::default()));
-        for incident in incidents.into_iter().flatten() {
-            let rest = |part: &IncidentPart| {
-                let own = self.selected.iter().filter(|(kind, _)| {
-                    kind.operation == part.operation && kind.namespace.to_string() == part.namespace
-                });
-                let count = part.count.saturating_sub(own.map(|(_, count)| count).sum());
-                (count > 0 && !part.is_estimate).then(|| described(&IncidentPart { count, ..part.clone() }))
-            };
-            let rest: Vec<String> = incident.parts.iter().filter_map(rest).take(WARNINGS).collect();
-            if let (Some(id), false) = (incident.id, rest.is_empty()) {
-                let rest = rest.join("; ");
-                findings.warnings.push(format!(
-                    "the same incident has more: {rest}. --incident {id} selects all of it"
+            // The replay may begin after changes that --since leaves out.
+            let omitted = (self.omitted + filtered).max((self.since > id.since).into());
+            if omitted > 0 {
+                findings.left.push(format!(
+                    "changes of the incident that the other options leave out: at least {omitted}"
                 ));
             }
+            self.name_left_rows(id, &mut findings);
+            self.name_repeats(id, &mut findings);
         }
+
+        findings.warnings.extend(self.rest_of_incidents());
         findings.warnings.extend(self.similar());
         findings
     }
 
-    fn of_incident(&self, id: &IncidentId, filtered: u64, findings: &mut Findings) {
-        // The replay may begin after changes that --since leaves out.
-        let omitted = (self.omitted + filtered).max((self.since > id.since).into());
-        if omitted > 0 {
-            findings.left.push(format!(
-                "changes of the incident that the other options leave out: at least {omitted}"
-            ));
+    fn name_left_rows(&self, id: &ChangeSet, findings: &mut Findings) {
+        for (row, found) in id.left.iter().zip(&self.left_rows) {
+            let what = match &found.open {
+                Some(part) => described(part),
+                None if found.is_seen || self.intent.selector.except_rows.contains(row) => continue,
+                None => "changes before the incident".to_owned(),
+            };
+            findings.left.push(format!("row {row}: {what}"));
+            findings.left_rows.push(row.to_string());
         }
-        let repeated = |times: &[Time]| -> u64 {
-            let own = self
-                .repeated
-                .iter()
-                .filter(|((time, kind), _)| times.contains(time) && self.selected.contains_key(kind));
-            own.map(|(_, count)| count).sum()
-        };
-        let (before, after) = (
-            repeated(&[Time::Before]),
-            repeated(&[Time::AtOnce, Time::After, Time::Later]),
-        );
+    }
+
+    /// Names the changes of the incident that its search could not see, because that began too late or ended too early.
+    fn name_repeats(&self, id: &ChangeSet, findings: &mut Findings) {
+        let observed = (millis(id.since) - PAUSE - millis(self.begin)).max(1000);
+        let duration = millis(id.until) - millis(id.since) + 1000;
+
+        let mut before = 0;
+        let mut after = 0;
+        let mut later = 0;
+        for (kind, repeats) in self.repeats.iter().filter(|(kind, _)| self.selected.contains_key(kind)) {
+            if repeats.is_mixed {
+                let rate = repeats.earlier as f64 / observed as f64;
+                let most = MASS + (EXCESS * rate * PAUSE as f64) as u64;
+                findings.uncertain += (rate * duration as f64).ceil() as u64;
+                before += if repeats.just_before >= most {
+                    repeats.just_before
+                } else {
+                    0
+                };
+                after += if repeats.just_after >= most {
+                    repeats.just_after
+                } else {
+                    0
+                };
+                continue;
+            }
+
+            // Earlier inserts made the documents that the incident damaged.
+            if kind.operation != Operation::Insert && repeats.just_before > 0 {
+                before += repeats.earlier + repeats.just_before;
+            }
+            if kind.has_session && repeats.just_after > 0 || repeats.just_after + repeats.soon >= MASS {
+                after += repeats.just_after + repeats.soon + repeats.later;
+            } else {
+                later += repeats.soon + repeats.later;
+            }
+        }
+
         if before >= MASS {
             findings.left.push(format!(
                 "{before} such changes came just before the incident; search with an earlier --since"
             ));
         }
-        if repeated(&[Time::AtOnce]) > 0 && self.selected.values().sum::<u64>() >= MASS
-            || repeated(&[Time::AtOnce, Time::After]) >= MASS
-        {
+        if after > 0 {
             findings.left.push(format!(
                 "the incident went on, with {after} more changes; stop its cause, and search again"
             ));
-        } else if after >= MASS {
+        } else if later >= MASS {
             findings.warnings.push(format!(
-                "such changes were made again later, and are not selected: {after}"
-            ));
-        }
-        let (first, last) = (id.since.seconds(), id.until.seconds());
-        let (observed, mut excess) = (first.saturating_sub(self.begin.seconds()).max(1), 0);
-        for (number, rule) in id.rules.iter().enumerate().filter(|(_, rule)| rule.is_mixed) {
-            // A change was counted for the first of the rules that differ only in their time.
-            let counted = id
-                .rules
-                .iter()
-                .position(|other| other.has_pattern_of(rule))
-                .unwrap_or(number);
-            let [since, until] = id.bounds(rule);
-            let seconds = u64::from(until.seconds().saturating_sub(since.seconds()) + 1);
-            findings.uncertain += (self.ordinary_in(counted, 0, first) * seconds).div_ceil(observed.into());
-            excess += if counted == number {
-                self.excess(number, [first, last])
-            } else {
-                0
-            };
-        }
-        if excess > 0 {
-            findings.left.push(format!(
-                "about {excess} more such changes than usual came just before and after the incident, and may be part of it; \
-                 `headwater changes --all` lists them"
+                "such changes were made again later, and are not selected: {later}"
             ));
         }
     }
 
-    /// The changes outside the incident that fit a rule, between two seconds and in both.
-    fn ordinary_in(&self, rule: usize, first: u32, last: u32) -> u64 {
-        let counts = self
-            .ordinary
-            .range((rule, first)..(rule, last.saturating_add(1).max(first)));
-        counts.map(|(_, count)| count).sum()
-    }
+    /// Warnings of the incidents of which the user has selected only a part.
+    fn rest_of_incidents(&mut self) -> Vec<String> {
+        let Some(activity) = &mut self.activity else {
+            return Vec::new();
+        };
+        activity.settle();
 
-    /// How many more changes of a rule adjoin the incident than the traffic explains; 0 within its fluctuation.
-    fn excess(&self, rule: usize, [first, last]: [u32; 2]) -> u64 {
-        let rate =
-            |from: u32, to: u32| self.ordinary_in(rule, from, to) as f64 / f64::from(to.saturating_sub(from) + 1);
-        let (begin, after) = (self.begin.seconds(), self.end.saturating_sub(last));
-        let early = rate(begin, begin + (first.saturating_sub(begin) / 4).min(FLANK_SECONDS));
-        let late = rate(self.end - (after / 4).min(FLANK_SECONDS), self.end);
-        let (from, to) = (
-            first.saturating_sub(FLANK_SECONDS).max(begin),
-            last + after.min(FLANK_SECONDS),
-        );
-        let usual = early.max(late) * f64::from(first.saturating_sub(from) + to - last);
-        let excess = self.ordinary_in(rule, from, to) as f64 - usual;
-        if excess > MASS as f64 + 4.0 * usual.sqrt() + usual / 2.0 {
-            excess as u64
-        } else {
-            0
+        let rest_of = |part: &IncidentPart| {
+            let is_own = |kind: &Kind| kind.operation == part.operation && kind.namespace.to_string() == part.namespace;
+            let selected = self.selected.iter().filter(|(kind, _)| is_own(kind));
+            let count = part.count.saturating_sub(selected.map(|(_, count)| count).sum());
+            (count > 0 && !part.is_database).then(|| described(&IncidentPart { count, ..part.clone() }))
+        };
+
+        // A minute of history is too little to vouch for an id.
+        let mut warnings = Vec::new();
+        for incident in Judgement::of(activity, &Selection::default()).incidents() {
+            let rest = Vec::from_iter(incident.parts.iter().filter_map(rest_of).take(WARNINGS)).join("; ");
+            if !rest.is_empty() {
+                warnings.push(format!(
+                    "the same incident has more: {rest}. `headwater changes` shows all of it"
+                ));
+            }
         }
+        warnings
     }
 
     /// Warnings of changes that one statement can have made together with selected ones.

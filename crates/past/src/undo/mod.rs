@@ -14,6 +14,7 @@ mod document;
 mod leftovers;
 mod merge;
 mod plan;
+mod read;
 mod stamps;
 mod survey;
 #[cfg(test)]
@@ -33,9 +34,11 @@ pub use catalog::CatalogPlan;
 pub use leftovers::NEARBY_SECONDS;
 use merge::Rules;
 pub use plan::UndoPlan;
+pub use read::broken;
 pub use survey::Survey;
 
 /// A valid request.
+#[derive(Clone)]
 pub struct Intent {
     /// The changes to take back.
     pub selector: Selector,

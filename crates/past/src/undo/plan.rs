@@ -104,6 +104,8 @@ impl UndoPlan {
         let findings = survey.findings(filtered);
         plan.catalog.remarks.extend(findings.warnings);
         plan.view.left.extend(findings.left);
+        plan.view.left_rows = findings.left_rows;
+        plan.footprint.settles_incident = survey.intent.selector.incident.is_some() && plan.view.left.is_empty();
         plan.view.uncertain = findings.uncertain;
         Ok(plan)
     }
@@ -394,10 +396,20 @@ impl Draft<'_> {
             .iter()
             .map(|(id, (_, selected))| all(id).saturating_sub(*selected))
             .sum();
+
+        // Only an id of 0.4.0 can split a transaction without the user's choice.
+        let selector = &self.survey.intent.selector;
+        let is_old_id = selector.incident.as_ref().is_some_and(|id| !id.has_whole_transactions);
+        if left > 0 && is_old_id && selector.rows.is_empty() && selector.except_rows.is_empty() {
+            self.view.left.push(format!(
+                "{left} more changes of its transactions; search again for an id that has them"
+            ));
+        }
+
         for (count, what) in [
             (
                 left,
-                "changes that share a transaction with selected ones are not selected",
+                "the selection splits transactions; changes that share a transaction with selected ones are not selected",
             ),
             (
                 self.replaced,

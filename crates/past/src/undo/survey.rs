@@ -11,9 +11,10 @@ use super::Intent;
 use super::leftovers::{Findings, Leftovers};
 use crate::check_memory;
 use crate::journal::Journal;
+use crate::kind::Kind;
 use crate::replay::{Detail, Event};
 use crate::runs::{Footprint, RunId};
-use crate::selector::{Kind, session_text};
+use crate::selector::session_text;
 
 /// A plan names so many sessions.
 const SESSIONS_NAMED: usize = 8;
@@ -95,14 +96,14 @@ impl<'a> Survey<'a> {
             *last = event.at.max(*last);
         }
         // Otherwise the same command would take back its own first attempt.
-        let is_spared = run.is_some() && !selector.names_session();
+        let is_spared = run.is_some() && !selector.names_session() && !selector.is_of_rows(&event);
         let fits = is_chosen && is_in_time && selector.admits(&event);
         let is_candidate = fits && !is_spared;
         if fits && is_spared {
             self.spared.extend(run.map(|run| run.id.to_string()));
         }
         let is_followed = is_chosen || journal.follows(event.collection);
-        let selected = is_candidate.then(|| Kind::of(&event).0);
+        let selected = is_candidate.then(|| Kind::of(&event));
         if let Some(kind) = &selected {
             self.footprint.add_kind(kind);
             self.footprint.changes += u64::from(!selector.has_filter() && !selector.names_session());

@@ -177,11 +177,11 @@ async fn every_advised_command_works_and_none_is_a_rewind() -> Result<()> {
     );
     for (command, wanted) in [
         (
-            format!("changes --since {since} --op update"),
+            format!("changes --since {since} --fields tier"),
             &["query", "diff", "restore", "undo"][..],
         ),
-        // A single write is no incident.
-        (format!("changes --since {since} --op delete"), &[]),
+        // A single write is no incident, but a narrowed search has its command.
+        (format!("changes --since {since} --op delete"), &["undo"]),
         (rewind, &["diff", "undo"]),
     ] {
         let shown = text(headwater, &command).await?;

@@ -1,4 +1,4 @@
-//! Accidents under the traffic of an application. The operator only pastes what `changes` offers.
+//! Accidents under the traffic of an application. The operator pastes what `changes` offers, and excludes what that leaves.
 //!
 //! The unit tests of `headwater_past::undo` score many more, on generated histories.
 
@@ -58,7 +58,7 @@ impl Trial<'_> {
         println!("{shown}");
         ensure!(shown.contains(summary), "{shown}");
         let (_, offered) = shown.split_once("headwater undo ").with_context(|| shown.clone())?;
-        let offered = offered.lines().next().unwrap_or_default().replace("URI", &site.uri);
+        let offered = offered.lines().next().unwrap_or_default().replace("URI", &site.uri) + &except_left(&shown);
         println!("{}", text(site.headwater, &format!("undo {offered} --yes")).await?);
 
         let turn = self.turn.lock().await;

@@ -4,6 +4,7 @@ mod catalog;
 mod documents;
 mod incidents;
 mod random;
+mod rows;
 mod traffic;
 
 use anyhow::{Context, Result, ensure};
@@ -134,13 +135,13 @@ impl<'a> Site<'a> {
         Ok(report)
     }
 
-    /// The options of the undo that `changes` advises.
+    /// The options of the undo that `changes` advises, without the rows that it leaves.
     async fn advised(&self, search: &str) -> Result<String> {
         let shown = text(self.headwater, &format!("changes {search}")).await?;
         let options = shown
             .split_once("headwater undo default ")
             .and_then(|(_, rest)| rest.split_once(" --to-uri URI"));
-        Ok(options.with_context(|| shown.clone())?.0.replace('\'', ""))
+        Ok(options.with_context(|| shown.clone())?.0.replace('\'', "") + &except_left(&shown))
     }
 
     /// Lets the daemon's reads at the source fail, in the mode of a fail point.
@@ -153,6 +154,18 @@ impl<'a> Site<'a> {
         }
         Ok(())
     }
+}
+
+/// The options that exclude each row which the output of `changes` names as left.
+fn except_left(shown: &str) -> String {
+    let rows = shown.lines().filter_map(|line| {
+        line.strip_prefix("  left")?
+            .trim()
+            .strip_prefix("row ")?
+            .split(':')
+            .next()
+    });
+    rows.map(|row| [" --except-row ", row].concat()).collect()
 }
 
 fn list(value: &Value) -> &[Value] {

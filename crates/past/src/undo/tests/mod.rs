@@ -4,6 +4,8 @@
 //! does to definitions needs a server, so here it only has to select them.
 
 mod accidents;
+mod findings;
+mod laws;
 mod world;
 
 use std::collections::BTreeSet;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 
 use futures::executor::block_on;
 use headwater_protocol::incidents::{Incident, IncidentState};
-use headwater_protocol::past::Operation;
+use headwater_protocol::past::{Burst, Operation};
 use headwater_protocol::undo::{Selection, UndoRequest};
 use headwater_store::blocks::Blocks;
 use headwater_store::memory_blocks::MemoryBlocks;
@@ -21,33 +23,94 @@ use super::document::Course;
 use super::leftovers::Findings;
 use super::plan::follow;
 use super::{Intent, NEARBY_SECONDS, Survey};
-use crate::incidents::{Activity, MASS};
+use crate::activity::{Activity, Cause, Finding};
+use crate::incidents::{Judgement, MASS};
 use crate::journal::{Followed, Journal};
+use crate::kind::Kind;
+use crate::rows::rows;
 use crate::runs::{Run, Runs};
+use crate::selector::Selector;
 use accidents::{ACCIDENTS, Best};
-use world::{History, World, encoded, key, position, profiles, uuid};
+use world::{History, World, encoded, key, position, sizes, uuid};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 
-/// The incidents between two times, for a history from time 0 on. The day before is read as a daemon reads it.
-fn search(history: &History, [since, end]: [i64; 2], runs: &Runs) -> Vec<Incident> {
+/// The changes up to a time, for a history from time 0 on. The day before is read as a daemon reads it.
+fn activity<'a>(history: &History, [since, end]: [i64; 2], runs: &'a Runs) -> Activity<'a> {
     let [begin, since, end] = [0, since, end].map(position);
-    let (mut activity, all) = (Activity::new([begin, since, end], runs), Selection::default());
-    activity.add_profiles(profiles());
-    let between = |[from, to]: [_; 2]| {
-        history
+    let add = |activity: &mut Activity<'_>, [from, to]: [_; 2]| {
+        for (event, _) in history
             .events
             .iter()
-            .filter(move |(event, _)| from < event.at && event.at <= to)
+            .filter(|(event, _)| from < event.at && event.at <= to)
+        {
+            activity.add(event, event.at > since, Cause::Client).unwrap();
+        }
+        activity.settle();
     };
-    between([begin, end]).for_each(|(event, _)| activity.add(event, event.at > since));
-    let found = activity.incidents(&all);
-    let day = activity.day_before(&found);
-    day.into_iter()
-        .flat_map(between)
-        .for_each(|(event, _)| activity.add(event, false));
-    activity.incidents(&all)
+
+    let mut activity = Activity::new([begin, since, end], runs);
+    activity.add_sizes(sizes());
+    add(&mut activity, [begin, end]);
+
+    // Only a TTL index deletes tokens, so those of an accident had wrong dates.
+    for (event, is_bad) in &history.events {
+        if *is_bad && event.namespace.coll == "tokens" && event.operation == Operation::Delete {
+            activity.amend(&Kind::of(event), event.at, Finding::Hastened);
+        }
+    }
+
+    if let Some(day) = Judgement::of(&activity, &Selection::default()).day_before(&activity) {
+        add(&mut activity, day);
+    }
+    activity
+}
+
+/// The incidents between two times.
+fn search(history: &History, times: [i64; 2], runs: &Runs) -> Vec<Incident> {
+    let judgement = Judgement::of(&activity(history, times, runs), &Selection::default());
+    judgement.incidents().cloned().collect()
+}
+
+/// All rows up to a time.
+fn table(history: &History, end: i64, is_folded: bool) -> Vec<Burst> {
+    let runs = Runs::default();
+    let activity = activity(history, [0, end], &runs);
+    let all = Selection::default();
+    rows(&activity, &Judgement::of(&activity, &all), &all, is_folded, usize::MAX).rows
+}
+
+/// A selector that knows the transactions of its incident.
+fn selector(history: &History, selection: &Selection) -> Selector {
+    let mut selector = Selector::new(selection).unwrap();
+    for (event, _) in &history.events {
+        selector.note_transaction(event).unwrap();
+    }
+    selector
+}
+
+/// The numbers of the changes that a selection has.
+fn selected(history: &History, selection: &Selection) -> BTreeSet<usize> {
+    let selector = selector(history, selection);
+    let numbers = 0..history.events.len();
+    numbers
+        .filter(|number| selector.admits(&history.events[*number].0))
+        .collect()
+}
+
+fn of_incident(incident: &Incident) -> Selection {
+    Selection {
+        incident: Some(incident.id.clone().unwrap()),
+        ..Selection::default()
+    }
+}
+
+fn of_row(id: &str) -> Selection {
+    Selection {
+        rows: vec![id.to_owned()],
+        ..Selection::default()
+    }
 }
 
 /// What an undo has done.
@@ -63,14 +126,13 @@ struct Outcome {
 
 async fn undo(history: &History, selection: Selection) -> Outcome {
     let request = serde_json::json!({ "selection": selection, "uri": "", "dry_run": false });
-    let intent = Intent::new(&serde_json::from_value::<UndoRequest>(request).unwrap()).unwrap();
-    let (id, end) = (
-        intent.selector.incident.clone().unwrap(),
-        history.events.last().unwrap().0.at,
-    );
+    let mut intent = Intent::new(&serde_json::from_value::<UndoRequest>(request).unwrap()).unwrap();
+    intent.selector = selector(history, &selection);
+    let [since, until] = intent.selector.bounds().unwrap();
+    let end = history.events.last().unwrap().0.at;
     let scratch: Arc<dyn Blocks> = Arc::new(MemoryBlocks::new());
     let (mut survey, mut journal) = (
-        Survey::new(&intent, id.since, id.until, end),
+        Survey::new(&intent, since, until, end),
         Journal::new(&scratch, Followed::new()),
     );
     let (mut damaged, mut lost, mut conflicts) = (0, 0, 0);
@@ -80,11 +142,11 @@ async fn undo(history: &History, selection: Selection) -> Outcome {
         damaged += usize::from(!is_selected && *is_bad && !event.operation.is_of_document());
         let is_manual = matches!(event.operation, Operation::Modify | Operation::CreateIndex);
         conflicts += usize::from(is_selected && (is_manual || event.namespace.coll.starts_with("system.")));
-        if event.at.seconds() + NEARBY_SECONDS >= id.since.seconds() {
+        if event.at.seconds() + NEARBY_SECONDS >= since.seconds() {
             survey.add(event.clone(), 0, &mut journal).await.unwrap();
         }
     }
-    let (histories, start) = (journal.finish(), history.at(id.since));
+    let (histories, start) = (journal.finish(), history.at(since));
     // Collections without a selected change stay as they are.
     let names = history
         .events
@@ -133,10 +195,11 @@ async fn undo(history: &History, selection: Selection) -> Outcome {
             }
         }
     }
+    let findings = survey.findings(0);
     let run = Run {
         id: "0000000000000999".parse().unwrap(),
-        since: id.since,
-        until: id.until,
+        since,
+        until,
         planned: end,
         reverts: Vec::new(),
         footprint: survey.footprint,
@@ -147,7 +210,7 @@ async fn undo(history: &History, selection: Selection) -> Outcome {
         damaged,
         lost,
         conflicts,
-        findings: survey.findings(0),
+        findings,
         run,
     }
 }
@@ -186,7 +249,7 @@ fn score(histories: &[i64]) {
             format!("{name}, after {} s", traffic / 1000),
         );
         possible += usize::from(*best != Best::Manual);
-        let Some(selection) = found.first().and_then(|first| first.selection.clone()) else {
+        let Some(selection) = found.first().map(of_incident) else {
             println!("{name}: no command");
             continue;
         };
@@ -200,8 +263,9 @@ fn score(histories: &[i64]) {
         let (is_zero, uncertain) = (conflicts == 0 && findings.left.is_empty(), findings.uncertain);
         let (summary, id) = (&found[0].summary, found[0].id.as_deref().unwrap_or_default());
         println!(
-            "{name}: {summary}; id of {}, damaged {damaged}, lost {lost}, conflicts {conflicts}",
-            id.len()
+            "{name}: {summary}; id of {}, damaged {damaged}, lost {lost}, conflicts {conflicts}, left {:?}",
+            id.len(),
+            findings.left
         );
         let is_excused = *best == Best::Blurred && uncertain > 0;
         finished += usize::from(*best != Best::Manual && (damaged == 0 || is_excused && damaged <= lost));
@@ -217,15 +281,15 @@ fn score(histories: &[i64]) {
                 "the plan does not say what is left",
             ),
             (
-                damaged == 0 && !findings.left.is_empty(),
+                damaged == 0 && findings.left.len() > findings.left_rows.len(),
                 "the plan names damage that does not exist",
             ),
             (
-                !again.iter().any(|one| one.state == IncidentState::Undone),
-                "it is not marked as undone",
+                again.iter().any(|one| one.state == IncidentState::Undone) != findings.left_rows.is_empty(),
+                "it is not marked as undone exactly if no row is left",
             ),
             (
-                damaged == 0 && again.iter().any(|one| one.id == found[0].id && one.selection.is_some()),
+                findings.left.is_empty() && again.iter().any(|one| one.id == found[0].id && one.selection.is_some()),
                 "it is offered again",
             ),
         ] {

@@ -10,8 +10,8 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{CappedOrder, Change, ChangeBody, Record};
 use headwater_protocol::past::Operation;
 
-use crate::incidents::hash;
-use crate::replay::{Detail, Event, Origin, Profile, Redefined};
+use crate::change_set::hash;
+use crate::replay::{Detail, Event, Origin, Redefined};
 
 /// The documents of each collection at the begin.
 pub const SIZE: i32 = 600;
@@ -97,11 +97,10 @@ pub fn uuid(name: &str) -> CollectionUuid {
     CollectionUuid(u128::from(hash(&[name.as_bytes()])).to_be_bytes())
 }
 
-pub fn profiles() -> impl Iterator<Item = (Namespace, Profile)> {
-    COLLECTIONS.split(' ').map(|name| {
-        let (documents, expires) = (SIZE as u64, name == "shop.tokens");
-        (Namespace::parse(name).unwrap(), Profile { documents, expires })
-    })
+pub fn sizes() -> impl Iterator<Item = (Namespace, u64)> {
+    COLLECTIONS
+        .split(' ')
+        .map(|name| (Namespace::parse(name).unwrap(), SIZE as u64))
 }
 
 fn document(id: i32) -> Document {
@@ -311,6 +310,7 @@ impl World {
             }
             let event = Event {
                 at: last.0,
+                millisecond: write.ms.rem_euclid(1000) as u16,
                 operation,
                 namespace: Namespace::parse(&write.name).unwrap(),
                 renamed_to: None,

@@ -1,6 +1,6 @@
-//! The id of an incident, which is its whole selection. Pure.
+//! The id of a row or an incident, which is its whole selection. Pure.
 //!
-//! It has the time of the incident and a few rules. A rule has hashes in place of names, so it is short. It selects the same changes
+//! It has the time of the changes and a few rules. A rule has hashes in place of names, so it is short. It selects the same changes
 //! on any daemon, whatever has been written since. Users keep ids in tickets, so the format must stay readable.
 //!
 //! | bytes | content |
@@ -8,10 +8,16 @@
 //! | 4, then three varints | the seconds and the ordinal of `since`; the duration, and the ordinal of `until` |
 //! | 5 for each rule | 3 bits of level, 3 flags, 10 bits of hash of the scope, 24 bits of hash of the rest |
 //! | four varints after a bounded rule | its own time, in seconds from `since` and ordinals |
+//! | 1 before a rule | `EXCEPTION`: the changes of that rule are not selected |
+//! | 1 | `WHOLE_TRANSACTIONS`: the rest of each selected transaction is selected too |
+//! | 1, then all of the above | `LEFT`: a row that the incident leaves |
 //! | 2 | a checksum |
+//!
+//! The three marks have the bits of a level that does not exist, so 0.4.0 rejects an id with one of them.
+
+mod rules;
 
 use std::fmt;
-use std::str::FromStr;
 
 use bytes::Buf;
 use crc::{CRC_64_NVME, Crc};
@@ -19,15 +25,20 @@ use headwater_model::{Namespace, Ts, limits};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 
-use crate::replay::Event;
-use crate::selector::{Kind, is_of_users};
+use crate::kind::{Kind, roots};
+use crate::replay::{Event, Origin};
+use crate::selector::{is_of_users, session_text};
+
+const EXCEPTION: u8 = 0xe0;
+const WHOLE_TRANSACTIONS: u8 = 0xe1;
+const LEFT: u8 = 0xe2;
 
 /// The base 32 of Crockford, which avoids letters that look like digits.
 const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
 /// What a rule compares beside the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+enum Level {
     /// The collection, the paths and the values of an update.
     Values,
     /// The collection, the operation and the paths.
@@ -43,7 +54,7 @@ pub(super) enum Level {
     Everywhere,
 }
 
-pub(super) const LEVELS: [Level; 7] = [
+const LEVELS: [Level; 7] = [
     Level::Values,
     Level::Kind,
     Level::Field,
@@ -55,15 +66,36 @@ pub(super) const LEVELS: [Level; 7] = [
 
 /// The sessions of some changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Writer {
+pub(crate) enum Writer {
     Without,
     Any,
-    One(u128),
+    One([u8; 16]),
+}
+
+impl Writer {
+    pub fn of(origin: Option<Origin>) -> Writer {
+        origin.map_or(Writer::Without, |origin| Writer::One(origin.session.to_be_bytes()))
+    }
+
+    pub fn is_one_session(self) -> bool {
+        matches!(self, Writer::One(_))
+    }
+}
+
+/// As `--session` takes it.
+impl fmt::Display for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Writer::Without => f.write_str("none"),
+            Writer::Any => f.write_str("any"),
+            Writer::One(session) => f.write_str(&session_text(u128::from_be_bytes(*session))),
+        }
+    }
 }
 
 /// The changes that a rule selects, at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Pattern {
+struct Pattern {
     pub level: Level,
     is_of_any_session: bool,
     scope: u64,
@@ -76,7 +108,7 @@ impl Pattern {
         let session = match writer {
             Writer::Without => vec![0],
             Writer::Any => vec![1],
-            Writer::One(id) => id.to_be_bytes().into(),
+            Writer::One(id) => id.into(),
         };
         let (operation, fields) = (operation_code(kind.operation), kind.fields.as_bytes());
         let pattern = |parts: &[&[u8]]| Pattern {
@@ -93,12 +125,6 @@ impl Pattern {
             Level::Operation | Level::Database | Level::Everywhere => vec![pattern(&[operation])],
         }
     }
-}
-
-/// The top-level fields in a list of paths.
-pub(super) fn roots(fields: &str) -> impl Iterator<Item = &str> {
-    let roots = fields.split(',').filter_map(|path| path.split('.').next());
-    roots.filter(|root| !root.is_empty())
 }
 
 pub(crate) fn operation_code(operation: Operation) -> &'static [u8] {
@@ -143,104 +169,180 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
 /// A part of a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
-    pub(super) pattern: Pattern,
-    /// Its own time, after the first position and up to the second, if that of the incident has other such changes.
-    pub(super) bounds: Option<[Ts; 2]>,
+    pattern: Pattern,
+    /// Its own time, after the first position and up to the second, if that of the set has other such changes.
+    bounds: Option<[Ts; 2]>,
     /// Whether applications make such changes too.
     pub is_mixed: bool,
+    /// Whether it takes its changes away from those of the other rules.
+    is_exception: bool,
 }
 
 impl Rule {
-    /// Whether two rules select the same changes at their times.
-    pub fn has_pattern_of(&self, other: &Rule) -> bool {
-        self.pattern == other.pattern
+    fn new(pattern: Pattern) -> Rule {
+        Rule {
+            pattern,
+            bounds: None,
+            is_mixed: false,
+            is_exception: false,
+        }
     }
 }
 
-/// The changes of an incident.
+/// The changes of a row or an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IncidentId {
+pub struct ChangeSet {
     /// They come after this position…
     pub since: Ts,
     /// …and up to this one.
     pub until: Ts,
     pub(crate) rules: Vec<Rule>,
+    /// Whether a change that shares a transaction with one of the rules belongs to it too.
+    pub(crate) has_whole_transactions: bool,
+    /// The rows that may belong to an incident, and that it does not select.
+    pub(crate) left: Vec<ChangeSet>,
 }
 
-impl IncidentId {
+impl ChangeSet {
     /// Whether a collection may have any of its changes. One in a thousand others passes too.
     pub(crate) fn may_concern(&self, name: &Namespace) -> bool {
         let mut patterns = self.rules.iter().map(|rule| rule.pattern);
         patterns.any(|pattern| pattern.scope == scope(pattern.level, name))
     }
 
-    /// The time of a rule.
-    pub(crate) fn bounds(&self, rule: &Rule) -> [Ts; 2] {
-        rule.bounds.unwrap_or([self.since, self.until])
+    /// Reads the value of an option.
+    pub(crate) fn parse(text: &str, option: &str) -> Result<ChangeSet, RequestError> {
+        let digit = |byte: u8| DIGITS.iter().position(|digit| *digit == byte.to_ascii_lowercase());
+        let digits: Option<Vec<u8>> = text.trim().bytes().map(|byte| Some(digit(byte)? as u8)).collect();
+        let set = digits.and_then(|digits| ChangeSet::decode(&regrouped(&digits, 5, 8)[..digits.len() * 5 / 8]));
+
+        match set {
+            None => Err(RequestError::invalid(format!(
+                "the value of {option} is not an id; copy it whole from `headwater changes`"
+            ))),
+            Some(set) if option != "--incident" && (set.has_whole_transactions || !set.left.is_empty()) => {
+                Err(RequestError::invalid(format!(
+                    "the value of {option} is the id of an incident; pass it to --incident"
+                )))
+            }
+            Some(set) => Ok(set),
+        }
     }
 
-    /// The numbers of the rules that would select a change at their time.
-    pub(crate) fn rules_for(&self, event: &Event) -> Vec<usize> {
+    /// Whether a position lies in its time.
+    pub(crate) fn covers(&self, at: Ts) -> bool {
+        self.since < at && at <= self.until
+    }
+
+    /// The rules that fit a change, whatever its time.
+    fn rules_for(&self, event: &Event) -> Vec<&Rule> {
         if !is_of_users(event) || !self.may_concern(&event.namespace) {
             return Vec::new();
         }
-        let (kind, value) = Kind::of(event);
-        let fits = |pattern: Pattern| {
+
+        // The ids of 0.4.0 have the paths as they are, and dates among the values.
+        let (literal, written) = Kind::literal(event);
+        let mut forms = vec![
+            (literal.clone().generalized(), written.without_dates),
+            (literal, written.values),
+        ];
+        forms.dedup();
+
+        let fits = |rule: &&Rule| {
+            let pattern = rule.pattern;
             let writer = match event.origin {
-                None => Writer::Without,
                 Some(_) if pattern.is_of_any_session => Writer::Any,
-                Some(origin) => Writer::One(origin.session),
+                origin => Writer::of(origin),
             };
-            Pattern::all(pattern.level, &kind, writer, value).contains(&pattern)
+            forms
+                .iter()
+                .any(|(kind, value)| Pattern::all(pattern.level, kind, writer, *value).contains(&pattern))
         };
-        (0..self.rules.len()).filter(|n| fits(self.rules[*n].pattern)).collect()
+        self.rules.iter().filter(fits).collect()
     }
 
-    /// Whether a change belongs to the incident.
+    /// The first rule that would select a change at another time.
+    pub(crate) fn rule_like(&self, event: &Event) -> Option<&Rule> {
+        self.rules_for(event).into_iter().find(|rule| !rule.is_exception)
+    }
+
+    /// Whether the rules select a change.
     pub(crate) fn has(&self, event: &Event) -> bool {
-        let is_within = |[since, until]: [Ts; 2]| since < event.at && event.at <= until;
-        is_within([self.since, self.until])
-            && self
-                .rules_for(event)
-                .iter()
-                .any(|n| is_within(self.bounds(&self.rules[*n])))
+        if !self.covers(event.at) {
+            return false;
+        }
+
+        let mut rules = self.rules_for(event);
+        rules.retain(|rule| {
+            rule.bounds
+                .is_none_or(|[since, until]| since < event.at && event.at <= until)
+        });
+        !rules.is_empty() && rules.iter().all(|rule| !rule.is_exception)
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut out = self.since.seconds().to_be_bytes().to_vec();
-        let put_time = |out: &mut Vec<u8>, at: Ts| {
-            put_varint(out, at.seconds() - self.since.seconds());
-            put_varint(out, at.0 as u32);
-        };
-        put_varint(&mut out, self.since.0 as u32);
-        put_time(&mut out, self.until);
-        for Rule {
-            pattern,
-            bounds,
-            is_mixed,
-        } in &self.rules
-        {
-            let flags = [pattern.is_of_any_session, bounds.is_some(), *is_mixed];
-            let head = flags
-                .iter()
-                .fold(pattern.level as u64, |bits, flag| bits << 1 | u64::from(*flag));
-            out.extend_from_slice(&(head << 34 | pattern.scope << 24 | pattern.rest).to_be_bytes()[3..]);
-            bounds.iter().flatten().for_each(|at| put_time(&mut out, *at));
+        let mut out = Vec::new();
+        self.put_rules(&mut out);
+        if self.has_whole_transactions {
+            out.push(WHOLE_TRANSACTIONS);
         }
+        for row in &self.left {
+            out.push(LEFT);
+            row.put_rules(&mut out);
+        }
+
         out.extend((hash(&[&out]) as u16).to_be_bytes());
         out
     }
 
-    fn decode(bytes: &[u8]) -> Option<IncidentId> {
+    fn put_rules(&self, out: &mut Vec<u8>) {
+        let put_time = |out: &mut Vec<u8>, at: Ts| {
+            put_varint(out, at.seconds() - self.since.seconds());
+            put_varint(out, at.0 as u32);
+        };
+        out.extend(self.since.seconds().to_be_bytes());
+        put_varint(out, self.since.0 as u32);
+        put_time(out, self.until);
+
+        for rule in &self.rules {
+            if rule.is_exception {
+                out.push(EXCEPTION);
+            }
+            let pattern = rule.pattern;
+            let flags = [pattern.is_of_any_session, rule.bounds.is_some(), rule.is_mixed];
+            let head = flags
+                .iter()
+                .fold(pattern.level as u64, |bits, flag| bits << 1 | u64::from(*flag));
+            out.extend_from_slice(&(head << 34 | pattern.scope << 24 | pattern.rest).to_be_bytes()[3..]);
+            rule.bounds.iter().flatten().for_each(|at| put_time(out, *at));
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<ChangeSet> {
         let (mut rest, checksum) = bytes.split_last_chunk()?;
-        (hash(&[rest]) as u16 == u16::from_be_bytes(*checksum)).then_some(())?;
-        let since = Ts::new(rest.try_get_u32().ok()?, take_varint(&mut rest)?);
+        if hash(&[rest]) as u16 != u16::from_be_bytes(*checksum) {
+            return None;
+        }
+
+        let mut set = ChangeSet::take_rules(&mut rest)?;
+        set.has_whole_transactions = take_mark(&mut rest, WHOLE_TRANSACTIONS);
+        while take_mark(&mut rest, LEFT) {
+            set.left.push(ChangeSet::take_rules(&mut rest)?);
+        }
+        (rest.is_empty() && set.left.len() <= limits::SELECTED_ROWS_MAX).then_some(set)
+    }
+
+    fn take_rules(rest: &mut &[u8]) -> Option<ChangeSet> {
+        let since = Ts::new(rest.try_get_u32().ok()?, take_varint(rest)?);
         let take_time = |rest: &mut &[u8]| {
             let seconds = since.seconds().checked_add(take_varint(rest)?)?;
             Some(Ts::new(seconds, take_varint(rest)?))
         };
-        let (until, mut rules) = (take_time(&mut rest)?, Vec::new());
-        while !rest.is_empty() {
+        let until = take_time(rest)?;
+
+        let mut rules = Vec::new();
+        while rest.first().is_some_and(|byte| *byte <= EXCEPTION) {
+            let is_exception = take_mark(rest, EXCEPTION);
             let bits = rest.try_get_uint(5).ok()?;
             let flag = |number: u32| bits >> (36 - number) & 1 == 1;
             rules.push(Rule {
@@ -251,16 +353,32 @@ impl IncidentId {
                     rest: bits % (1 << 24),
                 },
                 bounds: if flag(1) {
-                    Some([take_time(&mut rest)?, take_time(&mut rest)?])
+                    Some([take_time(rest)?, take_time(rest)?])
                 } else {
                     None
                 },
                 is_mixed: flag(2),
+                is_exception,
             });
         }
-        let is_sound = (1..=limits::INCIDENT_RULES_MAX).contains(&rules.len());
-        is_sound.then_some(IncidentId { since, until, rules })
+
+        (1..=limits::INCIDENT_RULES_MAX)
+            .contains(&rules.len())
+            .then_some(ChangeSet {
+                since,
+                until,
+                rules,
+                has_whole_transactions: false,
+                left: Vec::new(),
+            })
     }
+}
+
+/// Skips a mark if it comes next, and returns whether it did.
+fn take_mark(bytes: &mut &[u8], mark: u8) -> bool {
+    let is_next = bytes.first() == Some(&mark);
+    bytes.advance(is_next.into());
+    is_next
 }
 
 fn put_varint(out: &mut Vec<u8>, mut number: u32) {
@@ -292,25 +410,12 @@ fn regrouped(digits: &[u8], from: usize, to: usize) -> Vec<u8> {
     Vec::from_iter(bits).chunks(to).map(digit).collect()
 }
 
-impl fmt::Display for IncidentId {
+impl fmt::Display for ChangeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = regrouped(&self.encode(), 8, 5).into_iter();
         f.write_str(&String::from_iter(
             digits.map(|digit| char::from(DIGITS[usize::from(digit)])),
         ))
-    }
-}
-
-impl FromStr for IncidentId {
-    type Err = RequestError;
-
-    fn from_str(text: &str) -> Result<IncidentId, RequestError> {
-        let digit = |byte: u8| DIGITS.iter().position(|digit| *digit == byte.to_ascii_lowercase());
-        let digits: Option<Vec<u8>> = text.trim().bytes().map(|byte| Some(digit(byte)? as u8)).collect();
-        let id = digits.and_then(|digits| IncidentId::decode(&regrouped(&digits, 5, 8)[..digits.len() * 5 / 8]));
-        id.ok_or_else(|| {
-            RequestError::invalid("--incident is not the id of an incident; copy it whole from `headwater changes`")
-        })
     }
 }
 
@@ -331,21 +436,29 @@ mod tests {
             pattern: Pattern::all(level, &kind, writer, 7)[0],
             bounds,
             is_mixed: bounds.is_some(),
+            is_exception: level == Level::Everywhere,
         };
-        let mut id = IncidentId {
+        let mut id = ChangeSet {
             since,
             until,
             rules: vec![rule(Level::Kind, Writer::Without, None)],
+            has_whole_transactions: false,
+            left: Vec::new(),
         };
         assert_eq!(id.to_string(), "dcjn0krb0hd209bc70n4848");
+
+        id.left.push(id.clone());
+        id.has_whole_transactions = true;
         id.rules
             .push(rule(Level::Values, Writer::Any, Some([Ts(since.0 + 300), until])));
-        id.rules.push(rule(Level::Everywhere, Writer::One(5), None));
+        id.rules.push(rule(Level::Everywhere, Writer::One([5; 16]), None));
         let text = id.to_string();
-        assert_eq!(text.to_uppercase().parse::<IncidentId>().unwrap(), id);
+        let parse = |text: &str| ChangeSet::parse(text, "--incident");
+        assert_eq!(parse(&text.to_uppercase()).unwrap(), id);
+        assert!(ChangeSet::parse(&text, "--row").is_err());
         for n in 0..text.len() - 1 {
             let mistyped = [&text[..n], if &text[n..=n] == "0" { "1" } else { "0" }, &text[n + 1..]].concat();
-            assert!(mistyped.parse::<IncidentId>().is_err() && text[..n].parse::<IncidentId>().is_err());
+            assert!(parse(&mistyped).is_err() && parse(&text[..n]).is_err());
         }
     }
 }

@@ -1,0 +1,465 @@
+//! Keeps all changes of a stretch of time by kind, each with its time, session and transaction. Pure.
+
+mod mark;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use headwater_model::owner::{COMPACTING, Role};
+use headwater_model::{CollectionUuid, Namespace, Ts, limits};
+use headwater_protocol::error::RequestError;
+use headwater_protocol::past::Operation;
+
+pub(crate) use self::mark::{Cause, Mark, Millis, Span, documents, millis};
+use crate::change_set::{Writer, hash};
+use crate::check_memory;
+use crate::dropped_databases::DroppedDatabase;
+use crate::kind::{Kind, OTHER_FIELDS, Written};
+use crate::replay::{Actions, Detail, Event};
+use crate::runs::{RunId, Runs};
+use crate::selector::is_of_users;
+
+/// Changes further apart belong to different bursts. One statement on a busy server can stall for a few seconds.
+pub(crate) const PAUSE: Millis = 5000;
+/// Memory of a mark in a vector that has room to grow.
+const MARK_BYTES: usize = size_of::<Mark>() * 3 / 2;
+/// Memory of a kind or of a definition beside its marks.
+const KIND_BYTES: usize = 1024;
+/// The inserts that are remembered at least: more than a queue takes in moments, in about 3 MB.
+const BIRTHS_KEPT: usize = 100_000;
+
+/// The changes of one kind, in order.
+pub(crate) struct Series {
+    pub kind: Kind,
+    pub marks: Vec<Mark>,
+    last_key: Vec<u8>,
+}
+
+impl Series {
+    /// The numbers of the marks in the time of a span.
+    pub fn during(&self, span: &Span) -> Range<usize> {
+        let from = self.marks.partition_point(|mark| mark.end < span.begin);
+        from..self.marks.partition_point(|mark| mark.begin <= span.end).max(from)
+    }
+
+    /// The numbers of the marks between the positions of a span.
+    pub fn between(&self, span: &Span) -> impl Iterator<Item = usize> {
+        // The marks of shards can overlap, so their ends are not quite in order.
+        let from = self
+            .marks
+            .partition_point(|mark| mark.last.seconds() + 1 < span.first.seconds());
+        let to = self.marks.partition_point(|mark| mark.first <= span.last);
+        (from..to).filter(move |number| self.marks[*number].last >= span.first)
+    }
+}
+
+/// Where a mark is, once the activity is settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    pub series: usize,
+    pub mark: usize,
+}
+
+/// Some changes, by kind and time.
+pub(crate) type Places = BTreeSet<Place>;
+
+/// What the mark of a change of a collection lacks.
+pub(crate) struct Definition {
+    pub collection: CollectionUuid,
+    pub renamed_to: Option<Namespace>,
+    pub indexes: Vec<String>,
+    /// Whether the server uses the collection only until a command such as `$out` ends.
+    pub is_temporary: bool,
+    pub sets_expiry: bool,
+}
+
+/// What only the document of a change shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Finding {
+    /// It meets the filters of the search.
+    Searched,
+    /// It was due by a rule and a date that were unchanged.
+    Expired,
+    /// A new rule or date had made it due.
+    Hastened,
+}
+
+/// The history in which changes are listed and judged.
+pub(crate) struct Activity<'a> {
+    /// The history lies between these positions. Changes before it are from the day before.
+    pub begin: Ts,
+    pub end: Ts,
+    /// Rows and incidents lie after this position.
+    pub since: Ts,
+    pub runs: &'a Runs,
+    pub series: Vec<Series>,
+    pub actions: Actions,
+    /// The number of each kind's series.
+    numbers: BTreeMap<Kind, usize>,
+    /// By the number of the series, and the position.
+    definitions: BTreeMap<(usize, Ts), Definition>,
+    /// No mark, burst or incident reaches across one of these: `since`, and the plan of each run.
+    cuts: Vec<Ts>,
+    /// The number of documents in each collection where the history begins.
+    sizes: BTreeMap<Namespace, u64>,
+    /// The number of kinds of each collection.
+    shapes: BTreeMap<Namespace, usize>,
+    /// The seconds of the latest inserts and of those before them, by the hash of collection and `_id`.
+    births: [BTreeMap<u64, u32>; 2],
+    bytes: usize,
+}
+
+impl<'a> Activity<'a> {
+    /// For a history from `begin` to `end`, of which the part after `since` is searched.
+    pub fn new([begin, since, end]: [Ts; 3], runs: &'a Runs) -> Activity<'a> {
+        let cuts: BTreeSet<Ts> = runs.all().map(|run| run.planned).chain([since]).collect();
+        Activity {
+            begin,
+            end,
+            since,
+            runs,
+            series: Vec::new(),
+            actions: Actions::default(),
+            numbers: BTreeMap::new(),
+            definitions: BTreeMap::new(),
+            cuts: cuts.into_iter().collect(),
+            sizes: BTreeMap::new(),
+            shapes: BTreeMap::new(),
+            births: Default::default(),
+            bytes: 0,
+        }
+    }
+
+    /// Adds the documents that one replica set has where its history begins.
+    pub fn add_sizes(&mut self, sizes: impl IntoIterator<Item = (Namespace, u64)>) {
+        for (name, documents) in sizes {
+            *self.sizes.entry(name).or_default() += documents;
+        }
+    }
+
+    /// Adds the actions of a replica set.
+    pub fn add_actions(&mut self, actions: Actions) {
+        self.actions.extend(actions);
+    }
+
+    /// Keeps a change, unless a migration made it. `cause` is what the catalog shows.
+    pub fn add(&mut self, event: &Event, is_searched: bool, cause: Cause) -> Result<(), RequestError> {
+        if event.is_migration {
+            return Ok(());
+        }
+
+        let (kind, written) = Kind::with_values(event);
+        let number = self.number_of(kind);
+        let mut mark = self.mark_of(event, number, written);
+        mark.searched = is_searched.into();
+        mark.cause = match self.runs.author(event) {
+            Some(run) => Cause::Run(run.id),
+            None if !is_of_users(event) => Cause::NotBackedUp,
+            None if is_compaction(event) => Cause::Compaction,
+            None => cause,
+        };
+
+        if let Some(redefined) = event.redefined() {
+            let definition = Definition {
+                collection: event.collection,
+                renamed_to: event.renamed_to.clone(),
+                indexes: redefined.indexes.clone(),
+                is_temporary: event.is_of_temporary(),
+                sets_expiry: redefined.sets_expiry,
+            };
+            self.definitions.insert((number, event.at), definition);
+            self.bytes += KIND_BYTES;
+        }
+
+        let marks = &mut self.series[number].marks;
+        match marks.last_mut() {
+            Some(last)
+                if event.operation.is_of_document()
+                    && last.is_continued_by(&mark)
+                    && can_merge(last, &mark, &self.cuts) =>
+            {
+                last.absorb(&mark);
+            }
+            _ => {
+                marks.push(mark);
+                self.bytes += MARK_BYTES;
+            }
+        }
+        self.limit_memory()
+    }
+
+    fn number_of(&mut self, mut kind: Kind) -> usize {
+        if let Some(number) = self.numbers.get(&kind) {
+            return *number;
+        }
+
+        let shapes = self.shapes.entry(kind.namespace.clone()).or_default();
+        *shapes += 1;
+        if *shapes > limits::CHANGE_SHAPES_MAX && kind.operation == Operation::Update {
+            kind.fields = OTHER_FIELDS.to_owned();
+        }
+
+        *self.numbers.entry(kind).or_insert_with_key(|kind| {
+            self.bytes += KIND_BYTES + 2 * kind.fields.len();
+            self.series.push(Series {
+                kind: kind.clone(),
+                marks: Vec::new(),
+                last_key: Vec::new(),
+            });
+            self.series.len() - 1
+        })
+    }
+
+    fn mark_of(&mut self, event: &Event, number: usize, written: Written) -> Mark {
+        let key = match &event.detail {
+            Detail::Document(key, _) => key.as_bytes(),
+            Detail::Definition(_) => &[],
+        };
+        let last_key = &mut self.series[number].last_key;
+        let order = key.cmp(last_key);
+        key.clone_into(last_key);
+
+        let document = hash(&[&event.collection.0, key]);
+        if event.operation == Operation::Insert {
+            if self.births[0].len() >= BIRTHS_KEPT {
+                self.births[1] = std::mem::take(&mut self.births[0]);
+            }
+            self.births[0].insert(document, event.at.seconds());
+        }
+        let born = self.births.iter().find_map(|births| births.get(&document));
+
+        let time = millis(event.at) + Millis::from(event.millisecond);
+        Mark {
+            first: event.at,
+            last: event.at,
+            begin: time,
+            end: time,
+            count: 1,
+            cause: Cause::Client,
+            writer: Writer::of(event.origin),
+            number: event.origin.map(|origin| origin.number),
+            is_transaction: event.origin.is_some_and(|origin| origin.is_transaction),
+            value: written.without_dates,
+            key: document as u32,
+            moves: order.is_ne().into(),
+            ascents: order.is_gt().into(),
+            born: born.copied().unwrap_or_default(),
+            only_adds: event.operation == Operation::Insert || written.only_adds(),
+            searched: 0,
+            expired: 0,
+            hastened: 0,
+        }
+    }
+
+    /// Forgets details of the busiest kinds, the oldest first.
+    fn limit_memory(&mut self) -> Result<(), RequestError> {
+        if self.bytes <= limits::PAST_MEMORY_MAX_BYTES {
+            return Ok(());
+        }
+
+        self.settle();
+        let room = limits::PAST_MEMORY_MAX_BYTES / 4;
+        while self.bytes + room > limits::PAST_MEMORY_MAX_BYTES {
+            let of_documents = self.series.iter_mut().filter(|one| one.kind.operation.is_of_document());
+            let busiest = of_documents.max_by_key(|one| one.marks.len());
+            let freed = busiest.map_or(0, |series| coarsen(&mut series.marks, &self.cuts));
+            if freed == 0 {
+                break;
+            }
+            self.bytes -= freed * MARK_BYTES;
+        }
+        check_memory(
+            self.bytes + room,
+            "the changes",
+            "narrow the search with --since and --until",
+        )
+    }
+
+    /// Puts the marks in order, which all readers need. Shards are counted one after the other, and their clocks differ.
+    pub fn settle(&mut self) {
+        for series in &mut self.series {
+            series.marks.sort_by_key(|mark| mark.first);
+
+            let mut time = 0;
+            for mark in &mut series.marks {
+                mark.begin = mark.begin.max(time);
+                mark.end = mark.end.max(mark.begin);
+                time = mark.end;
+            }
+        }
+    }
+
+    /// Records what the document of a change has shown.
+    pub fn amend(&mut self, kind: &Kind, at: Ts, finding: Finding) {
+        let other = || Kind {
+            fields: OTHER_FIELDS.to_owned(),
+            ..kind.clone()
+        };
+        let Some(number) = self.numbers.get(kind).or_else(|| self.numbers.get(&other())) else {
+            return;
+        };
+
+        let marks = &mut self.series[*number].marks;
+        let begun = marks.partition_point(|mark| mark.first <= at);
+        let has_room = |mark: &Mark| match finding {
+            Finding::Searched => mark.searched < mark.count,
+            Finding::Expired | Finding::Hastened => mark.expired + mark.hastened < mark.count,
+        };
+        // The marks of shards can overlap, and then a neighbour may have been counted in place of this one.
+        let Some(mark) = marks[..begun]
+            .iter_mut()
+            .rfind(|mark| mark.last >= at && has_room(mark))
+        else {
+            return;
+        };
+
+        match finding {
+            Finding::Searched => mark.searched += 1,
+            Finding::Expired => mark.expired += 1,
+            Finding::Hastened => mark.hastened += 1,
+        }
+        if mark.expired == mark.count {
+            mark.cause = Cause::Expiry;
+        }
+    }
+
+    pub fn mark(&self, place: Place) -> &Mark {
+        &self.series[place.series].marks[place.mark]
+    }
+
+    pub fn marks<'s>(&'s self, places: impl IntoIterator<Item = &'s Place>) -> impl Iterator<Item = &'s Mark> {
+        places.into_iter().map(|place| self.mark(*place))
+    }
+
+    pub fn span<'s>(&'s self, places: impl IntoIterator<Item = &'s Place>) -> Span {
+        Span::of(self.marks(places))
+    }
+
+    pub fn kind(&self, place: Place) -> &Kind {
+        &self.series[place.series].kind
+    }
+
+    pub fn definition(&self, place: Place) -> Option<&Definition> {
+        self.definitions.get(&(place.series, self.mark(place).first))
+    }
+
+    /// Those of some marks of a series that clients made.
+    pub fn of_clients(&self, series: usize, marks: impl IntoIterator<Item = usize>) -> Vec<Place> {
+        let places = marks.into_iter().map(|mark| Place { series, mark });
+        places
+            .filter(|place| self.mark(*place).cause == Cause::Client)
+            .collect()
+    }
+
+    /// Whether neither the begin of the search nor a run lies between two positions.
+    pub fn is_uncut(&self, one: Ts, other: Ts) -> bool {
+        is_uncut(&self.cuts, one, other)
+    }
+
+    /// The runs that took back changes of that kind and time.
+    pub fn reverted_by(&self, place: Place) -> Vec<RunId> {
+        let mark = self.mark(place);
+        self.runs.that_reverted(self.kind(place), mark.first, mark.last)
+    }
+
+    /// The `dropDatabase` that made a change. The primary shard counts, since its operation begins before any shard drops anything.
+    pub fn dropped_database(&self, place: Place) -> Option<&DroppedDatabase> {
+        let kind = self.kind(place);
+        if kind.operation != Operation::Drop {
+            return None;
+        }
+
+        let at = self.mark(place).first;
+        let all = self.actions.dropped_databases.iter();
+        all.filter(|one| one.db == kind.namespace.db && (one.since..=one.last).contains(&at))
+            .min_by_key(|one| one.since)
+    }
+
+    /// The first position that shows a change on all shards.
+    pub fn completed_at(&self, place: Place) -> Ts {
+        let last = self.mark(place).last;
+        let of_rename = self.actions.ends_of_renames.get(&last).copied();
+        let of_database = self.dropped_database(place).map(|database| database.last);
+        of_rename.or(of_database).unwrap_or(last)
+    }
+
+    /// The changes of a collection with one operation.
+    pub fn places_of<'s>(&'s self, name: &'s Namespace, operation: Operation) -> impl Iterator<Item = Place> {
+        let first = Kind {
+            namespace: name.clone(),
+            operation,
+            has_session: false,
+            fields: String::new(),
+        };
+        let kinds = self.numbers.range(first..);
+        kinds
+            .take_while(move |(kind, _)| kind.namespace == *name && kind.operation == operation)
+            .flat_map(|(_, &series)| (0..self.series[series].marks.len()).map(move |mark| Place { series, mark }))
+    }
+
+    /// When a collection was last created up to a position, if the history shows that.
+    pub fn created(&self, name: &Namespace, until: Ts) -> Option<Ts> {
+        let creations = self
+            .places_of(name, Operation::Create)
+            .map(|place| self.mark(place).first);
+        creations.filter(|at| self.begin < *at && *at <= until).max()
+    }
+
+    /// About how many documents a collection had before a position.
+    pub fn size(&self, name: &Namespace, before: Ts) -> u64 {
+        let created = self.created(name, before);
+        let count = |operation| {
+            let marks = self.places_of(name, operation).map(|place| self.mark(place));
+            Span::of(marks.filter(|mark| mark.last > created.unwrap_or(self.begin) && mark.first < before)).count
+        };
+
+        let at_begin = match created {
+            Some(_) => 0,
+            None => self.sizes.get(name).copied().unwrap_or_default(),
+        };
+        (at_begin + count(Operation::Insert)).saturating_sub(count(Operation::Delete))
+    }
+}
+
+/// Whether a change is the upkeep of an encrypted collection. Only its writes and its drop also change its state collections.
+fn is_compaction(event: &Event) -> bool {
+    let Some((_, Role::State(state))) = event.namespace.owner() else {
+        return false;
+    };
+    match event.operation {
+        Operation::Drop => state == COMPACTING,
+        Operation::Insert => false,
+        _ => true,
+    }
+}
+
+fn is_uncut(cuts: &[Ts], one: Ts, other: Ts) -> bool {
+    cuts.partition_point(|cut| *cut < one) == cuts.partition_point(|cut| *cut < other)
+}
+
+fn can_merge(one: &Mark, next: &Mark, cuts: &[Ts]) -> bool {
+    one.cause == next.cause && is_uncut(cuts, one.first, next.last)
+}
+
+/// Merges a quarter of the marks into their neighbours, and returns how many are gone. The closest go first, so the ends of bursts stay
+/// sharp. The newest stay apart, since most searches are for them.
+fn coarsen(marks: &mut Vec<Mark>, cuts: &[Ts]) -> usize {
+    let before = marks.len();
+    let newest = marks.split_off(before - before / 4);
+
+    let mut length = 1;
+    while marks.len() > before / 2 && length <= Millis::from(u32::MAX) {
+        marks.dedup_by(|next, mark| {
+            let is_merged = next.end - mark.begin <= length && can_merge(mark, next, cuts);
+            if is_merged {
+                mark.absorb(next);
+            }
+            is_merged
+        });
+        length *= 2;
+    }
+
+    marks.extend(newest);
+    marks.shrink_to_fit();
+    before - marks.len()
+}

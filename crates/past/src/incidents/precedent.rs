@@ -1,0 +1,247 @@
+//! Judges changes by the past of their own kind. This is the one definition of *rare* and *usual*. Pure.
+
+use std::collections::BTreeMap;
+
+use crate::activity::{Activity, Cause, Mark, Millis, PAUSE, Place, Span, millis};
+use crate::change_set::Writer;
+
+/// An earlier time is comparable if it had this fraction of the changes. Jobs and traffic vary about as much.
+const COMPARABLE: u64 = 3;
+/// What has happened so many times is usual. People try a wrong command twice.
+const HABIT: usize = 3;
+/// Changes are compared with times of at least this length.
+const SHORTEST: Millis = 1000;
+/// Changes that fewer than one in so many earlier times had are no coincidence.
+const COINCIDENCE: Millis = 30;
+/// Schedules repeat after a multiple of this…
+const SCHEDULE: Millis = 900_000;
+/// …give or take this much. Two accidents are so far apart once in twenty times.
+const SCHEDULE_SLACK: Millis = 20_000;
+pub(super) const DAY: Millis = 86_400_000;
+/// A nightly job can begin this much earlier or later than the night before.
+pub(super) const LATE: Millis = 600_000;
+
+/// How often the past has had changes of the same kind, in a comparable number and as short a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Frequency {
+    /// Never.
+    Rare,
+    /// Once or twice.
+    Occasional,
+    /// More often, or at the same time of a schedule.
+    Usual,
+}
+
+impl Frequency {
+    /// The frequency of what happens `now`, and has happened at these earlier times.
+    pub fn of(now: Millis, earlier: impl Iterator<Item = Millis>) -> Frequency {
+        let earlier = Vec::from_iter(earlier.take(HABIT));
+        if earlier.is_empty() {
+            Frequency::Rare
+        } else if earlier.len() == HABIT || earlier.iter().any(|time| is_scheduled(now - time)) {
+            Frequency::Usual
+        } else {
+            Frequency::Occasional
+        }
+    }
+}
+
+/// A history, prepared for comparisons.
+pub(super) struct Precedents<'a> {
+    pub activity: &'a Activity<'a>,
+    /// For each series, the changes of clients that no run has taken back. What was taken back was no habit.
+    kept: Vec<Vec<&'a Mark>>,
+    /// For each second with a change, for how long clients had been at work before it.
+    at_work: BTreeMap<Millis, Millis>,
+    /// When each session made its second kind of change, as those in the pool of an application soon do.
+    pooled_since: BTreeMap<Writer, Millis>,
+}
+
+impl<'a> Precedents<'a> {
+    pub fn new(activity: &'a Activity<'a>) -> Precedents<'a> {
+        let mut kept = Vec::new();
+        let mut at_work = BTreeMap::new();
+        let mut first_uses = BTreeMap::<Writer, BTreeMap<usize, Millis>>::new();
+        for (number, series) in activity.series.iter().enumerate() {
+            let mut places = activity.of_clients(number, 0..series.marks.len());
+            for mark in activity.marks(&places).filter(|mark| mark.first > activity.begin) {
+                at_work.insert(millis(mark.first), 0);
+                first_uses
+                    .entry(mark.writer)
+                    .or_default()
+                    .entry(number)
+                    .or_insert(mark.begin);
+            }
+
+            places.retain(|place| activity.reverted_by(*place).is_empty());
+            kept.push(places.into_iter().map(|place| activity.mark(place)).collect());
+        }
+
+        let mut total = 0;
+        let mut previous = None;
+        for (second, time) in &mut at_work {
+            total += previous
+                .replace(*second)
+                .map_or(0, |previous| PAUSE.min(second - previous));
+            *time = total;
+        }
+
+        let second_uses = first_uses.into_iter().filter_map(|(writer, uses)| {
+            let mut times = Vec::from_iter(uses.into_values());
+            times.sort_unstable();
+            Some((writer, *times.get(1)?))
+        });
+        Precedents {
+            activity,
+            kept,
+            at_work,
+            pooled_since: second_uses.collect(),
+        }
+    }
+
+    /// For how long clients had been at work before a time. The absence of a kind says nothing while nobody writes.
+    pub fn observed(&self, before: Millis) -> Millis {
+        self.at_work.range(..=before).next_back().map_or(0, |(_, time)| *time)
+    }
+
+    /// Whether a session had made only one kind of change up to a time.
+    pub fn is_dedicated(&self, writer: Writer, until: Millis) -> bool {
+        writer.is_one_session() && self.pooled_since.get(&writer).is_none_or(|since| *since > until)
+    }
+
+    /// The changes of a series before a time.
+    pub fn past(&self, series: usize, before: Millis) -> &[&'a Mark] {
+        let marks = &self.kept[series];
+        &marks[..marks.partition_point(|mark| mark.end < before)]
+    }
+
+    /// How often a series had changes like those of a span, before a time.
+    pub fn frequency(&self, series: usize, span: &Span, before: Millis) -> Frequency {
+        Frequency::of(span.begin, comparable(self.past(series, before), span))
+    }
+
+    /// How often a series had any change before a time.
+    pub fn frequency_of_kind(&self, series: usize, before: Millis) -> Frequency {
+        Frequency::of(before, times_with(self.past(series, before), 1, SHORTEST, PAUSE))
+    }
+
+    /// Whether changes recur from the begin of the history on, so that only its shortness keeps them from being usual.
+    pub fn recurs_throughout(&self, series: usize, span: &Span) -> bool {
+        let times = Vec::from_iter(comparable(&self.kept[series], span));
+        if times.len() < HABIT {
+            return false;
+        }
+
+        let interval = (times[times.len() - 1] - times[0]) / (times.len() as Millis - 1);
+        times[0] - millis(self.activity.begin) <= interval + PAUSE
+    }
+
+    /// Whether the ordinary work of a series hardly explains that the time of a span has its count of changes.
+    pub fn is_surprising(&self, series: usize, span: &Span) -> bool {
+        // A past that is shorter than the span is compared with a part of it.
+        let observed = self.observed(span.begin).max(SHORTEST);
+        let length = span.duration().clamp(1, observed);
+        let count = (span.count * length as u64).div_ceil(2 * span.duration().max(1) as u64);
+
+        let enough = (observed / length / COINCIDENCE) as usize;
+        let mut times = times_with(self.past(series, span.begin), count, length, 0);
+        times.nth(enough).is_none()
+    }
+
+    /// The ordinary time between two changes of a series; `None` if it has no past. An earlier burst counts little.
+    pub fn usual_gap(&self, series: usize, before: Millis) -> Option<f64> {
+        let past = self.past(series, before);
+        let past = &past[past.partition_point(|mark| mark.first <= self.activity.begin)..];
+        let begin = past.first()?.begin;
+
+        let silence_before = self.observed(begin);
+        let silence_after = self.observed(before) - self.observed(past.last()?.end);
+        Some(typical_gap(past, &[silence_before.min(before - begin), silence_after]))
+    }
+
+    /// How many changes of a series the time of a span would ordinarily have.
+    pub fn expected(&self, series: usize, span: &Span) -> f64 {
+        self.usual_gap(series, span.begin)
+            .map_or(0.0, |gap| span.duration() as f64 / gap)
+    }
+
+    /// The number of changes that clients made in a series in the time of a span.
+    pub fn count_during(&self, series: usize, span: &Span) -> u64 {
+        let series = &self.activity.series[series];
+        Span::of(
+            series.marks[series.during(span)]
+                .iter()
+                .filter(|mark| mark.cause == Cause::Client),
+        )
+        .count
+    }
+
+    pub fn marks(&self, places: &[Place]) -> Vec<&'a Mark> {
+        places.iter().map(|place| self.activity.mark(*place)).collect()
+    }
+}
+
+/// The separate times at which some marks have changes like those of a span.
+fn comparable(marks: &[&Mark], span: &Span) -> impl Iterator<Item = Millis> {
+    times_with(
+        marks,
+        span.count.div_ceil(COMPARABLE),
+        span.duration().max(SHORTEST),
+        PAUSE,
+    )
+}
+
+/// The begins of the times of a `length` that have at least `count` changes, and are so far `apart`.
+fn times_with(marks: &[&Mark], count: u64, length: Millis, apart: Millis) -> impl Iterator<Item = Millis> {
+    let mut from = 0;
+    let mut sum = 0;
+    let mut resumes_at = Millis::MIN;
+
+    marks.iter().enumerate().filter_map(move |(number, mark)| {
+        if mark.begin <= resumes_at {
+            from = number + 1;
+            return None;
+        }
+
+        sum += u64::from(mark.count);
+        while from < number && mark.end - marks[from].begin > length {
+            sum -= u64::from(marks[from].count);
+            from += 1;
+        }
+        if sum < count {
+            return None;
+        }
+
+        let begin = marks[from].begin;
+        resumes_at = begin + length + apart;
+        from = number + 1;
+        sum = 0;
+        Some(begin)
+    })
+}
+
+/// The time between two changes that prevails for half of the time, with some further `silences`. Bursts take little time, so they
+/// hardly move it.
+pub(super) fn typical_gap(marks: &[&Mark], silences: &[Millis]) -> f64 {
+    let between = marks
+        .windows(2)
+        .map(|pair| (pair[1].end - pair[0].end, pair[0].count.min(pair[1].count)));
+    let all = between.chain(silences.iter().map(|silence| (*silence, 1)));
+    let mut gaps = Vec::from_iter(all.map(|(time, count)| (time as f64 / f64::from(count), time)));
+    gaps.sort_by(|a, b| a.0.total_cmp(&b.0));
+
+    let mut rest = gaps.iter().map(|(_, time)| time).sum::<Millis>() / 2;
+    for (gap, time) in gaps {
+        rest -= time;
+        if rest < 0 {
+            return gap;
+        }
+    }
+    SHORTEST as f64
+}
+
+/// Whether a schedule would run a job again after this time.
+fn is_scheduled(apart: Millis) -> bool {
+    let is_multiple = |period: Millis, slack: Millis| apart + slack >= period && (apart + slack) % period <= 2 * slack;
+    is_multiple(SCHEDULE, SCHEDULE_SLACK) || is_multiple(DAY, LATE)
+}

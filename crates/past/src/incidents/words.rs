@@ -1,0 +1,122 @@
+//! Describes changes for people. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_model::{Namespace, readable};
+use headwater_protocol::incidents::IncidentPart;
+use headwater_protocol::past::Operation;
+
+use crate::activity::{Activity, Place, Places};
+use crate::change_set::Writer;
+use crate::kind::WHOLE;
+use crate::selector::holds_accounts_or_views;
+
+/// The parts that a summary names, and the paths that it names of each.
+const NAMED: usize = 3;
+/// A part names so many sessions.
+const SESSIONS_NAMED: usize = 8;
+
+/// One part for each collection and operation, in the order of time.
+pub(super) fn parts(activity: &Activity<'_>, places: &Places) -> Vec<IncidentPart> {
+    let mut by_name = BTreeMap::<_, Vec<Place>>::new();
+    for place in places {
+        let kind = activity.kind(*place);
+        let is_database = activity.dropped_database(*place).is_some();
+        let collection = if is_database { "*" } else { &kind.namespace.coll };
+
+        // The rename of a temporary collection is shown as the drop that it caused.
+        if places.len() == 1
+            || activity
+                .definition(*place)
+                .is_none_or(|definition| !definition.is_temporary)
+        {
+            let name = (&kind.namespace.db, collection, is_database, kind.operation);
+            by_name.entry(name).or_default().push(*place);
+        }
+    }
+
+    let mut parts = Vec::new();
+    for ((db, collection, is_database, operation), places) in by_name {
+        let span = activity.span(&places);
+        let kinds = BTreeSet::from_iter(places.iter().map(|place| activity.kind(*place)));
+        let paths = kinds.iter().flat_map(|kind| kind.fields.split(','));
+        let paths = BTreeSet::from_iter(paths.filter(|path| !path.is_empty()));
+
+        let mut writers = BTreeSet::from_iter(activity.marks(&places).map(|mark| mark.writer));
+        if writers.len() > SESSIONS_NAMED {
+            writers = BTreeSet::from([Writer::Any]);
+        }
+
+        parts.push(IncidentPart {
+            namespace: Namespace::new(db, collection).to_string(),
+            is_database,
+            operation,
+            count: match operation {
+                Operation::Drop if is_database => kinds
+                    .iter()
+                    .filter(|kind| !holds_accounts_or_views(&kind.namespace))
+                    .count() as u64,
+                // Every shard logs these.
+                Operation::Drop | Operation::Rename => 1,
+                _ => span.count,
+            },
+            is_estimate: false,
+            first: span.first.into(),
+            last: span.last.into(),
+            fields: (!paths.is_empty()).then(|| Vec::from_iter(paths).join(",")),
+            sessions: writers.iter().map(Writer::to_string).collect(),
+        });
+    }
+    parts.sort_by_key(|part| part.first);
+    parts
+}
+
+/// What happened, as a sentence.
+pub(super) fn summary(parts: &[IncidentPart]) -> String {
+    let mut texts: Vec<String> = parts.iter().take(NAMED).map(described).collect();
+    texts.extend((parts.len() > NAMED).then(|| format!("{} more", parts.len() - NAMED)));
+    texts.join("; ")
+}
+
+/// A part in words, such as `300 updates of tier in shop.members without a session`.
+pub(crate) fn described(part: &IncidentPart) -> String {
+    let (name, count) = (&part.namespace, part.count);
+    let counted = |thing: &str| {
+        let about = if part.is_estimate { "about " } else { "" };
+        format!("{about}{count} {thing}{}", if count == 1 { "" } else { "s" })
+    };
+    let by = match &Vec::from_iter(part.sessions.iter().map(String::as_str))[..] {
+        ["none"] => "without a session",
+        [one] if *one != "any" => "by one session",
+        _ => "by several sessions",
+    };
+    match (part.operation, part.fields.as_deref()) {
+        (Operation::Drop, _) if part.is_database => {
+            format!(
+                "drop of the database {}, with {}",
+                name.trim_end_matches(".*"),
+                counted("collection")
+            )
+        }
+        (Operation::Drop, _) => format!("drop of {name}"),
+        (Operation::Rename, _) => format!("rename of {name}"),
+        (Operation::DropIndex, _) => format!("{} in {name}", counted("index drop")),
+        (Operation::CreateIndex, _) => format!("new index in {name}"),
+        (Operation::Create | Operation::Modify, _) => format!("change of the options of {name}"),
+        (Operation::Delete, _) if name.ends_with(".system.views") => {
+            format!(
+                "drop of {} in {}",
+                counted("view"),
+                name.trim_end_matches(".system.views")
+            )
+        }
+        (Operation::Delete, _) => format!("{} in {name} {by}", counted("deletion")),
+        (Operation::Insert, _) => format!("{} in {name} {by}", counted("insert")),
+        (Operation::Update, None) => format!("{} in {name} {by}", counted("update")),
+        (Operation::Update, Some(WHOLE)) => format!("{} in {name} {by}", counted("replacement")),
+        (Operation::Update, Some(fields)) => {
+            let paths = readable::some_of(fields.split(',').take(NAMED), fields.split(',').count());
+            format!("{} of {paths} in {name} {by}", counted("update"))
+        }
+    }
+}

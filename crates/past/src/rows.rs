@@ -1,0 +1,284 @@
+//! Lists the changes of a search as rows. Each change is in one row, and the id of a row selects exactly its changes. Pure.
+//!
+//! A row has changes of one kind: those that an incident selects or leaves, those of a burst, or the ordinary ones between two pauses.
+//! Only the drops that one `dropDatabase` made are one row whatever their collections.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_model::{Namespace, Ts};
+use headwater_protocol::admin::At;
+use headwater_protocol::past::{Burst, Operation, Routine};
+use headwater_protocol::undo::Selection;
+
+use crate::activity::{Activity, Cause, Mark, PAUSE, Place, Span};
+use crate::change_set::{ChangeSet, Writer};
+use crate::incidents::{Judgement, MASS, is_queue};
+use crate::selector::holds_views;
+
+/// Ordinary changes are steady traffic if so many seconds have some.
+const STEADY_SECONDS: usize = 30;
+/// In a folded table, so many bursts of one kind keep their own rows. More are the pattern of an application.
+const BURSTS_UNFOLDED: usize = 3;
+
+/// The rows of a search.
+pub(crate) struct Table {
+    /// Oldest first.
+    pub rows: Vec<Burst>,
+    /// The number of rows beyond the limit.
+    pub left_out: usize,
+}
+
+/// Why changes have a row of their own. The number is that of the incident or the burst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Incident(usize),
+    Left(usize),
+    Burst(usize),
+    Ordinary,
+}
+
+/// What the changes of a row have in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Key<'a> {
+    Database(&'a str, Ts),
+    Kind {
+        series: usize,
+        renamed_to: Option<&'a Namespace>,
+        cause: Cause,
+        part: Part,
+    },
+}
+
+struct Row {
+    places: Vec<Place>,
+    part: Part,
+}
+
+/// At most `limit` rows: drops, renames and those of incidents first, then the largest. With `is_folded`, pauses end no row.
+pub(crate) fn rows(
+    activity: &Activity<'_>,
+    judgement: &Judgement,
+    search: &Selection,
+    is_folded: bool,
+    limit: usize,
+) -> Table {
+    let mut all = partition(activity, &parts(activity, judgement, is_folded), is_folded);
+    all.sort_by_cached_key(|row| {
+        let is_of_catalog = matches!(
+            activity.kind(row.places[0]).operation,
+            Operation::Drop | Operation::Rename
+        );
+        let is_of_incident = matches!(row.part, Part::Incident(_));
+        let first = activity.mark(row.places[0]).first;
+        Reverse((is_of_catalog, is_of_incident, searched(activity, &row.places), first))
+    });
+    let left_out = all.len().saturating_sub(limit);
+    all.truncate(limit);
+
+    let mut rows = Vec::new();
+    while let Some(mut row) = all.pop() {
+        let id = ChangeSet::of(activity, &row.places.iter().copied().collect(), &BTreeSet::new());
+        if id.is_none() && row.places.len() > 1 {
+            // The changes alternate with others too often for one id.
+            let places = row.places.split_off(row.places.len() / 2);
+            all.extend([Row { places, part: row.part }, row]);
+            continue;
+        }
+
+        let mut burst = describe(activity, &row);
+        if activity.mark(row.places[0]).cause != Cause::NotBackedUp {
+            burst.row = id.as_ref().map(ToString::to_string);
+        }
+        if let Part::Incident(number) = row.part {
+            burst.incident.clone_from(&judgement.cases[number].incident.id);
+        }
+        if burst.is_database || is_alone(activity, &row) {
+            burst.selection = selection(&burst, search);
+        }
+        rows.push(burst);
+    }
+    rows.sort_by(|a, b| (a.first, a.operation, &a.namespace).cmp(&(b.first, b.operation, &b.namespace)));
+    Table { rows, left_out }
+}
+
+/// The part of each change that is not ordinary.
+fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTreeMap<Place, Part> {
+    let mut parts = BTreeMap::new();
+    let mut assign = |place: &Place, part: Part| {
+        let known = parts.entry(*place).or_insert(part);
+        *known = part.min(*known);
+    };
+
+    for (number, case) in judgement.cases.iter().enumerate() {
+        case.selected
+            .iter()
+            .for_each(|place| assign(place, Part::Incident(number)));
+        case.left
+            .iter()
+            .flatten()
+            .for_each(|place| assign(place, Part::Left(number)));
+    }
+    for of_kind in judgement.bursts.chunk_by(|a, b| a[0].series == b[0].series) {
+        let mut bursts = Vec::from_iter(of_kind);
+        if is_folded {
+            bursts.retain(|places| activity.span(*places).count >= MASS);
+        }
+        if !is_folded || bursts.len() <= BURSTS_UNFOLDED {
+            for (number, places) in bursts.iter().enumerate() {
+                places.iter().for_each(|place| assign(place, Part::Burst(number)));
+            }
+        }
+    }
+    parts
+}
+
+/// Puts each change of the search into a row.
+fn partition(activity: &Activity<'_>, parts: &BTreeMap<Place, Part>, is_folded: bool) -> Vec<Row> {
+    let mut by_key = BTreeMap::<Key<'_>, Row>::new();
+    for (series, all) in activity.series.iter().enumerate() {
+        for (number, mark) in all.marks.iter().enumerate() {
+            let place = Place { series, mark: number };
+            let part = parts.get(&place).copied().unwrap_or(Part::Ordinary);
+
+            // No search lists the collection of a database's views, but they belong to its drop.
+            let is_listed = mark.searched > 0;
+            let key = match activity.dropped_database(place) {
+                Some(database) if is_listed || holds_views(&all.kind.namespace) => {
+                    Key::Database(&database.db, database.since)
+                }
+                _ if is_listed => Key::Kind {
+                    series,
+                    renamed_to: activity.definition(place).and_then(|one| one.renamed_to.as_ref()),
+                    cause: mark.cause,
+                    part,
+                },
+                _ => continue,
+            };
+            by_key
+                .entry(key)
+                .or_insert(Row {
+                    places: Vec::new(),
+                    part,
+                })
+                .places
+                .push(place);
+        }
+    }
+
+    let mut rows = Vec::new();
+    for (key, row) in by_key {
+        let is_of_documents = activity.kind(row.places[0]).operation.is_of_document();
+        if matches!(key, Key::Database(..)) || row.part != Part::Ordinary || is_folded && is_of_documents {
+            rows.push(row);
+            continue;
+        }
+
+        let goes_on = |a: &Place, b: &Place| activity.mark(*b).begin - activity.mark(*a).end <= PAUSE;
+        rows.extend(row.places.chunk_by(goes_on).map(|places| Row {
+            places: places.to_vec(),
+            part: row.part,
+        }));
+    }
+    rows.retain(|row| searched(activity, &row.places) > 0);
+    rows
+}
+
+fn searched(activity: &Activity<'_>, places: &[Place]) -> u64 {
+    activity.marks(places).map(|mark| u64::from(mark.searched)).sum()
+}
+
+/// The value that all marks have, if they agree.
+fn common<T: PartialEq>(marks: &[&Mark], value: impl Fn(&Mark) -> T) -> Option<T> {
+    let first = value(marks.first()?);
+    marks.iter().all(|mark| value(mark) == first).then_some(first)
+}
+
+fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
+    let place = row.places[0];
+    let kind = activity.kind(place);
+    let marks = Vec::from_iter(activity.marks(&row.places));
+    let database = activity.dropped_database(place);
+
+    let mut span = Span::of(marks.iter().copied());
+    span.first = database.map_or(span.first, |database| database.first.min(span.first));
+    let ends = row.places.iter().map(|place| activity.completed_at(*place));
+    let seconds = marks.chunk_by(|a, b| a.first.seconds() == b.first.seconds()).count();
+
+    let transaction = common(&marks, Mark::transaction).flatten();
+    let is_of_incident = matches!(row.part, Part::Incident(_));
+    Burst {
+        row: None,
+        routine: match marks[0].cause {
+            Cause::Expiry => Some(Routine::Expiry),
+            Cause::Cap => Some(Routine::Cap),
+            Cause::Compaction => Some(Routine::Compaction),
+            Cause::Client if kind.operation == Operation::Delete && !is_of_incident && is_worked_off(activity, row) => {
+                Some(Routine::Queue)
+            }
+            _ => None,
+        },
+        namespace: database.map_or_else(|| kind.namespace.to_string(), |database| format!("{}.*", database.db)),
+        is_database: database.is_some(),
+        operation: kind.operation,
+        renamed_to: activity
+            .definition(place)
+            .and_then(|one| Some(one.renamed_to.as_ref()?.to_string())),
+        count: searched(activity, &row.places),
+        before: span.before().into(),
+        first: span.first.into(),
+        last: ends.fold(span.last, Ts::max).into(),
+        fields: kind.exact_fields().map(str::to_owned),
+        session: Some(common(&marks, |mark| mark.writer).unwrap_or(Writer::Any).to_string()),
+        transaction: transaction.map(|(session, number)| format!("{session}:{number}")),
+        is_steady: row.part == Part::Ordinary && marks[0].cause == Cause::Client && seconds >= STEADY_SECONDS,
+        run: match marks[0].cause {
+            Cause::Run(run) => Some(run.to_string()),
+            _ => None,
+        },
+        incident: None,
+        selection: None,
+    }
+}
+
+/// Whether a row has many changes, and all between two pauses are those of a queue.
+fn is_worked_off(activity: &Activity<'_>, row: &Row) -> bool {
+    let marks = Vec::from_iter(activity.marks(&row.places));
+    let mut shifts = marks.chunk_by(|a, b| b.begin - a.end <= PAUSE);
+    activity.span(&row.places).count >= MASS && shifts.all(|shift| is_queue(activity.kind(row.places[0]), shift))
+}
+
+/// Whether the search has no other change with the kind, the session and the time of a row.
+fn is_alone(activity: &Activity<'_>, row: &Row) -> bool {
+    let series = &activity.series[row.places[0].series];
+    let writer = common(&Vec::from_iter(activity.marks(&row.places)), |mark| mark.writer);
+    let span = activity.span(&row.places);
+
+    let during = series.between(&span).map(|mark| &series.marks[mark]);
+    let alike = during.filter(|mark| mark.searched > 0 && writer.is_none_or(|writer| writer == mark.writer));
+    alike.count() == row.places.len()
+}
+
+/// The options that select a row, if an undo of it makes sense.
+fn selection(burst: &Burst, search: &Selection) -> Option<Selection> {
+    let can_be_undone = match burst.operation {
+        Operation::Update => burst.fields.is_some(),
+        Operation::Create | Operation::CreateIndex | Operation::Modify => false,
+        _ => true,
+    };
+    let is_spared = burst.run.is_some() && search.written_by.is_empty();
+
+    (can_be_undone && !burst.is_steady && !is_spared).then(|| Selection {
+        namespaces: vec![burst.namespace.clone()],
+        operations: vec![burst.operation],
+        since: Some(At::Position(burst.before)),
+        until: Some(At::Position(burst.last)),
+        fields: burst.fields.iter().cloned().collect(),
+        session: if burst.operation.is_of_document() {
+            burst.session.clone()
+        } else {
+            None
+        },
+        ..search.clone()
+    })
+}

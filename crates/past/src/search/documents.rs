@@ -1,0 +1,197 @@
+//! The steps of a search that need documents. The oplog has no old values, so each follows the documents from where a stretch begins.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use headwater_model::{CollectionUuid, Ts};
+use headwater_point::expiry::Expiry;
+use headwater_point::naming::Namespaces;
+use headwater_protocol::error::RequestError;
+use headwater_protocol::past::{DocumentDiff, Operation};
+
+use super::{Search, may_be_of_server};
+use crate::activity::{Activity, Finding};
+use crate::journal::{Followed, Histories, Journal, Step};
+use crate::json;
+use crate::kind::Kind;
+use crate::replay::Interest;
+use crate::stretches::Stretch;
+
+impl Search<'_> {
+    /// Marks the changes whose documents meet the filters, and returns one of them.
+    pub(super) async fn mark_matching(
+        &self,
+        member: usize,
+        stretch: &Stretch,
+        activity: &mut Activity<'_>,
+    ) -> Result<Option<DocumentDiff>, RequestError> {
+        let everything = Interest::everything();
+        let mut followed = Followed::new();
+        let histories = loop {
+            let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
+                return Ok(None);
+            };
+            replay.warn_only_of(&Namespaces::Nothing, Ts::MAX);
+
+            let mut journal = Journal::new(self.backup.scratch(), followed.clone());
+            while let Some(event) = replay.next().await? {
+                let is_chosen = event.is_in(&self.selector.namespaces);
+                if is_chosen || journal.follows(event.collection) {
+                    let is_candidate = is_chosen && self.selector.admits(&event);
+                    journal.add(event, 0, is_candidate).await?;
+                }
+            }
+
+            let histories = journal.finish();
+            if histories.renamed == followed {
+                break histories;
+            }
+            followed = histories.renamed;
+        };
+
+        let mut example = None;
+        self.visit_candidates(member, stretch, &histories, |change| {
+            let states = [&change.before.document, change.after];
+            if self.selector.matches(states)? {
+                example.get_or_insert_with(|| json::example(&change.kind.namespace, states));
+                activity.amend(&change.kind, change.step.at, Finding::Searched);
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(example)
+    }
+
+    /// Marks the deletions in these collections that a TTL index explains.
+    pub(super) async fn mark_expired(
+        &self,
+        member: usize,
+        stretch: &Stretch,
+        collections: &BTreeSet<CollectionUuid>,
+        activity: &mut Activity<'_>,
+    ) -> Result<(), RequestError> {
+        if collections.is_empty() {
+            return Ok(());
+        }
+        let everything = Interest::everything();
+        let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
+            return Ok(());
+        };
+        replay.warn_only_of(&Namespaces::Nothing, Ts::MAX);
+
+        let mut rules = Rules::new();
+        for uuid in collections {
+            rules.insert((*uuid, Ts::ZERO), replay.expiry(*uuid));
+        }
+        let mut journal = Journal::new(self.backup.scratch(), Followed::new());
+        while let Some(event) = replay.next().await? {
+            if !collections.contains(&event.collection) {
+                continue;
+            }
+            if !event.operation.is_of_document() {
+                rules.insert((event.collection, event.at), replay.expiry(event.collection));
+            }
+            let is_candidate = may_be_of_server(&event);
+            journal.add(event, 0, is_candidate).await?;
+        }
+
+        self.visit_candidates(member, stretch, &journal.finish(), |change| {
+            if let Some(finding) = expiry_of(change, &rules) {
+                activity.amend(&change.kind, change.step.at, finding);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn visit_candidates(
+        &self,
+        member: usize,
+        stretch: &Stretch,
+        histories: &Histories,
+        mut visit: impl FnMut(&Candidate<'_>) -> Result<(), RequestError> + Send,
+    ) -> Result<(), RequestError> {
+        let start = self.backup.member_before(member, stretch, &histories.names()?).await?;
+        let names = start.names_by_uuid();
+        let mut reader = histories.read();
+
+        for (uuid, trail) in &histories.trails {
+            let mut documents = start.by_key_of(names.get(uuid).copied())?;
+            while let Some(key) = reader.next_document(*uuid).await? {
+                if !reader.may_be_selected().await? {
+                    continue;
+                }
+
+                let mut before = Version {
+                    since: Ts::ZERO,
+                    document: documents.get(&key).await?.pop(),
+                };
+                let mut oldest = before.clone();
+                let mut previous = before.clone();
+                while let Some(step) = reader.next_step().await? {
+                    let after = Version {
+                        since: step.at,
+                        document: step.apply(&before.document)?,
+                    };
+                    if step.is_candidate {
+                        visit(&Candidate {
+                            collection: *uuid,
+                            kind: Kind::of_step(&trail.names[step.name], &step),
+                            step: &step,
+                            earlier: [&oldest, &previous],
+                            before: &before,
+                            after: &after.document,
+                        })?;
+                    }
+
+                    previous = std::mem::replace(&mut before, after);
+                    if step.operation == Operation::Insert {
+                        oldest = before.clone();
+                        previous = before.clone();
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The rule of expiry that a collection has from a position on.
+type Rules = BTreeMap<(CollectionUuid, Ts), Expiry>;
+
+/// A document from a position on.
+#[derive(Clone)]
+struct Version {
+    since: Ts,
+    document: Option<Bytes>,
+}
+
+/// A change, with its document.
+struct Candidate<'a> {
+    collection: CollectionUuid,
+    kind: Kind,
+    step: &'a Step,
+    /// The oldest known version, and the one that `before` replaced.
+    earlier: [&'a Version; 2],
+    before: &'a Version,
+    after: &'a Option<Bytes>,
+}
+
+/// Whether a deleted document was due, and would have been with its earlier dates and rules too.
+fn expiry_of(deletion: &Candidate<'_>, rules: &Rules) -> Option<Finding> {
+    let now = deletion.step.at;
+    let is_due = |version: &Version, rule_at: Ts| {
+        let rule = rules.range(..=(deletion.collection, rule_at)).next_back();
+        let both = rule.zip(version.document.as_ref());
+        let due = both.and_then(|((_, rule), document)| rule.due(document));
+        due.is_some_and(|due| due <= i64::from(now.seconds()))
+    };
+
+    if !is_due(deletion.before, now) {
+        None
+    } else if deletion.earlier.iter().all(|version| is_due(version, version.since)) {
+        Some(Finding::Expired)
+    } else {
+        Some(Finding::Hastened)
+    }
+}

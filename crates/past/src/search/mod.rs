@@ -1,0 +1,214 @@
+//! Searches a backup for changes: replays it into an [`Activity`], and makes rows and incidents of that.
+
+mod documents;
+
+use std::collections::BTreeSet;
+
+use headwater_model::Ts;
+use headwater_point::naming::Namespaces;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_protocol::incidents::Incident;
+use headwater_protocol::past::{Burst, ChangesRequest, DocumentDiff, Operation};
+
+use crate::Lines;
+use crate::activity::{Activity, Cause};
+use crate::backup::{Backup, Window, numbered};
+use crate::incidents::{HISTORY_SECONDS, Judgement};
+use crate::replay::{Event, Interest, Replay};
+use crate::rows::{Table, rows};
+use crate::runs::Runs;
+use crate::selector::Selector;
+
+/// The answer to a search.
+pub struct Found {
+    /// The incidents: those with a selection first, and the gravest at the top.
+    pub incidents: Vec<Incident>,
+    /// The rows, oldest first.
+    pub rows: Vec<Burst>,
+    /// The number of rows beyond the limit.
+    pub left_out: usize,
+    /// One of the changes, if the request asks for it.
+    pub example: Option<DocumentDiff>,
+}
+
+/// Searches a window, which stands for the times of the request. `out` gets only warnings.
+pub async fn changes(
+    backup: &dyn Backup,
+    window: &Window,
+    request: &ChangesRequest,
+    runs: &Runs,
+    out: &Lines,
+) -> Result<Found, RequestError> {
+    let mut selector = Selector::new(&request.selection())?;
+    selector.find_transactions(backup, out).await?;
+
+    let search = Search {
+        backup,
+        request,
+        selector: &selector,
+        runs,
+        since: ends(window)[0],
+        out,
+    };
+    search.run(window).await
+}
+
+/// A valid request.
+struct Search<'a> {
+    backup: &'a dyn Backup,
+    request: &'a ChangesRequest,
+    selector: &'a Selector,
+    runs: &'a Runs,
+    since: Ts,
+    out: &'a Lines,
+}
+
+impl<'a> Search<'a> {
+    async fn run(&self, window: &Window) -> Result<Found, RequestError> {
+        let mut activity = self.count_with_history(window).await?;
+
+        let mut example = None;
+        if self.reads_documents() {
+            for (member, stretch) in numbered(window) {
+                let matching = self.mark_matching(member, stretch, &mut activity).await?;
+                example = example.or(matching);
+            }
+        }
+
+        let selection = self.request.selection();
+        let mut judgement = Judgement::without_incidents(&activity);
+        if self.request.find_incidents {
+            judgement = Judgement::of(&activity, &selection);
+        }
+        if let Some(day) = judgement.day_before(&activity) {
+            // Most backups lack that day at first, and then the rest of the history decides.
+            _ = self.add_day_before(day, &mut activity).await;
+            activity.settle();
+            judgement = Judgement::of(&activity, &selection);
+        }
+
+        let limit = self.request.limit.map_or(usize::MAX, |limit| limit as usize);
+        let Table { rows, left_out } = rows(&activity, &judgement, &selection, self.request.fold, limit);
+        Ok(Found {
+            incidents: judgement.incidents().take(limit).cloned().collect(),
+            rows,
+            left_out,
+            example: if self.request.example { example } else { None },
+        })
+    }
+
+    fn reads_documents(&self) -> bool {
+        self.selector.has_filter() || self.request.example
+    }
+
+    /// Counts the changes of a window, and for incidents those before it too.
+    async fn count_with_history(&self, window: &Window) -> Result<Activity<'a>, RequestError> {
+        if !self.request.find_incidents {
+            return self.count(window, Scope::Searched).await;
+        }
+
+        let begin = Ts::new(self.since.seconds().saturating_sub(HISTORY_SECONDS), 0);
+        let counted = match self.backup.stretches(begin, ends(window)[1]).await {
+            Ok(history) => self.count(&history, Scope::Everything).await,
+            Err(refusal) => Err(refusal),
+        };
+        match counted {
+            Err(refusal) if refusal.kind != RequestErrorKind::Conflict => {
+                let activity = self.count(window, Scope::Everything).await?;
+                let remark = format!("the time before the search cannot be compared: {}", refusal.message);
+                self.out.warn(remark).await?;
+                Ok(activity)
+            }
+            counted => counted,
+        }
+    }
+
+    async fn count(&self, window: &Window, scope: Scope) -> Result<Activity<'a>, RequestError> {
+        let [begin, end] = ends(window);
+        let everything = Interest::everything();
+        let mut activity = Activity::new([begin, self.since, end], self.runs);
+        let mut sized = BTreeSet::new();
+
+        for (member, stretch) in numbered(window) {
+            let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
+                continue;
+            };
+            replay.warn_only_of(&self.selector.namespaces, self.since);
+            if sized.insert(member) {
+                activity.add_sizes(replay.sizes());
+            }
+
+            let mut expiring = BTreeSet::new();
+            while let Some(event) = replay.next().await? {
+                let is_listed = self.selector.lists(&event);
+                if scope == Scope::Searched && !is_listed && event.operation.is_of_document() {
+                    continue;
+                }
+
+                let is_recent = event.at > self.since;
+                let is_searched = is_recent && is_listed && !self.reads_documents() && self.selector.admits(&event);
+                activity.add(&event, is_searched, cause(&event, &replay))?;
+                if is_recent && may_be_of_server(&event) && replay.expires(event.collection) {
+                    expiring.insert(event.collection);
+                }
+            }
+            activity.add_actions(replay.into_actions());
+            activity.settle();
+
+            match self.mark_expired(member, stretch, &expiring, &mut activity).await {
+                Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable => {
+                    let remark = format!("expiry cannot be told from other deletions: {}", refusal.message);
+                    self.out.warn(remark).await?;
+                }
+                marked => marked?,
+            }
+        }
+        Ok(activity)
+    }
+
+    async fn add_day_before(&self, [since, until]: [Ts; 2], activity: &mut Activity<'_>) -> Result<(), RequestError> {
+        let everything = Interest::everything();
+        let window = self.backup.stretches(since, until).await?;
+
+        for (member, stretch) in numbered(&window) {
+            let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
+                continue;
+            };
+            replay.warn_only_of(&Namespaces::Nothing, Ts::MAX);
+            while let Some(event) = replay.next().await? {
+                activity.add(&event, false, cause(&event, &replay))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The collections whose changes are counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Searched,
+    Everything,
+}
+
+/// Where a window begins and ends.
+fn ends(window: &Window) -> [Ts; 2] {
+    let begin = window.iter().flatten().map(|stretch| stretch.start.until).min();
+    let end = window.iter().flatten().map(|stretch| stretch.until).max();
+    [begin, end].map(Option::unwrap_or_default)
+}
+
+/// Whether a change looks like those that the server makes by itself.
+fn may_be_of_server(event: &Event) -> bool {
+    event.operation == Operation::Delete && event.origin.is_none() && !event.is_migration
+}
+
+/// What the catalog says about the cause of the last change of a replay.
+fn cause(event: &Event, replay: &Replay<'_>) -> Cause {
+    if replay.excludes(event) {
+        Cause::NotBackedUp
+    } else if may_be_of_server(event) && replay.is_capped(event.collection) {
+        Cause::Cap
+    } else {
+        Cause::Client
+    }
+}

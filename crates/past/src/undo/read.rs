@@ -1,0 +1,100 @@
+//! Reads what the plan of an undo needs: the oplog of every member up to the present, and the documents before it.
+
+use std::collections::BTreeMap;
+
+use headwater_model::Ts;
+use headwater_point::naming::Namespaces;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+
+use super::{CatalogPlan, Intent, NEARBY_SECONDS, Survey, UndoPlan};
+use crate::Lines;
+use crate::backup::{Backup, Window};
+use crate::journal::{Followed, Journal};
+use crate::replay::Interest;
+
+impl UndoPlan {
+    /// Plans the undo of changes after `since` and up to `until`. The window has one stretch for each member, from `since` to `end`.
+    pub async fn read(
+        backup: &dyn Backup,
+        window: &Window,
+        intent: &Intent,
+        [since, until, end]: [Ts; 3],
+        out: &Lines,
+    ) -> Result<UndoPlan, RequestError> {
+        let mut intent = intent.clone();
+        intent.selector.find_transactions(backup, out).await?;
+
+        let everything = Interest::everything();
+        let mut present = backup.deployment_at(end, &Namespaces::Nothing).await?;
+        let mut followed = Followed::new();
+        loop {
+            let mut survey = Survey::new(&intent, since, until, end);
+            let mut journal = Journal::new(backup.scratch(), followed.clone());
+            for (member, stretches) in window.iter().enumerate() {
+                let Some(stretch) = stretches.first().map(|one| one.begun_earlier(NEARBY_SECONDS)) else {
+                    continue;
+                };
+                let Some(mut replay) = backup.replay(member, &stretch, &everything, out).await? else {
+                    continue;
+                };
+                let mut changed = BTreeMap::new();
+                while let Some(event) = replay.next().await? {
+                    // The undo of its drop would bring such a collection back empty.
+                    if replay.excludes(&event) {
+                        continue;
+                    }
+                    if event.at > since && intent.selector.follows(&event) {
+                        changed
+                            .entry(event.collection)
+                            .or_insert_with(|| event.namespace.clone());
+                    }
+                    survey.add(event, member as u32, &mut journal).await?;
+                }
+                if let Some((_, name)) = changed.iter().find(|(uuid, _)| replay.lacks(**uuid)) {
+                    return Err(broken(&format!(
+                        "{name} entered or left the backup in that time; choose other collections with --ns"
+                    )));
+                }
+            }
+            let histories = journal.finish();
+            // Plans need the whole history of a renamed collection, and the journal then needs the successors of dropped ones.
+            if histories.renamed.keys().any(|uuid| !followed.contains_key(uuid)) {
+                followed = histories.renamed;
+                continue;
+            }
+            let start = backup.deployment_at(since, &histories.names()?).await?;
+            if let Some(doubt) = start.doubts.first() {
+                return Err(broken(doubt));
+            }
+            let catalog = CatalogPlan::new(&survey, &histories, &start, &present)?;
+            if catalog.followed != followed {
+                followed = catalog.followed;
+                continue;
+            }
+            if backup.is_cluster() {
+                present = backup.deployment_at(end, &catalog.names()?).await?;
+            }
+            let mut replacements = BTreeMap::new();
+            for (position, name) in catalog.replacements() {
+                replacements.insert(position, backup.deployment_at(position, &Namespaces::One(name)).await?);
+            }
+            return UndoPlan::new(
+                &mut survey,
+                &histories,
+                catalog,
+                [&start, &present],
+                &replacements,
+                backup.scratch(),
+            )
+            .await;
+        }
+    }
+}
+
+/// The error for a backup that lacks some of the changes.
+pub fn broken(why: &str) -> RequestError {
+    RequestError::new(
+        RequestErrorKind::NotRestorable,
+        format!("an undo needs every change from --since to the present, but {why}"),
+    )
+}

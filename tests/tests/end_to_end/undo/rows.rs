@@ -1,0 +1,92 @@
+//! Rows that the user chooses, and the work of the server among them.
+
+use bson::DateTime;
+
+use super::*;
+
+const DAY_MS: i64 = 86_400_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expiry_is_only_a_row_and_an_incident_has_its_transaction_and_names_the_rest() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let shop = Shop::start(&env, 1).await?;
+    let site = Site::of(&shop);
+
+    expiry_is_known_by_its_rule(&site).await?;
+    a_transaction_stays_whole_and_a_rare_row_is_left(&site).await
+}
+
+async fn expiry_is_known_by_its_rule(site: &Site<'_>) -> Result<()> {
+    let logins = site.collection("web.logins");
+    let index = "{createIndexes: 'logins', indexes: [{key: {until: 1}, name: 'ttl', expireAfterSeconds: 0}]}";
+    site.run("web", index).await?;
+    let since = site.now().await?;
+    let day = |offset: i64| DateTime::from_millis(i64::from(since.seconds()) * 1000 + offset * DAY_MS);
+    let login = |id: i32| doc! { "_id": id, "until": day(if id < 180 { -1 } else { 1 }) };
+    logins.insert_many((0..250).map(login)).await?;
+
+    // The TTL monitor logs the same entries, but runs only once a minute.
+    let expire = || logins.delete_many(doc! { "until": { "$lt": day(0) } }).into_future();
+    expire().await?;
+    let shown = text(site.headwater, &format!("changes --since {since}")).await?;
+    ensure!(shown.contains("expiry") && !shown.contains("headwater undo"), "{shown}");
+
+    let row = site.advised(&format!("--since {since} --op delete")).await?;
+    let plan = ask(site.headwater, &site.line(&format!("{row} --dry-run"))).await?;
+    ensure!(row.starts_with("--row ") && plan["write"] == 180, "{row}: {plan}");
+
+    // Wrong dates make the same deletions part of an accident.
+    let since = site.now().await?;
+    logins
+        .update_many(doc! {}, doc! { "$set": { "until": day(-1) } })
+        .await?;
+    expire().await?;
+    site.undo(&site.advised(&format!("--since {since}")).await?).await?;
+    ensure!(logins.count_documents(doc! { "until": day(1) }).await? == 70);
+    Ok(())
+}
+
+async fn a_transaction_stays_whole_and_a_rare_row_is_left(site: &Site<'_>) -> Result<()> {
+    let [pages, versions, authors] = ["cms.pages", "cms.versions", "cms.authors"].map(|name| site.collection(name));
+    for collection in [&pages, &versions, &authors] {
+        collection
+            .insert_many((0..60).map(|id| doc! { "_id": id, "state": "public" }))
+            .await?;
+    }
+    let since = site.now().await?;
+
+    // The author goes between two transactions, and so in the seconds of the incident however slow the server is.
+    let mut session = site.client.start_session().await?;
+    for half in 0..2 {
+        session.start_transaction().await?;
+        let hide = pages.update_many(
+            doc! { "_id": { "$mod": [2, half] } },
+            doc! { "$set": { "state": "draft" } },
+        );
+        hide.session(&mut session).await?;
+        versions.insert_one(doc! {}).session(&mut session).await?;
+        session.commit_transaction().await?;
+        authors.delete_many(doc! { "_id": 7 }).await?;
+    }
+
+    let found = ask(site.headwater, &format!("changes --since {since}")).await?;
+    let incident = found["incidents"][0]["id"]
+        .as_str()
+        .with_context(|| found.to_string())?;
+    let pasted = site.line(&format!("--incident {incident} --yes"));
+    refused(site.headwater, &pasted, 12, "1 deletion in cms.authors").await?;
+    ensure!(versions.count_documents(doc! {}).await? == 60);
+
+    let row = found["incidents"][0]["left"][0]["row"]
+        .as_str()
+        .with_context(|| found.to_string())?;
+    ensure!(site.undo(&format!("--incident {incident} --except-row {row}")).await?["written"] == 0);
+    ensure!(site.undo(&format!("--incident {incident} --row {row}")).await?["written"] == 1);
+    for collection in [&pages, &authors] {
+        ensure!(collection.count_documents(doc! { "state": "public" }).await? == 60);
+    }
+
+    let again = text(site.headwater, &format!("changes --since {since}")).await?;
+    ensure!(again.contains("ncident 1, undone"), "{again}");
+    Ok(())
+}
