@@ -152,6 +152,31 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.find("link", "Undo this incident").waitFor({ state: "detached" });
   });
 
+  journey("the checked rows are undone, and no others", async (user) => {
+    await shop.add("shop");
+    const all = ["a", "b", "c"].map((letter) => shop.collection(`checked-${letter}-${device}`));
+    await Promise.all(all.map((orders) => orders.insertMany(sampleOrders(1))));
+    const before = await shop.stored();
+    await Promise.all(all.map((orders) => orders.deleteMany({})));
+
+    await user.signIn(servers.adminKey);
+    await user.open("deployments/shop/timeline");
+    await user.type("Since", before);
+    await user.press("Search");
+    await user.settled();
+    await user.sees("Nothing stands out.");
+    for (const letter of ["a", "c"]) await user.use("checkbox", `Select 1 × delete in shop.checked-${letter}-${device}`);
+
+    await user.follow("Undo 2 selected rows");
+    await user.type("Connection string", source.uri);
+    await user.next("Review");
+    await user.confirm("shop");
+    assert.equal((await servers.shell<UndoView>(`${await user.shownCommand()} --dry-run`)).write, 2);
+    await user.press("Start undo");
+    await user.sees("The undo is complete.");
+    assert.deepEqual(await Promise.all(all.map((orders) => orders.countDocuments())), [1, 0, 1]);
+  });
+
   journey("a viewer sees its own deployment, and cannot restore", async (user) => {
     await shop.add("shop");
     const key = await servers.createKey(`viewer-${device}`, "viewer", ["shop"]);

@@ -64,6 +64,8 @@ export function restoreCommand(name: string, request: RestoreRequest) {
 export function undoCommand(name: string, { selection, ...request }: UndoRequest) {
   return command("undo", name, {
     incident: selection.incident,
+    row: selection.rows,
+    "except-row": selection.except_rows,
     ns: selection.namespaces,
     op: selection.operations,
     fields: selection.fields,

@@ -47,7 +47,7 @@ export function TimelineTab() {
       {mayRead && (
         <Card
           title="Changes"
-          about="Incidents, then drops, renames and the largest bursts, by default of the last hour. In the table, Undo reverts one row; the other actions start from the point in time before it."
+          about="Incidents, then drops, renames and the largest bursts, by default of the last hour. In the table, Undo reverts one row or the selected ones; the other actions start from the point in time before a row."
         >
           <ChangeSearch onSearch={searchAgain} />
           <Loaded from={changes.busy ? { busy: true, retry: changes.retry } : changes}>

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { Burst, ChangesRequest, DocumentDiff, Selection } from "../../generated/api";
 import { collect } from "../api/lines";
 import { DocumentView } from "../browse/DocumentView";
-import { formatCount, formatSpan, spaced } from "../model/format";
+import { counted, formatCount, formatSpan, spaced } from "../model/format";
 import { comparePositions, parseInstant, positionText } from "../model/instant";
 import { useDeployment } from "../state/deployment";
 import { timeZone } from "../state/preferences";
@@ -92,8 +92,9 @@ function ExampleOf({ burst, filter }: { burst: Burst; filter?: string | null }) 
   );
 }
 
-function originOf({ run, is_steady, transaction, session }: Burst) {
+function originOf({ run, routine, is_steady, transaction, session }: Burst) {
   if (run) return `written by the undo or rewind ${run}`;
+  if (routine) return `ordinary work: ${routine}`;
   if (is_steady) return "steady traffic";
   if (transaction) return "one transaction";
   if (session === "none") return "no session";
@@ -107,6 +108,8 @@ function fieldsOf({ operation, fields }: Burst) {
 
 const isOfDocuments = ({ operation }: Burst) => ["insert", "update", "delete"].includes(operation);
 
+const describe = ({ count, operation, namespace }: Burst) => `${formatCount(count)} × ${spaced(operation)} in ${namespace}`;
+
 /** Applications write all the time, or in sessions. */
 const isOrdinary = (burst: Burst) =>
   !burst.incident && !burst.run && (burst.is_steady || (isOfDocuments(burst) && burst.session !== "none"));
@@ -115,9 +118,21 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
   const [isUnfolded, setUnfolded] = useState(false);
   const shown = isUnfolded || filter || namespaces?.length ? bursts : bursts.filter((burst) => !isOrdinary(burst));
   const [opened, setOpened] = useState<Burst>();
+  const [checked, setChecked] = useState<string[]>([]);
   const { name } = useDeployment();
+
+  function checkBox(burst: Burst) {
+    const { row } = burst;
+    if (!row) return null;
+    const toggle = () => setChecked((rows) => (rows.includes(row) ? rows.filter((id) => id !== row) : [...rows, row]));
+    return (
+      <input type="checkbox" aria-label={`Select ${describe(burst)}`} checked={checked.includes(row)} onChange={toggle} />
+    );
+  }
+
   function actions(burst: Burst) {
-    const { before, last, namespace, is_database, operation, selection } = burst;
+    const { before, last, namespace, is_database, operation, row } = burst;
+    const selection = row ? { rows: [row], filter } : burst.selection;
     const link = (tab: string) =>
       deploymentLink(name, tab, { at: positionText(before), to: positionText(last), ns: namespace });
     // No link leads to a rewind: a burst may include the writes of applications, and it would take those back too.
@@ -127,7 +142,7 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
           {selection && (
             <UndoLink
               selection={selection}
-              about={`${formatCount(burst.count)} × ${spaced(operation)} in ${namespace}`}
+              about={describe(burst)}
               label="Undo"
             />
           )}
@@ -160,6 +175,7 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
         empty={`No ${bursts.length > 0 ? "unusual " : ""}change was found. To search further back, enter a time such as -2d under Since.`}
         actions={actions}
         columns={{
+          Select: checkBox,
           Time: ({ first, last }) => (
             <Detailed detail={last.t > first.t && `for ${formatSpan(last.t - first.t)}`}>
               <Time of={first} />
@@ -184,6 +200,15 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
           Count: (burst) => formatCount(burst.count),
         }}
       />
+      {checked.length > 0 && (
+        <div class="row buttons">
+          <UndoLink
+            selection={{ rows: checked, filter }}
+            about={bursts.filter(({ row }) => row && checked.includes(row)).map(describe).join("; ")}
+            label={`Undo ${counted(checked.length, "selected row")}`}
+          />
+        </div>
+      )}
       {shown.length < bursts.length && (
         <div class="row buttons">
           <button type="button" onClick={() => setUnfolded(true)}>
