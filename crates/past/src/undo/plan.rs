@@ -46,7 +46,8 @@ pub struct UndoPlan {
     /// The last write of each earlier run, from a minute before the selection on.
     pub last_writes: BTreeMap<RunId, Ts>,
     pub(super) catalog: CatalogPlan,
-    pub(super) writes: Writes,
+    /// The documents that it writes.
+    pub writes: Writes,
     /// The UUIDs of all collections at the end, by which the source is recognised.
     pub(super) uuids: BTreeMap<Namespace, CollectionUuid>,
     conflicts: Sorted,

@@ -219,6 +219,19 @@ impl Planner {
 }
 
 impl Writes {
+    /// Shows each write in its order: the collection, the document as the plan saw it, and as it will be.
+    pub async fn for_each(
+        &self,
+        mut visit: impl FnMut(&Namespace, Option<Bytes>, Option<Bytes>),
+    ) -> Result<(), RequestError> {
+        let mut rows = self.units.read();
+        while let Some((_, row)) = rows.next().await? {
+            let write = Write::decode(row);
+            visit(&self.destinations[write.destination].name, write.present, write.wanted);
+        }
+        Ok(())
+    }
+
     async fn in_units(&self, needs: Graph) -> Result<Sorted, RequestError> {
         let mut places = BTreeMap::new();
         for (level, members) in needs.components() {
