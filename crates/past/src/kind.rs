@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use headwater_model::Namespace;
-use headwater_oplog::raw::{self, kind};
+use headwater_oplog::raw::{self, Element, kind};
 use headwater_oplog::record::{ChangeBody, Record};
 use headwater_protocol::past::Operation;
 
@@ -20,6 +20,8 @@ pub(crate) const OTHER_FIELDS: &str = ",";
 const ANY_NAME: &str = "#";
 /// A name with so many digits is data, unlike `address2` or `sha256`.
 const DIGITS_OF_DATA: usize = 4;
+/// Values that agree in so many bytes have one trait, so that long texts cost nothing.
+const TRAIT_BYTES: usize = 32;
 
 /// A kind of change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,18 +33,32 @@ pub(crate) struct Kind {
     pub fields: String,
 }
 
-/// What an update wrote, if it is logged as a difference.
+/// A byte for each of the first values that a change wrote, dates aside; 0 stands for none. It shows what changes have in common
+/// although a framework gives each its own version or tag.
+pub(crate) type Traits = [u8; 16];
+
+/// What a change wrote. All but `traits` needs an update that is logged as a difference.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Written {
     /// The hash of the values, which does not depend on whether the fields existed; 0 if there are none.
     pub values: u32,
     /// The same without dates, since frameworks write the time with every update.
     pub without_dates: u32,
+    pub traits: Traits,
     adds: bool,
     overwrites: bool,
 }
 
 impl Written {
+    fn add_trait(&mut self, field: Element<'_>) {
+        if field.kind != kind::DATE
+            && let Some(free) = self.traits.iter_mut().find(|byte| **byte == 0)
+        {
+            let begin = &field.value[..field.value.len().min(TRAIT_BYTES)];
+            *free = 1 + (hash(&[begin]) % 255) as u8;
+        }
+    }
+
     /// Whether it adds fields, and changes no others but arrays. The oplog does not tell an append from another change of those.
     pub fn only_adds(self) -> bool {
         self.adds && !self.overwrites
@@ -142,14 +158,19 @@ pub(crate) fn fields_of(operation: Operation, record: &Record) -> String {
 
 /// Those paths, and what is known of their values.
 fn written(operation: Operation, record: &Record) -> (String, Written) {
+    let mut written = Written::default();
+    if let Record::Document { doc, .. } = record {
+        let fields = raw::elements(doc).map_while(Result::ok).take(size_of::<Traits>());
+        fields.for_each(|field| written.add_trait(field));
+    }
+
     let body = match record {
-        _ if operation != Operation::Update => return Default::default(),
+        _ if operation != Operation::Update => return (String::new(), written),
         Record::Changes(changes) => changes.first().map(|change| &change.body),
         _ => None,
     };
 
     let mut paths = Vec::new();
-    let mut written = Written::default();
     match body {
         Some(ChangeBody::V2(diff)) => {
             let hashes = of_diff(diff, "", &mut paths, &mut written);
@@ -196,6 +217,7 @@ fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Wri
                 written.overwrites |= section.name != b"i";
                 for field in fields {
                     paths.push(path(field.name));
+                    written.add_trait(field);
                     let value = hash(&[field.name, field.value]);
                     add([value, if field.kind == kind::DATE { 0 } else { value }]);
                 }

@@ -29,11 +29,11 @@ pub(crate) struct Table {
     pub left_out: usize,
 }
 
-/// Why changes have a row of their own. The number is that of the incident or the burst.
+/// Why changes have a row of their own. The numbers are those of the incident, of its row, or of the burst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     Incident(usize),
-    Left(usize),
+    Left(usize, usize),
     Burst(usize),
     Ordinary,
 }
@@ -114,10 +114,9 @@ fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTr
         case.selected
             .iter()
             .for_each(|place| assign(place, Part::Incident(number)));
-        case.left
-            .iter()
-            .flatten()
-            .for_each(|place| assign(place, Part::Left(number)));
+        for (row, places) in case.left.iter().enumerate() {
+            places.iter().for_each(|place| assign(place, Part::Left(number, row)));
+        }
     }
     for of_kind in judgement.bursts.chunk_by(|a, b| a[0].series == b[0].series) {
         let mut bursts = Vec::from_iter(of_kind);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use headwater_model::Ts;
 
 use crate::change_set::Writer;
+use crate::kind::Traits;
 use crate::runs::RunId;
 
 /// A time or a duration in milliseconds.
@@ -47,6 +48,8 @@ pub(crate) struct Mark {
     pub is_transaction: bool,
     /// The hash of the values that all of them wrote, dates aside; 0 if they differ or have none.
     pub value: u32,
+    /// The traits that all of them have.
+    pub traits: Traits,
     /// The hash of the first `_id`.
     pub key: u32,
     /// How many have another `_id` than the change of their kind before them…
@@ -82,6 +85,11 @@ impl Mark {
         }
         if self.value != next.value {
             self.value = 0;
+        }
+        for (own, theirs) in self.traits.iter_mut().zip(next.traits) {
+            if *own != theirs {
+                *own = 0;
+            }
         }
 
         self.first = self.first.min(next.first);

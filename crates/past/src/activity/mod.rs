@@ -240,6 +240,7 @@ impl<'a> Activity<'a> {
             number: event.origin.map(|origin| origin.number),
             is_transaction: event.origin.is_some_and(|origin| origin.is_transaction),
             value: written.without_dates,
+            traits: written.traits,
             key: document as u32,
             moves: order.is_ne().into(),
             ascents: order.is_gt().into(),
@@ -271,7 +272,7 @@ impl<'a> Activity<'a> {
         check_memory(
             self.bytes + room,
             "the changes",
-            "narrow the search with --since and --until",
+            "narrow the search with --since, --until or --ns",
         )
     }
 

@@ -7,17 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
+use super::MASS;
 use super::bursts::Burst;
-use super::precedent::{Frequency, Precedents};
+use super::precedent::{Frequency, HABIT, Precedents};
 use super::sets::connected;
-use super::suspects::{REST, Suspect};
+use super::suspects::{REST, STATEMENT_GAP, Suspect, is_queue};
 use crate::activity::{Millis, PAUSE, Place, Places, Span, millis};
+use crate::change_set::Writer;
 use crate::kind::are_related;
 
 /// The seconds of an incident reach this far beyond its first and its last change.
-const MARGIN: Millis = 1000;
+pub(super) const MARGIN: Millis = 1000;
 /// The next write of the same request follows within this time.
-const REQUEST: Millis = 50;
+pub(super) const REQUEST: Millis = 50;
 /// The server deletes expired documents once a minute, and that can take as long again.
 const EXPIRY: Millis = 120_000;
 /// Jobs drop what they have created within this time.
@@ -27,6 +29,8 @@ const BRIEF: Millis = 600_000;
 pub(super) struct Group<'a> {
     pub suspects: Vec<Suspect<'a>>,
     pub harm: Harm,
+    /// Whether many of its changes are ordinary ones that nothing tells apart.
+    pub is_blurred: bool,
     /// The changes that its rules name.
     pub named: Places,
     /// Those, and the rest of their transactions.
@@ -47,17 +51,28 @@ impl<'a> Precedents<'a> {
         let all = Vec::from_iter(
             sets.iter()
                 .flatten()
-                .map(|one| (one.kind, one.span, one.places.clone())),
+                .map(|one| (one.kind, one.span, one.harm, one.places.clone())),
+        );
+
+        let blurred = Vec::from_iter(
+            bursts
+                .iter()
+                .flatten()
+                .filter(|burst| burst.is_blurred)
+                .map(|burst| burst.places[0]),
         );
 
         let mut groups = Vec::from_iter(sets.into_iter().filter_map(|suspects| self.group(suspects)));
         for group in &mut groups {
             let time = self.activity.span(group.suspects.iter().flat_map(|one| &one.places));
+            group.is_blurred = blurred.iter().any(|place| group.named.contains(place));
+
             let mut left = self.unusual_around(group, &time, bursts);
-            for (kind, span, places) in &all {
+            for (kind, span, harm, places) in &all {
                 // Documents that were inserted earlier are not its work. A new job strikes again and again.
+                let reach = if *harm == Some(Harm::Destruction) { REST } else { PAUSE };
                 let is_near =
-                    span.gap(&time) <= PAUSE && (kind.operation != Operation::Insert || span.last > time.first);
+                    span.gap(&time) <= reach && (kind.operation != Operation::Insert || span.last > time.first);
                 let is_repeated = span.gap(&time) <= EXPIRY && group.suspects.iter().any(|own| own.kind == *kind);
                 if (is_near || is_repeated) && self.activity.is_uncut(span.first, time.first) {
                     left.extend(places);
@@ -66,21 +81,50 @@ impl<'a> Precedents<'a> {
 
             let left = Vec::from_iter(left.difference(&group.selected).copied());
             let rows = left.chunk_by(|a, b| a.series == b.series);
-            group.left = rows.map(|row| row.iter().copied().collect()).collect();
+            group.left = rows
+                .flat_map(|row| self.apart(row, &time, &bursts[row[0].series]))
+                .collect();
         }
 
-        // A lesser suspect can share a transaction or a session with a graver one, and is then part of that incident.
-        groups.sort_by_key(|group| (group.harm, std::cmp::Reverse(group.selected.len())));
+        // Suspects that share transactions or a session are one incident. That of the gravest and clearest of them counts.
+        groups.sort_by_cached_key(|group| {
+            let is_pure = group.suspects.iter().all(|one| self.is_pure(one));
+            let size = group.selected.len() as i64;
+            (group.harm, !is_pure, if is_pure { -size } else { size })
+        });
         let mut taken = Places::new();
         groups.retain(|group| {
-            let mut own = group.suspects.iter().flat_map(|one| &one.places);
-            let is_new = own.any(|place| !taken.contains(place));
+            let own = || group.suspects.iter().flat_map(|one| &one.places);
+            let is_new = 2 * own().filter(|place| taken.contains(place)).count() <= own().count();
             if is_new {
                 taken.extend(&group.selected);
             }
             is_new
         });
         groups
+    }
+
+    /// Splits changes of one kind into rows that a user can decide one by one: each burst, and the others before, during and after an
+    /// incident. A few are split by session too.
+    fn apart(&self, places: &[Place], incident: &Span, bursts: &[Burst]) -> Vec<Places> {
+        let mut others = Places::from_iter(places.iter().copied());
+        let mut of_bursts = Vec::new();
+        for burst in bursts.iter().filter(|burst| burst.is_distinct) {
+            let row = Places::from_iter(burst.places.iter().filter_map(|place| others.take(place)));
+            if !row.is_empty() {
+                of_bursts.push(row);
+            }
+        }
+
+        let time = incident.widened(STATEMENT_GAP);
+        let mut rows = BTreeMap::<_, Places>::new();
+        for place in &others {
+            let mark = self.activity.mark(*place);
+            let session = (others.len() < MASS as usize).then_some(mark.writer);
+            let row = (mark.end >= time.begin, mark.begin > time.end, session);
+            rows.entry(row).or_default().insert(*place);
+        }
+        of_bursts.into_iter().chain(rows.into_values()).collect()
     }
 
     /// Whether two suspects are parts of one action.
@@ -130,7 +174,10 @@ impl<'a> Precedents<'a> {
             && inserts.span.first > other.span.first
             && inserts.span.gap(&other.span) <= PAUSE;
         let alternates = run_together(inserts, other) && !inserts.writers.is_disjoint(&other.writers);
-        (refills || alternates) && self.is_pure(inserts)
+        // One version or audit record for each change leaves no room for those of the traffic. Transactions need no such guess.
+        let is_tied = self.activity.marks(&inserts.places).any(|mark| mark.is_transaction);
+        let is_one_each = alternates && !is_tied && inserts.span.count == other.span.count;
+        is_one_each || (refills || alternates) && self.is_pure(inserts)
     }
 
     /// Whether no ordinary write can be expected among the changes of a suspect.
@@ -162,19 +209,25 @@ impl<'a> Precedents<'a> {
         let mut named = Places::from_iter(suspects.iter().flat_map(|one| one.places.iter().copied()));
         let time = activity.span(&named);
         let seconds = time.widened(MARGIN);
-        let sessions = BTreeSet::from_iter(activity.marks(&named).map(|mark| mark.writer));
+        let mut sessions = BTreeSet::from_iter(activity.marks(&named).map(|mark| mark.writer));
+        sessions.retain(|writer| writer.is_one_session());
+        let of_applications = self.of_applications(&sessions, &named, &seconds);
 
-        for (series, places) in self.around(&seconds) {
-            if self.frequency_of_kind(series, seconds.begin) != Frequency::Rare {
-                continue;
+        for place in self.around(&seconds).into_values().flatten() {
+            let writer = activity.mark(place).writer;
+            let shares_session = sessions.contains(&writer)
+                && self.is_rare(place, &time, &seconds, of_applications.contains(&writer))
+                && !self.is_victim(place, &suspects);
+            if shares_session || self.is_between_deletions(place, &suspects) {
+                named.insert(place);
             }
-            named.extend(places.into_iter().filter(|place| {
-                let writer = activity.mark(*place).writer;
-                let shares_session = writer.is_one_session() && sessions.contains(&writer);
-                shares_session && !self.is_victim(*place, &suspects) || self.is_between_deletions(*place, &suspects)
-            }));
         }
         named.extend(self.causes(&suspects));
+
+        // What a worker adds while it empties its queue is ordinary work too.
+        if harm == Harm::Addition && self.has_queue(&named) {
+            return None;
+        }
 
         let transactions = BTreeSet::from_iter(activity.marks(&named).filter_map(|mark| mark.transaction()));
         let mut selected = named.clone();
@@ -191,10 +244,40 @@ impl<'a> Precedents<'a> {
         Some(Group {
             suspects,
             harm,
+            is_blurred: false,
             named,
             selected,
             left: Vec::new(),
         })
+    }
+
+    fn has_queue(&self, places: &Places) -> bool {
+        let places = Vec::from_iter(places.iter().copied());
+        let mut kinds = places.chunk_by(|a, b| a.series == b.series);
+        kinds.any(|own| {
+            let kind = self.activity.kind(own[0]);
+            kind.operation == Operation::Delete && is_queue(kind, &self.marks(own))
+        })
+    }
+
+    /// Those of some sessions that have made usual changes beside those of an incident, up to the end of its seconds.
+    fn of_applications(&self, sessions: &BTreeSet<Writer>, incident: &Places, seconds: &Span) -> BTreeSet<Writer> {
+        let mut found = BTreeSet::new();
+        for (series, all) in self.activity.series.iter().enumerate() {
+            if !all.kind.has_session || self.frequency_of_kind(series, seconds.begin) != Frequency::Usual {
+                continue;
+            }
+            for mark in (0..all.during(seconds).end).rev() {
+                let writer = all.marks[mark].writer;
+                let may_be_tied = all.marks[mark].is_transaction && all.marks[mark].begin >= seconds.begin;
+                if found.len() == sessions.len() {
+                    return found;
+                } else if sessions.contains(&writer) && !may_be_tied && !incident.contains(&Place { series, mark }) {
+                    found.insert(writer);
+                }
+            }
+        }
+        found
     }
 
     /// Whether a change inserted documents before suspects damaged their collection. To take it back would delete what they lost.
@@ -204,18 +287,21 @@ impl<'a> Precedents<'a> {
         kind.operation == Operation::Insert && damage.is_some_and(|one| self.activity.mark(place).last < one.span.first)
     }
 
-    /// Whether a change inserted documents that suspects deleted again, as tests do. Without it, an undo would bring those back.
+    /// Whether a change is one of the inserts that suspects keep deleting, as tests do. Without them, an undo would bring those back.
     fn is_between_deletions(&self, place: Place, suspects: &[Suspect<'a>]) -> bool {
         let kind = self.activity.kind(place);
-        let mark = self.activity.mark(place);
+        let series = &self.activity.series[place.series];
+        let earlier = series.marks.partition_point(|mark| mark.first < suspects[0].span.first);
+        let first = &series.marks[earlier.min(place.mark)];
+
         kind.operation == Operation::Insert
+            && self.frequency_of_kind(place.series, suspects[0].span.begin) != Frequency::Usual
             && suspects.iter().any(|one| {
                 (&one.kind.namespace, one.kind.operation) == (&kind.namespace, Operation::Delete)
-                    && one.span.first < mark.first
-                    && self
-                        .activity
-                        .marks(&one.places)
-                        .any(|later| later.first > mark.last && later.born >= mark.first.seconds())
+                    && one.span.first < first.first
+                    && first.last < one.span.last
+                    && one.youngest >= first.first.seconds()
+                    && self.activity.mark(place).writer == first.writer
             })
     }
 
@@ -244,7 +330,8 @@ impl<'a> Precedents<'a> {
         found
     }
 
-    /// The changes of clients in the time of a span, by series. New collections and those for a job's own use harm nothing.
+    /// The changes of clients in the time of a span, by series. Collections for a job's own use do not count, nor does it that a
+    /// dropped one comes into being again.
     fn around(&self, time: &Span) -> BTreeMap<usize, Vec<Place>> {
         let activity = self.activity;
         let mut found = BTreeMap::new();
@@ -256,11 +343,10 @@ impl<'a> Precedents<'a> {
             };
 
             let name = &series.kind.namespace;
-            let is_of_new_collection = matches!(series.kind.operation, Operation::Create | Operation::CreateIndex)
-                && activity
-                    .created(name, last)
-                    .is_some_and(|at| millis(at) + 1000 > time.begin);
-            if !is_of_new_collection && !self.is_scratch(name, last) {
+            let is_dropped = |drop: Place| activity.mark(drop).end >= time.begin && activity.mark(drop).last < last;
+            let is_made_again = matches!(series.kind.operation, Operation::Create | Operation::CreateIndex)
+                && activity.places_of(name, Operation::Drop).any(is_dropped);
+            if !is_made_again && !self.is_scratch(name, last) {
                 found.insert(number, places);
             }
         }
@@ -279,6 +365,30 @@ impl<'a> Precedents<'a> {
                 .map(|place| place.series),
         );
 
+        let seconds = time.widened(MARGIN);
+        for (series, places) in self.around(&seconds) {
+            let is_record = |burst: &&Burst| {
+                let is_one_action = burst.is_distinct || burst.span.duration() <= REQUEST;
+                is_one_action && burst.span.gap(&seconds) == 0 && self.is_record(series, &burst.span)
+            };
+            let records = bursts[series].iter().filter(is_record);
+            found.extend(records.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
+
+            if self.past(series, seconds.begin).len() < HABIT {
+                found.extend(places);
+            }
+        }
+
+        // On a busy server, the next step of a script can be late. Amid established traffic, it shows by being new.
+        let nearby = time.widened(PAUSE);
+        if self.observed(nearby.begin) >= REST {
+            let new = self
+                .around(&nearby)
+                .into_iter()
+                .filter(|(series, _)| self.past(*series, nearby.begin).is_empty());
+            found.extend(new.flat_map(|(_, places)| places));
+        }
+
         // The slow part of a statement, or its last batch, can be further away.
         for margin in [REQUEST, MARGIN, PAUSE, REST] {
             let time = time.widened(margin);
@@ -292,7 +402,12 @@ impl<'a> Precedents<'a> {
                 let count = activity.span(&places).count;
                 let has_past = margin <= MARGIN || self.observed(time.begin) >= time.duration();
                 let is_new = self.past(series, time.begin + margin).is_empty();
-                if count == 0 || !(has_past || is_new) || !self.is_surprising(series, &Span { count, ..time }) {
+                let span = Span { count, ..time };
+                if count == 0
+                    || !(has_past || is_new)
+                    || !self.is_surprising(series, &span)
+                    || !self.exceeds_traffic(series, &span)
+                {
                     continue;
                 }
 
@@ -302,7 +417,7 @@ impl<'a> Precedents<'a> {
                     .filter(|burst| burst.is_distinct && burst.span.gap(&time) == 0);
                 let mut of_bursts = Vec::from_iter(near.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
                 of_bursts.retain(|place| !group.selected.contains(place) && !found.contains(place));
-                if of_bursts.is_empty() || self.past(series, time.begin).is_empty() {
+                if of_bursts.is_empty() {
                     found.extend(places);
                 }
                 found.extend(of_bursts);

@@ -1,6 +1,6 @@
 //! Finds incidents: unusual changes that belong together. Pure.
 //!
-//! 1. `bursts` cuts the changes of each kind apart, and `precedent` compares them with the past of that kind.
+//! 1. `bursts` cuts the changes of each kind apart, `sieve` takes the traffic out, and `precedent` compares them with their past.
 //! 2. `suspects` stand out by themselves. That is a guess, and only decides what is offered first.
 //! 3. `groups` makes incidents of them, by four rules that need no guess:
 //!    * A session alone never adds a kind of change that is usual; a shared transaction does.
@@ -12,6 +12,7 @@ mod bursts;
 mod groups;
 mod precedent;
 mod sets;
+mod sieve;
 mod suspects;
 mod words;
 
@@ -70,6 +71,10 @@ impl Judgement {
 
             let incident = precedents.incident(&group, search);
             let weight: u64 = group.suspects.iter().map(|one| precedents.weight(one)).sum();
+
+            // People search soon after a mistake, and have lived with what is older.
+            let age = (millis(activity.end) - millis(incident.last.into())).max(0);
+            let weight = weight * 1000 / (1 + age / suspects::REST) as u64;
             let is_open = incident.state == IncidentState::Open;
             let rank = (
                 incident.selection.is_some(),
@@ -196,10 +201,10 @@ impl Precedents<'_> {
         }
     }
 
-    /// `None` if the changes are so mixed with others that an id cannot hold them.
+    /// `None` if the changes are so mixed with others that no id selects just them.
     fn id(&self, group: &Group<'_>) -> Option<ChangeSet> {
         let activity = self.activity;
-        if group.left.len() > limits::SELECTED_ROWS_MAX {
+        if group.is_blurred || group.left.len() > limits::SELECTED_ROWS_MAX {
             return None;
         }
 
@@ -208,7 +213,7 @@ impl Precedents<'_> {
         let is_cut = begin - millis(activity.since) <= PAUSE;
         let before = if is_cut { begin - 2 * suspects::REST } else { begin };
         let mut mixed = BTreeSet::from_iter(group.named.iter().map(|place| place.series));
-        mixed.retain(|series| self.frequency_of_kind(*series, before) != Frequency::Rare);
+        mixed.retain(|series| self.frequency_of_kind(*series, before) != Frequency::New);
 
         let left = group
             .left
@@ -255,8 +260,12 @@ impl Precedents<'_> {
             Frequency::Usual => "Their session did nothing else, unlike those of the application.".to_owned(),
             _ if expected >= 1.0 => format!("That time usually has about {expected:.0} such changes."),
             Frequency::Occasional => format!("The {history} before had something like it only once or twice."),
-            Frequency::Rare => format!("The {history} before had nothing like it."),
+            Frequency::New => format!("The {history} before had nothing like it."),
         };
+
+        if group.is_blurred {
+            reason += " The oplog does not tell which are which.";
+        }
 
         let size = activity.size(&suspect.kind.namespace, span.first);
         if size > 1 {

@@ -1,18 +1,25 @@
 //! Judges changes by the past of their own kind. This is the one definition of *rare* and *usual*. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::MASS;
 use crate::activity::{Activity, Cause, Mark, Millis, PAUSE, Place, Span, millis};
-use crate::change_set::Writer;
+use crate::change_set::{Writer, hash};
 
 /// An earlier time is comparable if it had this fraction of the changes. Jobs and traffic vary about as much.
 const COMPARABLE: u64 = 3;
 /// What has happened so many times is usual. People try a wrong command twice.
-const HABIT: usize = 3;
+pub(super) const HABIT: usize = 3;
 /// Changes are compared with times of at least this length.
 const SHORTEST: Millis = 1000;
 /// Changes that fewer than one in so many earlier times had are no coincidence.
 const COINCIDENCE: Millis = 30;
+/// An application does something for the first time now and then. In this fraction of its history, that is no longer chance.
+const NOVELTY: Millis = 300;
+/// Long gaps fill more time than short ones. Between independent requests, the gap that prevails is this multiple of the mean.
+const LENGTH_BIAS: f64 = 1.68;
+/// So many marks show the traffic before a burst. A history can have thousands of bursts.
+const RECENT: usize = 500;
 /// Schedules repeat after a multiple of this…
 const SCHEDULE: Millis = 900_000;
 /// …give or take this much. Two accidents are so far apart once in twenty times.
@@ -25,7 +32,7 @@ pub(super) const LATE: Millis = 600_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Frequency {
     /// Never.
-    Rare,
+    New,
     /// Once or twice.
     Occasional,
     /// More often, or at the same time of a schedule.
@@ -37,7 +44,7 @@ impl Frequency {
     pub fn of(now: Millis, earlier: impl Iterator<Item = Millis>) -> Frequency {
         let earlier = Vec::from_iter(earlier.take(HABIT));
         if earlier.is_empty() {
-            Frequency::Rare
+            Frequency::New
         } else if earlier.len() == HABIT || earlier.iter().any(|time| is_scheduled(now - time)) {
             Frequency::Usual
         } else {
@@ -55,12 +62,15 @@ pub(super) struct Precedents<'a> {
     at_work: BTreeMap<Millis, Millis>,
     /// When each session made its second kind of change, as those in the pool of an application soon do.
     pooled_since: BTreeMap<Writer, Millis>,
+    /// For each transaction, the hash of its kinds of changes.
+    shapes: BTreeMap<(Writer, i64), u64>,
 }
 
 impl<'a> Precedents<'a> {
     pub fn new(activity: &'a Activity<'a>) -> Precedents<'a> {
         let mut kept = Vec::new();
         let mut at_work = BTreeMap::new();
+        let mut shapes = BTreeMap::new();
         let mut first_uses = BTreeMap::<Writer, BTreeMap<usize, Millis>>::new();
         for (number, series) in activity.series.iter().enumerate() {
             let mut places = activity.of_clients(number, 0..series.marks.len());
@@ -71,6 +81,10 @@ impl<'a> Precedents<'a> {
                     .or_default()
                     .entry(number)
                     .or_insert(mark.begin);
+            }
+
+            for transaction in BTreeSet::from_iter(activity.marks(&places).filter_map(Mark::transaction)) {
+                *shapes.entry(transaction).or_default() ^= hash(&[&number.to_be_bytes()]);
             }
 
             places.retain(|place| activity.reverted_by(*place).is_empty());
@@ -96,6 +110,7 @@ impl<'a> Precedents<'a> {
             kept,
             at_work,
             pooled_since: second_uses.collect(),
+            shapes,
         }
     }
 
@@ -115,6 +130,17 @@ impl<'a> Precedents<'a> {
         &marks[..marks.partition_point(|mark| mark.end < before)]
     }
 
+    /// The last of those, which show the traffic of that time.
+    pub fn recent(&self, series: usize, before: Millis) -> &[&'a Mark] {
+        let past = self.past(series, before);
+        &past[past.len().saturating_sub(RECENT)..]
+    }
+
+    /// What the transactions of one kind of request have in common; `None` without a transaction.
+    pub fn shape(&self, mark: &Mark) -> Option<u64> {
+        self.shapes.get(&mark.transaction()?).copied()
+    }
+
     /// How often a series had changes like those of a span, before a time.
     pub fn frequency(&self, series: usize, span: &Span, before: Millis) -> Frequency {
         Frequency::of(span.begin, comparable(self.past(series, before), span))
@@ -123,6 +149,25 @@ impl<'a> Precedents<'a> {
     /// How often a series had any change before a time.
     pub fn frequency_of_kind(&self, series: usize, before: Millis) -> Frequency {
         Frequency::of(before, times_with(self.past(series, before), 1, SHORTEST, PAUSE))
+    }
+
+    /// Whether a change is rare beside an incident: the history before its `seconds` has none of that kind. If an application made it,
+    /// the history must be long enough to say so, compared with the time that has both.
+    pub fn is_rare(&self, place: Place, incident: &Span, seconds: &Span, is_of_application: bool) -> bool {
+        let both = incident.join(self.activity.span([&place]));
+        let is_long_enough = !is_of_application || self.observed(seconds.begin) >= NOVELTY * both.duration();
+        is_long_enough && self.past(place.series, seconds.begin).is_empty()
+    }
+
+    /// Whether a series has seldom had as many changes as a span, in as short a time.
+    pub fn is_record(&self, series: usize, span: &Span) -> bool {
+        let mut times = times_with(
+            self.past(series, span.begin),
+            span.count,
+            span.duration().max(SHORTEST),
+            0,
+        );
+        times.nth(HABIT - 1).is_none()
     }
 
     /// Whether changes recur from the begin of the history on, so that only its shortness keeps them from being usual.
@@ -141,22 +186,31 @@ impl<'a> Precedents<'a> {
         // A past that is shorter than the span is compared with a part of it.
         let observed = self.observed(span.begin).max(SHORTEST);
         let length = span.duration().clamp(1, observed);
-        let count = (span.count * length as u64).div_ceil(2 * span.duration().max(1) as u64);
+        let count = (2 * span.count * length as u64).div_ceil(3 * span.duration().max(1) as u64);
 
         let enough = (observed / length / COINCIDENCE) as usize;
         let mut times = times_with(self.past(series, span.begin), count, length, 0);
         times.nth(enough).is_none()
     }
 
+    /// Whether a span has three standard deviations more changes than independent requests would make in a series.
+    pub fn exceeds_traffic(&self, series: usize, span: &Span) -> bool {
+        let expected = self.expected(series, span);
+        span.count as f64 > expected + 3.0 * expected.sqrt()
+    }
+
     /// The ordinary time between two changes of a series; `None` if it has no past. An earlier burst counts little.
     pub fn usual_gap(&self, series: usize, before: Millis) -> Option<f64> {
-        let past = self.past(series, before);
+        let past = self.recent(series, before);
         let past = &past[past.partition_point(|mark| mark.first <= self.activity.begin)..];
-        let begin = past.first()?.begin;
 
-        let silence_before = self.observed(begin);
-        let silence_after = self.observed(before) - self.observed(past.last()?.end);
-        Some(typical_gap(past, &[silence_before.min(before - begin), silence_after]))
+        let observed = self.observed(before);
+        let silence = observed - self.observed(past.last()?.end);
+
+        if past.len() < MASS as usize {
+            return Some(observed.max(SHORTEST) as f64 / past.len() as f64);
+        }
+        Some(typical_gap(past, silence))
     }
 
     /// How many changes of a series the time of a span would ordinarily have.
@@ -220,13 +274,13 @@ fn times_with(marks: &[&Mark], count: u64, length: Millis, apart: Millis) -> imp
     })
 }
 
-/// The time between two changes that prevails for half of the time, with some further `silences`. Bursts take little time, so they
+/// The time between two changes that prevails for half of the time, with a further `silence`. Bursts take little time, so they
 /// hardly move it.
-pub(super) fn typical_gap(marks: &[&Mark], silences: &[Millis]) -> f64 {
+pub(super) fn typical_gap(marks: &[&Mark], silence: Millis) -> f64 {
     let between = marks
         .windows(2)
         .map(|pair| (pair[1].end - pair[0].end, pair[0].count.min(pair[1].count)));
-    let all = between.chain(silences.iter().map(|silence| (*silence, 1)));
+    let all = between.chain([(silence, 1)]);
     let mut gaps = Vec::from_iter(all.map(|(time, count)| (time as f64 / f64::from(count), time)));
     gaps.sort_by(|a, b| a.0.total_cmp(&b.0));
 
@@ -234,7 +288,7 @@ pub(super) fn typical_gap(marks: &[&Mark], silences: &[Millis]) -> f64 {
     for (gap, time) in gaps {
         rest -= time;
         if rest < 0 {
-            return gap;
+            return gap / LENGTH_BIAS;
         }
     }
     SHORTEST as f64

@@ -7,12 +7,12 @@ use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
 use super::MASS;
-use super::bursts::{Burst, is_bulk, is_sweep};
+use super::bursts::{Burst, is_bulk, is_even, is_sweep};
 use super::precedent::{Frequency, Precedents};
 use super::sets::connected;
 use crate::activity::{Mark, Millis, PAUSE, Place, Span, documents, millis};
 use crate::change_set::Writer;
-use crate::kind::{Kind, are_related};
+use crate::kind::{Kind, WHOLE, are_related};
 
 /// Scripts rest for up to this long between batches, and jobs run at most every minute.
 pub(super) const REST: Millis = 30_000;
@@ -20,6 +20,8 @@ pub(super) const REST: Millis = 30_000;
 const SHARE: u64 = 20;
 /// …and fewer documents than this.
 const MANY: u64 = 100;
+/// A person applies an ordinary action to up to so many documents at once: one page of a list.
+const PAGE: u64 = 50;
 /// A person needs at least this long for each change.
 const BY_HAND: Millis = 2000;
 /// The changes of one statement are at most this far apart, whatever their paths.
@@ -37,6 +39,8 @@ pub(super) struct Suspect<'a> {
     pub writers: BTreeSet<Writer>,
     /// Whether statements or bulk writes made the changes.
     pub is_bulk: bool,
+    /// The second in which the newest of their documents was inserted, if the history shows that; else 0.
+    pub youngest: u32,
     /// `None` if they are too few for an incident of their own.
     pub harm: Option<Harm>,
 }
@@ -75,6 +79,7 @@ impl<'a> Precedents<'a> {
             span: self.activity.span(&places),
             writers: marks.iter().map(|mark| mark.writer).collect(),
             is_bulk: !kind.is_of_data() || is_bulk(&marks),
+            youngest: marks.iter().map(|mark| mark.born).max().unwrap_or_default(),
             harm: None,
             places,
             doubtful,
@@ -88,7 +93,7 @@ impl<'a> Precedents<'a> {
         for burst in bursts {
             let is_unusual = |before| self.frequency(series, &burst.span, before) != Frequency::Usual;
             if !burst.is_distinct {
-                if self.frequency(series, &burst.span, burst.span.begin) == Frequency::Rare {
+                if self.frequency(series, &burst.span, burst.span.begin) == Frequency::New {
                     found.push(self.suspect(burst.places.clone(), Vec::new()));
                 }
                 continue;
@@ -115,10 +120,11 @@ impl<'a> Precedents<'a> {
             let episode = self.suspect(places.collect(), doubtful.collect());
             let marks = self.marks(&episode.places);
 
-            // Requests of users come in waves, so one earlier wave explains another.
-            let is_mechanical = episode.is_bulk || is_sweep(&marks) || batches[0].is_of_script;
-            let is_wave = !is_mechanical && !self.is_surprising(series, &episode.span);
-            if !is_wave && !self.is_traffic(series, &marks) && !self.is_rush(series, &episode) {
+            if batches[0].is_of_script
+                || !(self.is_wave(series, &episode)
+                    || self.is_traffic(series, &marks)
+                    || self.is_rush(series, &episode))
+            {
                 found.push(episode);
             }
         }
@@ -129,10 +135,24 @@ impl<'a> Precedents<'a> {
     fn is_job(&self, series: usize, burst: &Burst) -> bool {
         let past = self.past(series, burst.span.begin).iter().copied();
         let mut counts = BTreeMap::<Writer, u64>::new();
-        for mark in past.filter(|mark| self.is_dedicated(mark.writer, mark.end)) {
-            *counts.entry(mark.writer).or_default() += u64::from(mark.count);
+        past.filter(|mark| self.is_dedicated(mark.writer, mark.end))
+            .any(|mark| {
+                let count = counts.entry(mark.writer).or_default();
+                *count += u64::from(mark.count);
+                *count >= MASS
+            })
+    }
+
+    /// Whether independent requests explain changes. They come unevenly and in waves, so one earlier wave explains another.
+    fn is_wave(&self, series: usize, episode: &Suspect<'_>) -> bool {
+        let marks = self.marks(&episode.places);
+        if episode.is_bulk || is_sweep(&marks) {
+            return false;
         }
-        counts.values().any(|count| *count >= MASS)
+
+        let span = &episode.span;
+        let is_usual = self.frequency_of_kind(series, span.begin) == Frequency::Usual;
+        span.count < 2 * MASS && (is_usual || !is_even(&marks)) || !self.is_surprising(series, span)
     }
 
     /// Whether most other traffic rose in the same time, as in a sale.
@@ -164,7 +184,19 @@ impl<'a> Precedents<'a> {
 
     /// The oplog leaves out the fields that had their new value already, so one statement makes changes of several kinds.
     fn are_of_one_statement(&self, one: &Suspect<'_>, other: &Suspect<'_>) -> bool {
+        let includes = |all: &Kind, some: &Kind| {
+            some.fields
+                .split(',')
+                .all(|path| all.fields.split(',').any(|own| own == path))
+        };
+        let are_nested = includes(one.kind, other.kind) || includes(other.kind, one.kind);
+
+        // A loop leaves time for another edit, which has the same time stamp among its fields.
+        let is_quick = |suspect: &Suspect<'_>| suspect.is_bulk || suspect.span.duration() <= STATEMENT_GAP;
+        let are_repeated = one.span.count.min(other.span.count) >= MASS / 2;
+
         one.kind != other.kind
+            && (are_nested || are_repeated || is_quick(one) && is_quick(other))
             && one.span.gap(&other.span) <= STATEMENT_GAP
             && self.activity.is_uncut(one.span.first, other.span.first)
             && !one.writers.is_disjoint(&other.writers)
@@ -181,8 +213,8 @@ impl<'a> Precedents<'a> {
 
         let size = self.activity.size(&suspect.kind.namespace, suspect.span.first);
         let is_wide = changed * SHARE >= size;
-        let is_by_hand =
-            !suspect.is_bulk && !is_sweep(&marks) && suspect.span.duration() >= BY_HAND * changed as Millis;
+        let is_slow = suspect.span.duration() >= BY_HAND * changed as Millis && changed < MANY;
+        let is_by_hand = !suspect.is_bulk && (is_slow || !is_sweep(&marks) && !is_even(&marks));
         let harm = if suspect.kind.operation == Operation::Insert {
             if changed < MASS {
                 return None;
@@ -196,12 +228,25 @@ impl<'a> Precedents<'a> {
             (size > 0 && 2 * changed >= size).then_some(Harm::Destruction)
         } else if !is_wide && marks.iter().all(|mark| mark.only_adds) {
             Some(Harm::Addition)
-        } else if is_by_hand || !is_wide && changed < MANY {
+        } else if is_by_hand || changed <= PAGE && self.is_more_of_the_same(&suspect) || !is_wide && changed < MANY {
             Some(Harm::Small)
         } else {
             Some(Harm::Destruction)
         };
         Some(Suspect { harm, ..suspect })
+    }
+
+    /// Whether updates write what most earlier ones of their kind did, as in marking messages as read.
+    fn is_more_of_the_same(&self, suspect: &Suspect<'_>) -> bool {
+        let marks = self.marks(&suspect.places);
+        let past = self.past(suspect.places[0].series, suspect.span.begin);
+
+        let mut common = Vec::from_iter(marks[0].traits.into_iter().enumerate());
+        common.retain(|(field, value)| *value != 0 && marks.iter().all(|mark| mark.traits[*field] == *value));
+        let alike = past
+            .iter()
+            .filter(|mark| common.iter().all(|(field, value)| mark.traits[*field] == *value));
+        suspect.kind.fields != WHOLE && !common.is_empty() && 2 * alike.count() > past.len().max(MASS as usize / 2)
     }
 
     /// Whether a job made a collection for its own use, judging by its name.

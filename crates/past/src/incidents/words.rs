@@ -102,7 +102,8 @@ pub(crate) fn described(part: &IncidentPart) -> String {
         (Operation::Rename, _) => format!("rename of {name}"),
         (Operation::DropIndex, _) => format!("{} in {name}", counted("index drop")),
         (Operation::CreateIndex, _) => format!("new index in {name}"),
-        (Operation::Create | Operation::Modify, _) => format!("change of the options of {name}"),
+        (Operation::Create, _) => format!("creation of {name}"),
+        (Operation::Modify, _) => format!("change of the options of {name}"),
         (Operation::Delete, _) if name.ends_with(".system.views") => {
             format!(
                 "drop of {} in {}",

@@ -65,7 +65,7 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     async fn run(&self, window: &Window) -> Result<Found, RequestError> {
-        let mut activity = self.count_with_history(window).await?;
+        let (mut activity, scope) = self.count_with_history(window).await?;
 
         let mut example = None;
         if self.reads_documents() {
@@ -76,10 +76,10 @@ impl<'a> Search<'a> {
         }
 
         let selection = self.request.selection();
-        let mut judgement = Judgement::without_incidents(&activity);
-        if self.request.find_incidents {
-            judgement = Judgement::of(&activity, &selection);
-        }
+        let mut judgement = match scope {
+            Scope::Searched => Judgement::without_incidents(&activity),
+            Scope::Everything => Judgement::of(&activity, &selection),
+        };
         if let Some(day) = judgement.day_before(&activity) {
             // Most backups lack that day at first, and then the rest of the history decides.
             _ = self.add_day_before(day, &mut activity).await;
@@ -102,9 +102,9 @@ impl<'a> Search<'a> {
     }
 
     /// Counts the changes of a window, and for incidents those before it too.
-    async fn count_with_history(&self, window: &Window) -> Result<Activity<'a>, RequestError> {
+    async fn count_with_history(&self, window: &Window) -> Result<(Activity<'a>, Scope), RequestError> {
         if !self.request.find_incidents {
-            return self.count(window, Scope::Searched).await;
+            return Ok((self.count(window, Scope::Searched).await?, Scope::Searched));
         }
 
         let begin = Ts::new(self.since.seconds().saturating_sub(HISTORY_SECONDS), 0);
@@ -112,15 +112,22 @@ impl<'a> Search<'a> {
             Ok(history) => self.count(&history, Scope::Everything).await,
             Err(refusal) => Err(refusal),
         };
-        match counted {
-            Err(refusal) if refusal.kind != RequestErrorKind::Conflict => {
-                let activity = self.count(window, Scope::Everything).await?;
-                let remark = format!("the time before the search cannot be compared: {}", refusal.message);
-                self.out.warn(remark).await?;
-                Ok(activity)
-            }
-            counted => counted,
+        let why = match counted {
+            Err(refusal) if refusal.kind != RequestErrorKind::Conflict => refusal.message,
+            counted => return Ok((counted?, Scope::Everything)),
+        };
+
+        if let Ok(activity) = self.count(window, Scope::Everything).await {
+            self.out
+                .warn(format!("the time before the search cannot be compared: {why}"))
+                .await?;
+            return Ok((activity, Scope::Everything));
         }
+
+        // The searched collections alone may still fit into memory.
+        let activity = self.count(window, Scope::Searched).await?;
+        self.out.warn(format!("no incidents can be found: {why}")).await?;
+        Ok((activity, Scope::Searched))
     }
 
     async fn count(&self, window: &Window, scope: Scope) -> Result<Activity<'a>, RequestError> {

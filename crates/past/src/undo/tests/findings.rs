@@ -124,7 +124,7 @@ fn a_queue_is_no_loss_and_stays_listed() {
         w.wait(500).by([9], 60).delete("shop.messages", 0..150)
     });
 
-    assert_eq!(harms_without_command(&history, end), [Harm::Addition]);
+    assert_eq!(harms_without_command(&history, end), []);
     let rows = table(&history, end, true);
     let queue = rows.iter().find(|row| row.routine == Some(Routine::Queue)).unwrap();
     assert_eq!((queue.count, queue.row.is_some()), (150, true));

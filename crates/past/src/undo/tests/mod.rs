@@ -54,9 +54,11 @@ fn activity<'a>(history: &History, [since, end]: [i64; 2], runs: &'a Runs) -> Ac
     activity.add_sizes(sizes());
     add(&mut activity, [begin, end]);
 
-    // Only a TTL index deletes tokens, so those of an accident had wrong dates.
+    // A daemon sees in the documents that a wrong date or rule has made them due.
+    let mut definitions = history.events.iter().filter_map(|(event, _)| event.redefined());
+    let has_new_rule = definitions.any(|definition| definition.sets_expiry);
     for (event, is_bad) in &history.events {
-        if *is_bad && event.namespace.coll == "tokens" && event.operation == Operation::Delete {
+        if *is_bad && (has_new_rule || event.namespace.coll == "tokens") && event.operation == Operation::Delete {
             activity.amend(&Kind::of(event), event.at, Finding::Hastened);
         }
     }
@@ -249,7 +251,7 @@ fn score(histories: &[i64]) {
             format!("{name}, after {} s", traffic / 1000),
         );
         possible += usize::from(*best != Best::Manual);
-        let Some(selection) = found.first().map(of_incident) else {
+        let Some(selection) = found.first().filter(|first| first.id.is_some()).map(of_incident) else {
             println!("{name}: no command");
             continue;
         };

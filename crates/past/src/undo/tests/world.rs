@@ -282,7 +282,7 @@ impl World {
                     .add("shop.carts", 1),
                 60..62 => self.delete("shop.carts", id),
                 62..64 => self.set("shop.users", id, "plan"),
-                64..70 => self.set("shop.users", id, &format!("visits{}", self.planned.len())),
+                64..70 => self.set("shop.users", id, &format!("visits{:04}", self.planned.len())),
                 70..88 => self.by([], 0).set("shop.users", id, "seen"),
                 _ => self.by([], 0).set("shop.products", id, "views"),
             };

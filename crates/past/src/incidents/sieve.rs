@@ -1,0 +1,260 @@
+//! Tells the changes of a burst from the traffic in its time. What it takes out without being sure stays as doubtful. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::MASS;
+use super::bursts::{BULK_GAP, BURST_FACTOR, Burst, SILENCE, is_bulk, is_sweep};
+use super::groups::{MARGIN, REQUEST};
+use super::precedent::Precedents;
+use super::suspects::STATEMENT_GAP;
+use crate::activity::{Mark, Millis, Place, Span};
+use crate::kind::Traits;
+
+/// An ordinary write is not reckoned with in a time that has fewer than this on average.
+const UNLIKELY: f64 = 0.02;
+/// One request of an application makes up to so many changes of a kind.
+const FEW: u64 = 2;
+
+impl Precedents<'_> {
+    /// Takes the writes of others out of a segment.
+    pub fn burst(&self, places: &[Place], is_distinct: bool) -> Burst {
+        let mut burst = Burst {
+            places: places.to_vec(),
+            span: self.activity.span(places),
+            doubtful: Vec::new(),
+            is_distinct,
+            is_of_script: false,
+            is_blurred: false,
+        };
+        if !is_distinct {
+            return burst;
+        }
+
+        let series = places[0].series;
+        let mut sieve = Sieve {
+            precedents: self,
+            usual_gap: self.usual_gap(series, burst.span.begin),
+            past: self.recent(series, burst.span.begin),
+            burst: &mut burst,
+        };
+        sieve.by_shape();
+        if !sieve.by_command() && !sieve.by_script() && !sieve.by_value() {
+            sieve.by_pace();
+            sieve.by_session();
+
+            let taken_out = self.count_during(series, &burst.span).saturating_sub(burst.span.count);
+            let ordinary = self.expected(series, &burst.span) - taken_out as f64;
+            burst.is_blurred =
+                ordinary >= MASS.max(burst.span.count / 10) as f64 && !is_bulk(&self.marks(&burst.places));
+        }
+        burst
+    }
+}
+
+/// Narrows a burst by what most of its changes have in common. A method returns whether that has identified them.
+struct Sieve<'a> {
+    precedents: &'a Precedents<'a>,
+    burst: &'a mut Burst,
+    usual_gap: Option<f64>,
+    past: &'a [&'a Mark],
+}
+
+impl Sieve<'_> {
+    /// Other requests make such changes in other transactions, or in none.
+    fn by_shape(&mut self) {
+        let precedents = self.precedents;
+        let counts = self.counts(|mark| precedents.shape(mark));
+        let Some((&own, _)) = counts.iter().max_by_key(|(_, count)| **count) else {
+            return;
+        };
+
+        let known = BTreeSet::from_iter(self.past.iter().map(|mark| precedents.shape(mark)));
+        let is_own = |mark: &Mark| precedents.shape(mark) == own || !known.contains(&precedents.shape(mark));
+        let places = self.burst.places.clone();
+        let time = self.burst.span;
+        if self.keep_most(is_own) && known.contains(&own) {
+            self.doubt(&places, &time);
+        }
+    }
+
+    /// The changes of a bulk write or a transaction have one number.
+    fn by_command(&mut self) -> bool {
+        let counts = self.counts(Mark::command);
+        if counts.iter().all(|(command, count)| command.is_none() || *count < MASS) {
+            return false;
+        }
+        self.keep_most(|mark| mark.command().is_some() && counts[&mark.command()] > FEW)
+    }
+
+    /// A script has sessions of its own.
+    fn by_script(&mut self) -> bool {
+        let precedents = self.precedents;
+        let counts = self.counts(|mark| mark.writer);
+        let known = BTreeSet::from_iter(self.past.iter().map(|mark| mark.writer));
+        let is_of_script = |mark: &Mark| {
+            counts[&mark.writer] >= MASS
+                && precedents.is_dedicated(mark.writer, mark.end)
+                && !known.contains(&mark.writer)
+        };
+
+        let marks = precedents.marks(&self.burst.places);
+        let others = Vec::from_iter(marks.iter().filter(|mark| !is_of_script(mark)));
+        let are_of_pool = others
+            .iter()
+            .all(|mark| !precedents.is_dedicated(mark.writer, mark.end));
+        if !are_of_pool || !self.keep(is_of_script) {
+            return false;
+        }
+        self.burst.is_of_script = !others.is_empty();
+        true
+    }
+
+    /// A mistake often writes one value everywhere, which the traffic seldom does.
+    fn by_value(&mut self) -> bool {
+        let places = self.burst.places.clone();
+        let mut is_identified = self.by_common(|mark| mark.value);
+        for field in 0..size_of::<Traits>() {
+            is_identified = is_identified || self.by_common(|mark| mark.traits[field].into());
+        }
+
+        // It may have computed its values, and got another one for a few documents.
+        let time = self.burst.span.widened(BULK_GAP);
+        self.doubt(&places, &time);
+        is_identified
+    }
+
+    fn by_common(&mut self, value_of: impl Fn(&Mark) -> u32) -> bool {
+        let counts = self.counts(&value_of);
+        let Some((&value, &count)) = counts.iter().max_by_key(|(_, count)| **count) else {
+            return false;
+        };
+        if value == 0 || 2 * count <= self.burst.span.count {
+            return false;
+        }
+        let earlier = self.past.iter().filter(|mark| value_of(mark) == value).count();
+        if 2 * earlier > self.past.len() {
+            return false;
+        }
+
+        // Where nobody else makes such changes, other values amid those of a statement are its own.
+        let marks = self.precedents.marks(&self.burst.places);
+        let is_alone = self.past.is_empty() && is_bulk(&marks);
+        let time = Span::of(marks.into_iter().filter(|mark| value_of(mark) == value)).widened(BULK_GAP);
+        let is_amid = |mark: &Mark| is_alone && time.gap(&Span::of([mark])) == 0;
+
+        let is_new = earlier == 0 && self.past.len() >= MASS as usize;
+        self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark)) && is_new
+    }
+
+    /// A write that stands apart is rather one of the traffic. The limit lies halfway between the two paces, on a scale of ratios.
+    fn by_pace(&mut self) {
+        let activity = self.precedents.activity;
+        let places = self.burst.places.clone();
+        let gap = |a: &Place, b: &Place| activity.mark(*b).begin - activity.mark(*a).end;
+
+        let mut gaps = Vec::from_iter(places.windows(2).map(|pair| gap(&pair[0], &pair[1])));
+        gaps.sort_unstable();
+        // The changes within a mark have no gaps, and count too.
+        let slowest = self.burst.span.count as usize / 4;
+        let pace = gaps.iter().rev().nth(slowest).copied().unwrap_or_default();
+        let limit = (pace.max(BULK_GAP) as f64 * self.usual_gap.unwrap_or(SILENCE as f64)).sqrt() as Millis;
+
+        let few = if self.usual_gap.is_some() { FEW } else { 1 };
+        let pieces = places.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
+        let mut kept = Vec::from_iter(
+            pieces
+                .filter(|piece| activity.span(*piece).count > few)
+                .flatten()
+                .copied(),
+        );
+        if let (None, Some(&first), Some(&last)) = (self.usual_gap, kept.first(), kept.last()) {
+            kept = places
+                .iter()
+                .copied()
+                .filter(|place| (first..=last).contains(place))
+                .collect();
+        }
+
+        // At the ends, nothing else speaks for a write that is out of step.
+        let is_ordered = is_sweep(&self.precedents.marks(&kept));
+        let is_out_of_step = |a: &Place, b: &Place| {
+            let is_out_of_order = is_ordered && activity.mark(*b).ascents == 0;
+            gap(a, b) > STATEMENT_GAP.max(2 * pace) || is_out_of_order && gap(a, b) > REQUEST
+        };
+        let is_single = |place: &Place| activity.mark(*place).count == 1;
+        let strays = if self.usual_gap.is_some() { FEW } else { 0 };
+        for _ in 0..strays {
+            if matches!(&kept[..], [first, next, ..] if is_single(first) && is_out_of_step(first, next)) {
+                kept.remove(0);
+            }
+            if matches!(&kept[..], [.., previous, last] if is_single(last) && is_out_of_step(previous, last)) {
+                kept.pop();
+            }
+        }
+
+        let positions = BTreeSet::from_iter(activity.marks(&kept).map(|mark| mark.first));
+        if self.keep_most(|mark| positions.contains(&mark.first)) {
+            // A busy server delays the writes of a loop too.
+            self.doubt(&places, &self.burst.span.widened(2 * limit));
+        }
+    }
+
+    /// While a loop uses one session of a pool, other requests get others. But the loop may change its session at any time.
+    fn by_session(&mut self) {
+        let counts = self.counts(|mark| mark.writer);
+        let places = self.burst.places.clone();
+        let span = self.burst.span;
+        let expected = self.usual_gap.map_or(0.0, |gap| span.duration() as f64 / gap);
+        if expected >= UNLIKELY && self.keep_most(|mark| counts[&mark.writer] > FEW + (2.0 * expected) as u64) {
+            self.doubt(&places, &span);
+        }
+    }
+
+    fn counts<K: Ord>(&self, key: impl Fn(&Mark) -> K) -> BTreeMap<K, u64> {
+        let mut counts = BTreeMap::new();
+        for mark in self.precedents.marks(&self.burst.places) {
+            *counts.entry(key(mark)).or_default() += u64::from(mark.count);
+        }
+        counts
+    }
+
+    fn keep_most(&mut self, is_own: impl Fn(&Mark) -> bool) -> bool {
+        let counts = self.counts(&is_own);
+        counts.get(&true) > counts.get(&false) && self.keep(is_own)
+    }
+
+    /// Narrows the burst, unless that takes out more than the traffic can have written.
+    fn keep(&mut self, is_own: impl Fn(&Mark) -> bool) -> bool {
+        let activity = self.precedents.activity;
+        let (own, others): (Vec<Place>, Vec<Place>) = self
+            .burst
+            .places
+            .iter()
+            .partition(|place| is_own(activity.mark(**place)));
+
+        let expected = self
+            .usual_gap
+            .map_or(0.0, |gap| self.burst.span.widened(MARGIN).duration() as f64 / gap);
+        let taken_out = activity.span(&others).count as f64;
+        if own.is_empty() || taken_out > BURST_FACTOR * (expected + 1.0) {
+            return false;
+        }
+
+        if taken_out > BURST_FACTOR * expected {
+            self.burst.doubtful.extend(others);
+        }
+        self.burst.span = activity.span(&own);
+        self.burst.places = own;
+        true
+    }
+
+    /// Doubts those of some changes that were taken out, and lie in the time of a span.
+    fn doubt(&mut self, places: &[Place], time: &Span) {
+        for place in places {
+            let is_near = time.gap(&self.precedents.activity.span([place])) == 0;
+            if is_near && self.burst.places.binary_search(place).is_err() {
+                self.burst.doubtful.push(*place);
+            }
+        }
+    }
+}
