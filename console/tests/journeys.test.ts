@@ -165,7 +165,8 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.press("Search");
     await user.settled();
     await user.sees("Nothing stands out.");
-    for (const letter of ["a", "c"]) await user.use("checkbox", `Select 1 × delete in shop.checked-${letter}-${device}`);
+    for (const letter of ["a", "c"])
+      await user.use("checkbox", `Select 1 × delete in shop.checked-${letter}-${device}`);
 
     await user.follow("Undo 2 selected rows");
     await user.type("Connection string", source.uri);

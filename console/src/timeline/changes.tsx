@@ -108,7 +108,8 @@ function fieldsOf({ operation, fields }: Burst) {
 
 const isOfDocuments = ({ operation }: Burst) => ["insert", "update", "delete"].includes(operation);
 
-const describe = ({ count, operation, namespace }: Burst) => `${formatCount(count)} × ${spaced(operation)} in ${namespace}`;
+const describe = ({ count, operation, namespace }: Burst) =>
+  `${formatCount(count)} × ${spaced(operation)} in ${namespace}`;
 
 /** Applications write all the time, or in sessions. */
 const isOrdinary = (burst: Burst) =>
@@ -126,7 +127,12 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
     if (!row) return null;
     const toggle = () => setChecked((rows) => (rows.includes(row) ? rows.filter((id) => id !== row) : [...rows, row]));
     return (
-      <input type="checkbox" aria-label={`Select ${describe(burst)}`} checked={checked.includes(row)} onChange={toggle} />
+      <input
+        type="checkbox"
+        aria-label={`Select ${describe(burst)}`}
+        checked={checked.includes(row)}
+        onChange={toggle}
+      />
     );
   }
 
@@ -139,13 +145,7 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
     return (
       operation !== "create" && (
         <>
-          {selection && (
-            <UndoLink
-              selection={selection}
-              about={describe(burst)}
-              label="Undo"
-            />
-          )}
+          {selection && <UndoLink selection={selection} about={describe(burst)} label="Undo" />}
           {isOfDocuments(burst) && (
             <button type="button" aria-haspopup="dialog" onClick={() => setOpened(burst)}>
               Example
@@ -204,7 +204,10 @@ export function Bursts({ bursts, search: { filter, namespaces } }: { bursts: Bur
         <div class="row buttons">
           <UndoLink
             selection={{ rows: checked, filter }}
-            about={bursts.filter(({ row }) => row && checked.includes(row)).map(describe).join("; ")}
+            about={bursts
+              .filter(({ row }) => row && checked.includes(row))
+              .map(describe)
+              .join("; ")}
             label={`Undo ${counted(checked.length, "selected row")}`}
           />
         </div>
