@@ -125,7 +125,7 @@ impl NamedRules {
         let place = Place::of(ctx, set).await?;
         for object in place.objects.list(&place.directory).await? {
             let name = object.key.strip_prefix(&place.directory).unwrap_or_default();
-            if !self.is_needed(name, ctx.now_ms()) {
+            if !self.is_needed(name, ctx.expiry_time_ms()) {
                 unless_immutable(place.objects.delete(&object.key).await)?;
             }
         }
