@@ -145,6 +145,11 @@ impl Event {
         names.contains(&self.namespace) || self.renamed_to.as_ref().is_some_and(|to| names.contains(to))
     }
 
+    /// Whether it looks like the deletions that the server makes by itself.
+    pub(super) fn may_be_of_server(&self) -> bool {
+        self.operation == Operation::Delete && self.origin.is_none() && !self.is_migration
+    }
+
     pub(super) fn redefined(&self) -> Option<&Redefined> {
         match &self.detail {
             Detail::Definition(redefined) => Some(redefined),

@@ -244,7 +244,8 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
 fn is_worked_off(activity: &Activity<'_>, row: &Row) -> bool {
     let marks = Vec::from_iter(activity.marks(&row.places));
     let mut shifts = marks.chunk_by(|a, b| b.begin - a.end <= PAUSE);
-    activity.span(&row.places).count >= MASS && shifts.all(|shift| is_queue(activity.kind(row.places[0]), shift))
+    activity.span(&row.places).count >= MASS
+        && shifts.all(|shift| is_queue(&activity.series[row.places[0].series], shift))
 }
 
 /// Whether the search has no other change with the kind, the session and the time of a row.

@@ -430,7 +430,8 @@ fn is_compaction(event: &Event) -> bool {
     match event.operation {
         Operation::Drop => state == COMPACTING,
         Operation::Insert => false,
-        _ => true,
+        Operation::Update | Operation::Delete => true,
+        _ => state.starts_with("ecoc"),
     }
 }
 

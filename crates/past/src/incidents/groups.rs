@@ -1,17 +1,16 @@
-//! Decides what belongs to an incident, and what it names as left. Pure.
+//! Decides what belongs to an incident. Pure.
 //!
-//! Including too much takes back good writes, while naming too much only asks the user. So whatever is in doubt is named.
+//! Including too much takes back good writes, while naming too much only asks the user. So whatever is in doubt is `left`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
-use super::MASS;
 use super::bursts::Burst;
-use super::precedent::{Frequency, HABIT, Precedents};
+use super::precedent::{Frequency, Precedents};
 use super::sets::connected;
-use super::suspects::{REST, STATEMENT_GAP, Suspect, is_queue};
+use super::suspects::{Suspect, is_queue};
 use crate::activity::{Millis, PAUSE, Place, Places, Span, millis};
 use crate::change_set::Writer;
 use crate::kind::are_related;
@@ -21,7 +20,7 @@ pub(super) const MARGIN: Millis = 1000;
 /// The next write of the same request follows within this time.
 pub(super) const REQUEST: Millis = 50;
 /// The server deletes expired documents once a minute, and that can take as long again.
-const EXPIRY: Millis = 120_000;
+pub(super) const EXPIRY: Millis = 120_000;
 /// Jobs drop what they have created within this time.
 const BRIEF: Millis = 600_000;
 
@@ -48,42 +47,13 @@ impl<'a> Precedents<'a> {
             EXPIRY,
             |a, b| self.are_linked(a, b),
         );
-        let all = Vec::from_iter(
-            sets.iter()
-                .flatten()
-                .map(|one| (one.kind, one.span, one.harm, one.places.clone())),
-        );
-
-        let blurred = Vec::from_iter(
-            bursts
-                .iter()
-                .flatten()
-                .filter(|burst| burst.is_blurred)
-                .map(|burst| burst.places[0]),
-        );
-
-        let mut groups = Vec::from_iter(sets.into_iter().filter_map(|suspects| self.group(suspects)));
-        for group in &mut groups {
-            let time = self.activity.span(group.suspects.iter().flat_map(|one| &one.places));
-            group.is_blurred = blurred.iter().any(|place| group.named.contains(place));
-
-            let mut left = self.unusual_around(group, &time, bursts);
-            for (kind, span, harm, places) in &all {
-                // Documents that were inserted earlier are not its work. A new job strikes again and again.
-                let reach = if *harm == Some(Harm::Destruction) { REST } else { PAUSE };
-                let is_near =
-                    span.gap(&time) <= reach && (kind.operation != Operation::Insert || span.last > time.first);
-                let is_repeated = span.gap(&time) <= EXPIRY && group.suspects.iter().any(|own| own.kind == *kind);
-                if (is_near || is_repeated) && self.activity.is_uncut(span.first, time.first) {
-                    left.extend(places);
-                }
-            }
-
-            let left = Vec::from_iter(left.difference(&group.selected).copied());
-            let rows = left.chunk_by(|a, b| a.series == b.series);
-            group.left = rows
-                .flat_map(|row| self.apart(row, &time, &bursts[row[0].series]))
-                .collect();
+        let mut groups = Vec::new();
+        let all = Vec::from_iter(sets.iter().flatten());
+        let blurred = Vec::from_iter(bursts.iter().flatten().filter(|burst| burst.is_blurred));
+        for mut group in sets.iter().filter_map(|suspects| self.group(suspects.clone())) {
+            group.is_blurred = blurred.iter().any(|burst| group.named.contains(&burst.places[0]));
+            group.left = self.left_rows(&group, &all, bursts);
+            groups.push(group);
         }
 
         // Suspects that share transactions or a session are one incident. That of the gravest and clearest of them counts.
@@ -102,29 +72,6 @@ impl<'a> Precedents<'a> {
             is_new
         });
         groups
-    }
-
-    /// Splits changes of one kind into rows that a user can decide one by one: each burst, and the others before, during and after an
-    /// incident. A few are split by session too.
-    fn apart(&self, places: &[Place], incident: &Span, bursts: &[Burst]) -> Vec<Places> {
-        let mut others = Places::from_iter(places.iter().copied());
-        let mut of_bursts = Vec::new();
-        for burst in bursts.iter().filter(|burst| burst.is_distinct) {
-            let row = Places::from_iter(burst.places.iter().filter_map(|place| others.take(place)));
-            if !row.is_empty() {
-                of_bursts.push(row);
-            }
-        }
-
-        let time = incident.widened(STATEMENT_GAP);
-        let mut rows = BTreeMap::<_, Places>::new();
-        for place in &others {
-            let mark = self.activity.mark(*place);
-            let session = (others.len() < MASS as usize).then_some(mark.writer);
-            let row = (mark.end >= time.begin, mark.begin > time.end, session);
-            rows.entry(row).or_default().insert(*place);
-        }
-        of_bursts.into_iter().chain(rows.into_values()).collect()
     }
 
     /// Whether two suspects are parts of one action.
@@ -255,8 +202,8 @@ impl<'a> Precedents<'a> {
         let places = Vec::from_iter(places.iter().copied());
         let mut kinds = places.chunk_by(|a, b| a.series == b.series);
         kinds.any(|own| {
-            let kind = self.activity.kind(own[0]);
-            kind.operation == Operation::Delete && is_queue(kind, &self.marks(own))
+            let series = &self.activity.series[own[0].series];
+            series.kind.operation == Operation::Delete && is_queue(series, &self.marks(own))
         })
     }
 
@@ -332,7 +279,7 @@ impl<'a> Precedents<'a> {
 
     /// The changes of clients in the time of a span, by series. Collections for a job's own use do not count, nor does it that a
     /// dropped one comes into being again.
-    fn around(&self, time: &Span) -> BTreeMap<usize, Vec<Place>> {
+    pub fn around(&self, time: &Span) -> BTreeMap<usize, Vec<Place>> {
         let activity = self.activity;
         let mut found = BTreeMap::new();
         for (number, series) in activity.series.iter().enumerate() {
@@ -348,79 +295,6 @@ impl<'a> Precedents<'a> {
                 && activity.places_of(name, Operation::Drop).any(is_dropped);
             if !is_made_again && !self.is_scratch(name, last) {
                 found.insert(number, places);
-            }
-        }
-        found
-    }
-
-    /// The changes in the seconds of a group that are rare, or that ordinary work hardly explains.
-    fn unusual_around(&self, group: &Group<'a>, time: &Span, bursts: &[Vec<Burst>]) -> Places {
-        let activity = self.activity;
-        let mut found = Places::from_iter(group.suspects.iter().flat_map(|one| one.doubtful.iter().copied()));
-        let own_series = BTreeSet::from_iter(
-            group
-                .suspects
-                .iter()
-                .flat_map(|one| &one.places)
-                .map(|place| place.series),
-        );
-
-        let seconds = time.widened(MARGIN);
-        for (series, places) in self.around(&seconds) {
-            let is_record = |burst: &&Burst| {
-                let is_one_action = burst.is_distinct || burst.span.duration() <= REQUEST;
-                is_one_action && burst.span.gap(&seconds) == 0 && self.is_record(series, &burst.span)
-            };
-            let records = bursts[series].iter().filter(is_record);
-            found.extend(records.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
-
-            if self.past(series, seconds.begin).len() < HABIT {
-                found.extend(places);
-            }
-        }
-
-        // On a busy server, the next step of a script can be late. Amid established traffic, it shows by being new.
-        let nearby = time.widened(PAUSE);
-        if self.observed(nearby.begin) >= REST {
-            let new = self
-                .around(&nearby)
-                .into_iter()
-                .filter(|(series, _)| self.past(*series, nearby.begin).is_empty());
-            found.extend(new.flat_map(|(_, places)| places));
-        }
-
-        // The slow part of a statement, or its last batch, can be further away.
-        for margin in [REQUEST, MARGIN, PAUSE, REST] {
-            let time = time.widened(margin);
-            for (series, mut places) in self.around(&time) {
-                places.retain(|place| !group.selected.contains(place) && !found.contains(place));
-                if margin > MARGIN {
-                    let is_uncut = |place: &Place| activity.is_uncut(activity.mark(*place).first, time.first);
-                    places.retain(|place| own_series.contains(&series) && is_uncut(place));
-                }
-
-                let count = activity.span(&places).count;
-                let has_past = margin <= MARGIN || self.observed(time.begin) >= time.duration();
-                let is_new = self.past(series, time.begin + margin).is_empty();
-                let span = Span { count, ..time };
-                if count == 0
-                    || !(has_past || is_new)
-                    || !self.is_surprising(series, &span)
-                    || !self.exceeds_traffic(series, &span)
-                {
-                    continue;
-                }
-
-                // Amid traffic, only a burst is unusual.
-                let near = bursts[series]
-                    .iter()
-                    .filter(|burst| burst.is_distinct && burst.span.gap(&time) == 0);
-                let mut of_bursts = Vec::from_iter(near.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
-                of_bursts.retain(|place| !group.selected.contains(place) && !found.contains(place));
-                if of_bursts.is_empty() {
-                    found.extend(places);
-                }
-                found.extend(of_bursts);
             }
         }
         found

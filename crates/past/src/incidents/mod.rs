@@ -6,10 +6,11 @@
 //!    * A session alone never adds a kind of change that is usual; a shared transaction does.
 //!    * No transaction is split.
 //!    * Later changes of other kinds do not matter.
-//!    * Each other rare change of the incident's seconds is included if it shares a session, and else named as left.
+//!    * Each other rare change of the incident's seconds is included if it shares a session, and else named as `left`.
 
 mod bursts;
 mod groups;
+mod left;
 mod precedent;
 mod sets;
 mod sieve;
@@ -28,7 +29,7 @@ use self::bursts::Burst;
 use self::groups::Group;
 use self::precedent::{DAY, Frequency, LATE, Precedents};
 use self::suspects::Suspect;
-pub(crate) use self::suspects::is_queue;
+pub(crate) use self::suspects::{STATEMENT_GAP, is_queue};
 pub(crate) use self::words::described;
 use self::words::{parts, summary};
 use crate::activity::{Activity, PAUSE, Place, Places, millis};

@@ -7,10 +7,10 @@ use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
 use super::MASS;
-use super::bursts::{Burst, is_bulk, is_even, is_sweep};
+use super::bursts::{BULK_GAP, Burst, is_bulk, is_even, is_sweep};
 use super::precedent::{Frequency, Precedents};
 use super::sets::connected;
-use crate::activity::{Mark, Millis, PAUSE, Place, Span, documents, millis};
+use crate::activity::{Mark, Millis, PAUSE, Place, Series, Span, documents, millis};
 use crate::change_set::Writer;
 use crate::kind::{Kind, WHOLE, are_related};
 
@@ -25,11 +25,12 @@ const PAGE: u64 = 50;
 /// A person needs at least this long for each change.
 const BY_HAND: Millis = 2000;
 /// The changes of one statement are at most this far apart, whatever their paths.
-pub(super) const STATEMENT_GAP: Millis = 250;
+pub(crate) const STATEMENT_GAP: Millis = 250;
 /// A worker begins on the documents of its queue within this time.
 const MOMENTS: Millis = 10_000;
 
 /// Unusual changes with one collection and operation, which one statement or loop can have made.
+#[derive(Clone)]
 pub(super) struct Suspect<'a> {
     /// The kind of the first change.
     pub kind: &'a Kind,
@@ -207,7 +208,7 @@ impl<'a> Precedents<'a> {
     fn weighed(&self, suspect: Suspect<'a>) -> Option<Suspect<'a>> {
         let marks = self.marks(&suspect.places);
         let changed = documents(marks.iter().copied());
-        if changed < 2 || is_queue(suspect.kind, &marks) {
+        if changed < 2 || is_queue(&self.activity.series[suspect.places[0].series], &marks) {
             return None;
         }
 
@@ -322,12 +323,22 @@ impl<'a> Precedents<'a> {
 
 /// Whether a worker took documents one by one that had been inserted moments before it began, or since. Together with those inserts,
 /// its changes take nothing away.
-pub(crate) fn is_queue(kind: &Kind, marks: &[&Mark]) -> bool {
+pub(crate) fn is_queue(series: &Series, marks: &[&Mark]) -> bool {
     let span = Span::of(marks.iter().copied());
-    let is_new = |mark: &&Mark| Millis::from(mark.born) * 1000 + MOMENTS >= span.begin;
+    let wait = match series.kind.operation {
+        // A worker that has deleted before can be behind with its work.
+        Operation::Delete if series.marks[0].first < span.first => 2 * REST,
+        Operation::Delete | Operation::Update => MOMENTS,
+        _ => return false,
+    };
+    let is_new = |mark: &&Mark| Millis::from(mark.born) * 1000 + wait >= span.begin;
     let new = Span::of(marks.iter().copied().filter(is_new));
 
-    matches!(kind.operation, Operation::Update | Operation::Delete)
-        && 10 * new.count >= 9 * span.count
-        && !is_bulk(marks)
+    // A worker without a session writes like a slow statement, but waits for each reply.
+    let waits = marks
+        .windows(2)
+        .filter(|pair| pair[1].begin - pair[0].end > BULK_GAP)
+        .count() as u64;
+    let is_one_by_one = !is_bulk(marks) || waits >= MASS.max(span.count / 2);
+    10 * new.count >= 9 * span.count && is_one_by_one
 }

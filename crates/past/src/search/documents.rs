@@ -9,7 +9,7 @@ use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::{DocumentDiff, Operation};
 
-use super::{Search, may_be_of_server};
+use super::Search;
 use crate::activity::{Activity, Finding};
 use crate::journal::{Followed, Histories, Journal, Step};
 use crate::json;
@@ -91,7 +91,7 @@ impl Search<'_> {
             if !event.operation.is_of_document() {
                 rules.insert((event.collection, event.at), replay.expiry(event.collection));
             }
-            let is_candidate = may_be_of_server(&event);
+            let is_candidate = event.may_be_of_server();
             journal.add(event, 0, is_candidate).await?;
         }
 

@@ -8,7 +8,7 @@ use headwater_model::Ts;
 use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::incidents::Incident;
-use headwater_protocol::past::{Burst, ChangesRequest, DocumentDiff, Operation};
+use headwater_protocol::past::{Burst, ChangesRequest, DocumentDiff};
 
 use crate::Lines;
 use crate::activity::{Activity, Cause};
@@ -155,7 +155,7 @@ impl<'a> Search<'a> {
                 let is_recent = event.at > self.since;
                 let is_searched = is_recent && is_listed && !self.reads_documents() && self.selector.admits(&event);
                 activity.add(&event, is_searched, cause(&event, &replay))?;
-                if is_recent && may_be_of_server(&event) && replay.expires(event.collection) {
+                if is_recent && event.may_be_of_server() && replay.expires(event.collection) {
                     expiring.insert(event.collection);
                 }
             }
@@ -204,16 +204,11 @@ fn ends(window: &Window) -> [Ts; 2] {
     [begin, end].map(Option::unwrap_or_default)
 }
 
-/// Whether a change looks like those that the server makes by itself.
-fn may_be_of_server(event: &Event) -> bool {
-    event.operation == Operation::Delete && event.origin.is_none() && !event.is_migration
-}
-
 /// What the catalog says about the cause of the last change of a replay.
 fn cause(event: &Event, replay: &Replay<'_>) -> Cause {
     if replay.excludes(event) {
         Cause::NotBackedUp
-    } else if may_be_of_server(event) && replay.is_capped(event.collection) {
+    } else if event.may_be_of_server() && replay.is_capped(event.collection) {
         Cause::Cap
     } else {
         Cause::Client

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use headwater_model::{Ts, limits};
+use headwater_model::{CollectionUuid, Ts, limits};
 use headwater_protocol::incidents::IncidentPart;
 use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use super::Intent;
-use crate::activity::{Activity, Cause, PAUSE, millis};
+use crate::activity::{Activity, Cause, Millis, PAUSE, millis};
 use crate::change_set::{ChangeSet, Writer};
-use crate::incidents::{Judgement, MASS, described};
+use crate::incidents::{Judgement, MASS, STATEMENT_GAP, described};
 use crate::kind::{Kind, WHOLE, are_related};
 use crate::replay::Event;
 
@@ -48,6 +48,33 @@ struct Repeats {
     later: u64,
 }
 
+/// The deletions without a session in a collection with a TTL index. Most are expiry, so only those count as more of an incident
+/// that adjoin its own without a break.
+#[derive(Default)]
+struct Deletions {
+    last: Millis,
+    /// Whether a selected one came since the last break.
+    has_selected: bool,
+    /// The others since that break, while none did.
+    pending: u64,
+    adjoining: u64,
+}
+
+impl Deletions {
+    fn add(&mut self, time: Millis, is_selected: bool) {
+        if (time - std::mem::replace(&mut self.last, time)).abs() > STATEMENT_GAP {
+            self.has_selected = false;
+            self.pending = 0;
+        }
+
+        self.has_selected |= is_selected;
+        self.pending += u64::from(!is_selected);
+        if self.has_selected {
+            self.adjoining += std::mem::take(&mut self.pending);
+        }
+    }
+}
+
 /// What the replay has shown of a row that an incident leaves.
 #[derive(Clone, Default)]
 struct LeftRow {
@@ -70,6 +97,7 @@ pub(super) struct Leftovers<'a> {
     /// The changes of the incident that other options leave out.
     omitted: u64,
     repeats: BTreeMap<Kind, Repeats>,
+    expiring: BTreeMap<CollectionUuid, Deletions>,
     left_rows: Vec<LeftRow>,
 }
 
@@ -100,8 +128,14 @@ impl<'a> Leftovers<'a> {
             activity: is_manual.then(|| Activity::new([begin, begin, end], &intent.runs)),
             omitted: 0,
             repeats: BTreeMap::new(),
+            expiring: BTreeMap::new(),
             left_rows: vec![LeftRow::default(); incident.map_or(0, |id| id.left.len())],
         }
+    }
+
+    /// Notes that a collection has a TTL index.
+    pub fn add_expiring(&mut self, collection: CollectionUuid) {
+        self.expiring.entry(collection).or_default();
     }
 
     /// Takes a change of any collection that no run made, with its kind if it is selected.
@@ -118,8 +152,15 @@ impl<'a> Leftovers<'a> {
         let is_decided = selected.is_some() || self.intent.selector.is_excepted(event);
         if let Some(id) = &self.intent.selector.incident {
             let is_named = self.add_to_left_rows(event, id, is_decided);
-            if !is_decided && !is_named {
-                self.compare(event, id);
+            let is_open = !is_decided && !is_named;
+            match self.expiring.get_mut(&event.collection) {
+                Some(deletions)
+                    if event.may_be_of_server() && (selected.is_some() || is_open && !id.covers(event.at)) =>
+                {
+                    deletions.add(millis(event.at) + Millis::from(event.millisecond), selected.is_some());
+                }
+                _ if is_open => self.compare(event, id),
+                _ => {}
             }
         }
 
@@ -253,13 +294,20 @@ impl<'a> Leftovers<'a> {
             if kind.operation != Operation::Insert && repeats.just_before > 0 {
                 before += repeats.earlier + repeats.just_before;
             }
-            if kind.has_session && repeats.just_after > 0 || repeats.just_after + repeats.soon >= MASS {
+            let is_of_loop = kind.has_session && self.selected[kind] >= MASS;
+            if is_of_loop && repeats.just_after > 0 || repeats.just_after + repeats.soon >= MASS {
                 after += repeats.just_after + repeats.soon + repeats.later;
             } else {
                 later += repeats.soon + repeats.later;
             }
         }
 
+        let adjoining: u64 = self.expiring.values().map(|deletions| deletions.adjoining).sum();
+        if adjoining >= MASS {
+            findings.left.push(format!(
+                "{adjoining} more deletions adjoin the incident; search a longer time, or exclude their rows"
+            ));
+        }
         if before >= MASS {
             findings.left.push(format!(
                 "{before} such changes came just before the incident; search with an earlier --since"
@@ -267,7 +315,7 @@ impl<'a> Leftovers<'a> {
         }
         if after > 0 {
             findings.left.push(format!(
-                "the incident went on, with {after} more changes; stop its cause, and search again"
+                "the incident went on, with {after} more changes; stop its cause, and search again, or exclude their rows"
             ));
         } else if later >= MASS {
             findings.warnings.push(format!(
@@ -332,5 +380,19 @@ impl<'a> Leftovers<'a> {
             format!("{what} in {name} {with} a session, within a minute of this time, are not selected: {count}")
         };
         similar.into_iter().take(WARNINGS).map(warning).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_deletions_of_the_same_statement_adjoin_selected_ones() {
+        let mut deletions = Deletions::default();
+        for time in [1000, 1001, 3000, 3001, 3002, 3003, 3004, 60_000] {
+            deletions.add(time, time == 3002);
+        }
+        assert_eq!(deletions.adjoining, 4);
     }
 }

@@ -48,6 +48,9 @@ impl UndoPlan {
                             .entry(event.collection)
                             .or_insert_with(|| event.namespace.clone());
                     }
+                    if event.may_be_of_server() && replay.expires(event.collection) {
+                        survey.leftovers.add_expiring(event.collection);
+                    }
                     survey.add(event, member as u32, &mut journal).await?;
                 }
                 if let Some((_, name)) = changed.iter().find(|(uuid, _)| replay.lacks(**uuid)) {

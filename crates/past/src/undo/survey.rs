@@ -44,7 +44,7 @@ pub struct Survey<'a> {
     pub(super) footprint: Footprint,
     /// The first sessions of the selected changes.
     sessions: BTreeSet<Option<u128>>,
-    leftovers: Leftovers<'a>,
+    pub(super) leftovers: Leftovers<'a>,
 }
 
 impl<'a> Survey<'a> {

@@ -117,6 +117,27 @@ fn the_record_of_a_migration_goes_with_its_session() {
 }
 
 #[test]
+fn the_versions_that_a_slow_loop_writes_amid_others_are_one_row() {
+    let (history, end) = with_accident(0, MINUTE, |w| {
+        for id in 0..40 {
+            w.by([1], 0)
+                .set("crm.leads", [id], "tier")
+                .add("shop.orders", 1)
+                .wait(700);
+        }
+        w
+    });
+    let incident = &search(&history, [0, end], &Runs::default())[0];
+
+    let selection = Selection {
+        rows: vec![incident.left[0].row.clone()],
+        ..of_incident(incident)
+    };
+    let outcome = block_on(undo(&history, selection));
+    assert_eq!((outcome.damaged, outcome.lost), (0, 0));
+}
+
+#[test]
 fn a_queue_is_no_loss_and_stays_listed() {
     let (history, end) = with_accident(0, MINUTE, |w| {
         w.meanwhile(0, |w| w.by([8], 10).insert("shop.messages", 0..150));

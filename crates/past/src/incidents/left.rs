@@ -1,0 +1,175 @@
+//! Names the changes that may belong to an incident although it does not select them, as rows that a user can decide. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_protocol::incidents::Harm;
+use headwater_protocol::past::Operation;
+
+use super::MASS;
+use super::bursts::Burst;
+use super::groups::{EXPIRY, Group, MARGIN, REQUEST};
+use super::precedent::{HABIT, Precedents};
+use super::suspects::{REST, STATEMENT_GAP, Suspect};
+use crate::activity::{Millis, PAUSE, Place, Places, Span};
+
+/// Changes are in step with a loop if they are this many times closer to its changes than to each other.
+const IN_STEP: Millis = 8;
+
+impl<'a> Precedents<'a> {
+    /// The rows that a group leaves. `suspects` and `bursts` are those of the whole search.
+    pub fn left_rows(&self, group: &Group<'a>, suspects: &[&Suspect<'a>], bursts: &[Vec<Burst>]) -> Vec<Places> {
+        let time = self.activity.span(group.suspects.iter().flat_map(|one| &one.places));
+        let mut left = self.unusual_around(group, &time, bursts);
+        for other in suspects.iter().filter(|other| self.may_belong(other, group, &time)) {
+            left.extend(&other.places);
+        }
+
+        let mut rows = Vec::new();
+        for mut places in self.around(&time.widened(MARGIN)).into_values() {
+            places.retain(|place| !group.selected.contains(place));
+            rows.extend(group.suspects.iter().find_map(|suspect| self.in_step(&places, suspect)));
+        }
+
+        left.retain(|place| !group.selected.contains(place) && !rows.iter().any(|row| row.contains(place)));
+        for of_kind in Vec::from_iter(left).chunk_by(|a, b| a.series == b.series) {
+            rows.extend(self.apart(of_kind, &time, &bursts[of_kind[0].series]));
+        }
+        rows
+    }
+
+    /// Whether another suspect can be a further step of the same script, or another strike of the same new job.
+    fn may_belong(&self, other: &Suspect<'a>, group: &Group<'a>, time: &Span) -> bool {
+        let gap = other.span.gap(time);
+        let reach = if other.harm == Some(Harm::Destruction) {
+            REST
+        } else {
+            PAUSE
+        };
+        let is_earlier_insert = other.kind.operation == Operation::Insert && other.span.last <= time.first;
+        let is_near = gap <= reach && !is_earlier_insert;
+        let is_repeated = || gap <= EXPIRY && group.suspects.iter().any(|own| own.kind == other.kind);
+
+        (is_near || is_repeated()) && self.activity.is_uncut(other.span.first, time.first)
+    }
+
+    /// Those of some changes of one kind that came with each step of a loop, such as its versions or its audit records.
+    fn in_step(&self, places: &[Place], suspect: &Suspect<'_>) -> Option<Places> {
+        let steps = suspect.places.len();
+        if suspect.is_bulk || steps < MASS as usize || places.len() < steps {
+            return None;
+        }
+
+        let marks = self.marks(places);
+        let usual_distance = self.activity.span(places).duration() / places.len() as Millis;
+        let on_one_side = |is_before: bool| {
+            let mut partners = Places::new();
+            let mut distances = Vec::new();
+            for step in self.marks(&suspect.places) {
+                let next = marks.partition_point(|mark| mark.first < step.first);
+                let partner = next.checked_sub(is_before.into())?;
+                distances.push((marks.get(partner)?.begin - step.begin).abs());
+                partners.insert(places[partner]);
+            }
+
+            distances.sort_unstable();
+            (partners.len() == steps && IN_STEP * distances[steps / 2] < usual_distance).then_some(partners)
+        };
+        on_one_side(false).or_else(|| on_one_side(true))
+    }
+
+    /// Splits changes of one kind into rows that a user can decide one by one: each burst, and the others before, during and after an
+    /// incident. A few are split by session too.
+    fn apart(&self, places: &[Place], incident: &Span, bursts: &[Burst]) -> Vec<Places> {
+        let mut others = Places::from_iter(places.iter().copied());
+        let mut of_bursts = Vec::new();
+        for burst in bursts.iter().filter(|burst| burst.is_distinct) {
+            let row = Places::from_iter(burst.places.iter().filter_map(|place| others.take(place)));
+            if !row.is_empty() {
+                of_bursts.push(row);
+            }
+        }
+
+        let time = incident.widened(STATEMENT_GAP);
+        let mut rows = BTreeMap::<_, Places>::new();
+        for place in &others {
+            let mark = self.activity.mark(*place);
+            let session = (others.len() < MASS as usize).then_some(mark.writer);
+            let row = (mark.end >= time.begin, mark.begin > time.end, session);
+            rows.entry(row).or_default().insert(*place);
+        }
+        of_bursts.into_iter().chain(rows.into_values()).collect()
+    }
+
+    /// The changes in the seconds of a group that are rare, or that ordinary work hardly explains.
+    fn unusual_around(&self, group: &Group<'a>, time: &Span, bursts: &[Vec<Burst>]) -> Places {
+        let activity = self.activity;
+        let mut found = Places::from_iter(group.suspects.iter().flat_map(|one| one.doubtful.iter().copied()));
+        let own_series = BTreeSet::from_iter(
+            group
+                .suspects
+                .iter()
+                .flat_map(|one| &one.places)
+                .map(|place| place.series),
+        );
+
+        let seconds = time.widened(MARGIN);
+        for (series, places) in self.around(&seconds) {
+            let is_record = |burst: &&Burst| {
+                let is_one_action = burst.is_distinct || burst.span.duration() <= REQUEST;
+                is_one_action && burst.span.gap(&seconds) == 0 && self.is_record(series, &burst.span)
+            };
+            let records = bursts[series].iter().filter(is_record);
+            found.extend(records.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
+
+            if self.past(series, seconds.begin).len() < HABIT {
+                found.extend(places);
+            }
+        }
+
+        // On a busy server, the next step of a script can be late. Amid established traffic, it shows by being new.
+        let nearby = time.widened(PAUSE);
+        if self.observed(nearby.begin) >= REST {
+            let new = self
+                .around(&nearby)
+                .into_iter()
+                .filter(|(series, _)| self.past(*series, nearby.begin).is_empty());
+            found.extend(new.flat_map(|(_, places)| places));
+        }
+
+        // The slow part of a statement, or its last batch, can be further away.
+        for margin in [REQUEST, MARGIN, PAUSE, REST] {
+            let time = time.widened(margin);
+            for (series, mut places) in self.around(&time) {
+                places.retain(|place| !group.selected.contains(place) && !found.contains(place));
+                if margin > MARGIN {
+                    let is_uncut = |place: &Place| activity.is_uncut(activity.mark(*place).first, time.first);
+                    places.retain(|place| own_series.contains(&series) && is_uncut(place));
+                }
+
+                let count = activity.span(&places).count;
+                let has_past = margin <= MARGIN || self.observed(time.begin) >= time.duration();
+                let is_new = self.past(series, time.begin + margin).is_empty();
+                let span = Span { count, ..time };
+                if count == 0
+                    || !(has_past || is_new)
+                    || !self.is_surprising(series, &span)
+                    || !self.exceeds_traffic(series, &span)
+                {
+                    continue;
+                }
+
+                // Amid traffic, only a burst is unusual.
+                let near = bursts[series]
+                    .iter()
+                    .filter(|burst| burst.is_distinct && burst.span.gap(&time) == 0);
+                let mut of_bursts = Vec::from_iter(near.flat_map(|burst| burst.places.iter().chain(&burst.doubtful)));
+                of_bursts.retain(|place| !group.selected.contains(place) && !found.contains(place));
+                if of_bursts.is_empty() {
+                    found.extend(places);
+                }
+                found.extend(of_bursts);
+            }
+        }
+        found
+    }
+}
