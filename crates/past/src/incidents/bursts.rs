@@ -109,11 +109,14 @@ impl Precedents<'_> {
             .sum();
         let is_insert = self.activity.series[series].kind.operation == Operation::Insert;
         let is_mechanical = |second: &[&Mark]| {
-            let is_ordered = second.iter().all(|mark| mark.ascents == mark.moves);
+            // A customer's write amid those of a script breaks the order once.
+            let ascents: u64 = second.iter().map(|mark| u64::from(mark.ascents)).sum();
+            let moves: u64 = second.iter().map(|mark| u64::from(mark.moves)).sum();
+            let is_ordered = 10 * ascents >= 9 * moves;
             !is_insert && is_ordered || Span::of(second.iter().copied()).count >= MASS && is_bulk(second)
         };
         let mechanical = seconds.iter().filter(|second| is_mechanical(second)).count();
-        5 * mechanical < 4 * seconds.len() || 8 * span.count < all
+        4 * mechanical < 3 * seconds.len() || 8 * span.count < all
     }
 
     /// The times in which a session did nothing else than make many of these changes, however slowly.

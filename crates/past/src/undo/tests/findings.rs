@@ -138,6 +138,17 @@ fn the_versions_that_a_slow_loop_writes_amid_others_are_one_row() {
 }
 
 #[test]
+fn a_script_among_customers_is_found_in_a_young_backup() {
+    let (history, end) = with_accident(0, 15_000, |w| {
+        w.meanwhile(1300, |w| w.by([1], 2500).set("crm.leads", 500..503, "tier"));
+        w.by([77], 42).set("crm.leads", 0..189, "tier")
+    });
+
+    let outcome = paste(&history, end);
+    assert_eq!((outcome.damaged, outcome.lost), (0, 0));
+}
+
+#[test]
 fn a_queue_is_no_loss_and_stays_listed() {
     let (history, end) = with_accident(0, MINUTE, |w| {
         w.meanwhile(0, |w| w.by([8], 10).insert("shop.messages", 0..150));
