@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
-use headwater_cluster::integrity::{CheckKind, DamageKind};
+use headwater_cluster::integrity::{CheckKind, Damage, DamageKind};
 use headwater_cluster::{State, retention};
 use headwater_model::{Incarnation, Optime, ReplicaSetId};
 use headwater_node::history;
@@ -105,18 +105,52 @@ pub(super) async fn forget_expired(set: &Arc<ReplicaSetContext>) -> Result<(), W
         return Ok(());
     };
     for (object, damage) in &known.damage {
-        if damage
-            .oplog
-            .is_some_and(|stretch| has_expired(&state, &set.id, stretch))
-        {
+        if is_obsolete(&state, &set.id, damage) {
             clear_damage(set, object).await?;
         }
     }
     Ok(())
 }
 
+fn is_obsolete(state: &State, set: &ReplicaSetId, damage: &Damage) -> bool {
+    // Objects beyond the limit share one entry, which may stand for packs and manifests too.
+    let affects_images = damage.head || damage.blocks > 0 || !damage.snapshots.is_empty();
+    !affects_images && damage.oplog.is_some_and(|stretch| has_expired(state, set, stretch))
+}
+
 fn has_expired(state: &State, set: &ReplicaSetId, (incarnation, after, until): (Incarnation, Optime, Optime)) -> bool {
     let mut gaps = retention::oplog_gaps(state, set, incarnation);
     retention::oplog_floor(state, set, incarnation) >= Some(until)
         || gaps.any(|(from, to)| from <= after && until <= to)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_that_also_affects_an_image_outlasts_its_oplog() {
+        let set: ReplicaSetId = "shop/rs0".parse().unwrap();
+        let mut state = State::default();
+        let mut damage = Damage {
+            kind: DamageKind::Oplog,
+            detail: String::new(),
+            found_ms: 0,
+            blocks: 0,
+            snapshots: BTreeSet::new(),
+            head: false,
+            oplog: Some((Incarnation(1), Optime::ZERO, Optime::LAST)),
+            ranges: Vec::new(),
+            unreadable: BTreeSet::new(),
+        };
+        assert!(!is_obsolete(&state, &set, &damage));
+
+        state.oplog_starts.insert((set.clone(), Incarnation(1)), Optime::LAST);
+        assert!(is_obsolete(&state, &set, &damage));
+
+        damage.head = true;
+        assert!(!is_obsolete(&state, &set, &damage));
+    }
 }
