@@ -23,8 +23,8 @@ pub type OplogPlaces = BTreeSet<(Incarnation, Optime)>;
 #[derive(Default)]
 pub struct ReadDamage {
     oplog: Mutex<BTreeMap<ReplicaSetId, OplogPlaces>>,
-    /// When a check was last requested, and for which object.
-    requests: Mutex<BTreeMap<ReplicaSetId, (Instant, String)>>,
+    /// The objects for which a check was requested lately, and when.
+    requests: Mutex<BTreeMap<ReplicaSetId, BTreeMap<String, Instant>>>,
 }
 
 impl ReadDamage {
@@ -36,18 +36,15 @@ impl ReadDamage {
     /// Counts a request for a check, unless an earlier one suffices.
     fn admit(&self, set: &ReplicaSetId, object: &str, now: Instant) -> bool {
         let mut requests = self.requests.lock();
-        if let Some((asked, last_object)) = requests.get(set) {
-            let rest = if last_object == object {
-                limits::SAME_SUSPICION_REST_SECONDS
-            } else {
-                limits::SUSPICION_REST_SECONDS
-            };
-            if now < *asked + Duration::from_secs(rest) {
-                return false;
-            }
+        let recent = requests.entry(set.clone()).or_default();
+        recent.retain(|_, asked| now < *asked + Duration::from_secs(limits::SAME_SUSPICION_REST_SECONDS));
+
+        let rest = Duration::from_secs(limits::SUSPICION_REST_SECONDS);
+        if recent.contains_key(object) || recent.values().any(|asked| now < *asked + rest) {
+            return false;
         }
 
-        requests.insert(set.clone(), (now, object.to_owned()));
+        recent.insert(object.to_owned(), now);
         true
     }
 }
@@ -128,6 +125,7 @@ mod tests {
             (1, "bank/rs0", "b", true),
             (60, "shop/rs0", "a", false),
             (60, "shop/rs0", "b", true),
+            (120, "shop/rs0", "a", false),
             (3660, "shop/rs0", "b", true),
         ] {
             let now = began + Duration::from_secs(second);
