@@ -88,15 +88,26 @@ impl Share {
 }
 
 impl Pair {
-    /// Copies the blocks of an image that the copy lacks, and then its manifest.
-    pub async fn transfer(&self, image: &ImageRef) -> Result<(), HeadError> {
-        let manifest = self.first.images(image.incarnation).get(&image.name).await?;
+    /// Copies the blocks of an image that the copy lacks, and then its manifest. `suspect_first` gets the failed reads of the
+    /// first store, and no error of the copy.
+    pub async fn transfer(&self, image: &ImageRef, suspect_first: impl Fn(&StoreError)) -> Result<(), HeadError> {
+        let read = self.first.images(image.incarnation).get(&image.name).await;
+        if let Err(error) = &read {
+            suspect_first(error);
+        }
+        let manifest = read?;
+
         let source: Arc<dyn Blocks> = self.first.blocks().clone();
         let mut missing = Missing {
             store: self.copy.blocks(),
             ids: Vec::new(),
         };
-        visit(&source, &Image::decode(&manifest)?, &mut missing).await?;
+        let visited = visit(&source, &Image::decode(&manifest)?, &mut missing).await;
+        if let Err(HeadError::Store(error)) = &visited {
+            suspect_first(error);
+        }
+        visited?;
+
         // The visit goes from the last key to the first, and restores read the other way.
         missing.ids.reverse();
         if let Some(id) = self
@@ -106,7 +117,9 @@ impl Pair {
             .await?
             .first()
         {
-            return Err(StoreError::damaged(&format!("block {id}"), "the primary store has lost it").into());
+            let error = StoreError::damaged(&format!("block {id}"), "the primary store has lost it");
+            suspect_first(&error);
+            return Err(error.into());
         }
         Ok(self
             .copy
@@ -167,7 +180,7 @@ impl Pair {
         for image in images {
             let marked = match self.mark(image, &mut scan).await {
                 Err(error) if is_damage(&error) => self
-                    .transfer(image)
+                    .transfer(image, |_| {})
                     .await
                     .map(|()| done.healed.push(format!("a part of its snapshot at {}", image.at.ts)))
                     .map_err(|other| if is_damage(&other) { error } else { other }),

@@ -74,13 +74,12 @@ impl Job {
     async fn copy_group(&self, group: &Group) -> Result<(), HeadError> {
         for (set, snapshot) in &group.members {
             if let Some(image) = &snapshot.image {
-                let transferred = self.open(set).await?.transfer(image).await;
-                if let Err(HeadError::Store(error)) = &transferred
-                    && self.ctx.control.state().damage_of(set, &group.id).is_none()
-                {
-                    suspect(&self.ctx, set, error, CheckKind::Data);
-                }
-                transferred?;
+                let suspect_first = |error: &StoreError| {
+                    if self.ctx.control.state().damage_of(set, &group.id).is_none() {
+                        suspect(&self.ctx, set, error, CheckKind::Data);
+                    }
+                };
+                self.open(set).await?.transfer(image, suspect_first).await?;
             }
         }
         Ok(())
