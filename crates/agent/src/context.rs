@@ -18,6 +18,7 @@ use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::{Source, SourceError};
+use crate::tail::peer_wait::PeerWait;
 
 /// A stream counts as idle only this long after the service last waited for it, since the next range of a comparison may take
 /// a moment, and so may an entry on its way to the tail.
@@ -99,6 +100,8 @@ pub struct Status {
     state: Mutex<StreamState>,
     /// What keeps the initial sync from making progress.
     pub(crate) stalls: Stalls,
+    /// How long the tail has waited for a peer.
+    pub(crate) peer_wait: PeerWait,
     /// When the service last waited for this stream.
     awaited: watch::Sender<Option<Instant>>,
     /// The oplog slices that were read, and that the service has not acknowledged yet.
@@ -138,7 +141,7 @@ impl StreamState {
 
 impl Status {
     /// The status of a stream that was just opened. The service may have taken long since the source was `heard` at `last`.
-    pub(crate) fn opened(stalls: Stalls, last: Optime, heard: Instant) -> Status {
+    pub(crate) fn opened(stalls: Stalls, peer_wait: PeerWait, last: Optime, heard: Instant) -> Status {
         Status {
             state: Mutex::new(StreamState {
                 source_last: Some(last),
@@ -146,6 +149,7 @@ impl Status {
                 ..StreamState::default()
             }),
             stalls,
+            peer_wait,
             awaited: watch::Sender::default(),
             unacknowledged: AtomicUsize::default(),
         }

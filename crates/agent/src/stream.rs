@@ -21,6 +21,7 @@ use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Connect, Hello, Member, Source, SourceError, privileges};
+use crate::tail::peer_wait::PeerWait;
 use crate::{poll, scan, sharding, tail};
 
 /// How long a fault is only reported before the source is tried again.
@@ -50,6 +51,7 @@ pub async fn run(
         prefers_seeds: false,
         rejected_since: None,
         stalls: Stalls::default(),
+        peer_wait: PeerWait::default(),
     };
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
@@ -111,6 +113,7 @@ struct Stream {
     /// Since when the service rejects every attempt to open the stream.
     rejected_since: Option<tokio::time::Instant>,
     stalls: Stalls,
+    peer_wait: PeerWait,
 }
 
 impl Stream {
@@ -155,7 +158,7 @@ impl Stream {
             sends_stretches: level.has(Feature::ScanStretches),
             may_hold_noops: level.has(Feature::HeldNoops) && self.order.member.is_none(),
             sends_search_catalog: level.has(Feature::SearchIndexes),
-            status: Status::opened(self.stalls.clone(), request.oplog_last, heard),
+            status: Status::opened(self.stalls.clone(), self.peer_wait.clone(), request.oplog_last, heard),
             budget: self.budget.clone(),
             filter: reply.filter.clone(),
         };

@@ -8,6 +8,7 @@
 //! If reading ends, the other steps go on until the service has acknowledged everything: the source may be gone for good.
 
 pub mod chain;
+pub(crate) mod peer_wait;
 mod peers;
 pub mod read;
 pub mod resume_point;

@@ -35,9 +35,6 @@ const TROUBLE_AFTER: u32 = 3;
 /// Failures in a row before the source is connected to again. The driver forgets a member that left the set for a
 /// moment, and if it knows none any more, it never looks for them again.
 const RECONNECT_AFTER: u32 = 3;
-/// How long entries do not count as lost while a peer that may have them cannot be asked. It covers a restart of that peer. A
-/// firewall may hide it for good, and nothing is backed up meanwhile.
-const PEERS_ANSWER_WITHIN: Duration = Duration::from_secs(300);
 
 /// How long to gather entries: what the service asks for, within the limits for how far a backup may be behind.
 pub fn slice_age(asked_ms: Option<u64>) -> Duration {
@@ -56,7 +53,6 @@ pub async fn run(
         ctx,
         last: after,
         has_announced: false,
-        awaits_peers_since: None,
         width: Width::new(&ctx.budget.wide_tails),
         cutter: RunSplitter::new(slice_age),
         out,
@@ -133,8 +129,6 @@ struct Reader<'a> {
     last: Optime,
     /// Whether an entry has carried the filter. The entries before may be those of an agent with another one.
     has_announced: bool,
-    /// Since when only a peer that cannot be asked may have `last`.
-    awaits_peers_since: Option<Instant>,
     width: Width<'a>,
     cutter: RunSplitter,
     out: mpsc::Sender<Run>,
@@ -149,8 +143,12 @@ impl Reader<'_> {
             }
         }
 
-        let awaits_peers_since = self.awaits_peers_since.take().unwrap_or_else(Instant::now);
-        match resume_point::locate(&self.ctx.source, self.last, primary_first).await? {
+        let point = resume_point::locate(&self.ctx.source, self.last, primary_first).await?;
+        if !matches!(point, ResumePoint::Unknown(_)) {
+            self.ctx.status.peer_wait.end();
+        }
+
+        match point {
             ResumePoint::At(node) => self.read(node, None).await,
             ResumePoint::AtPeer { peer, until } => {
                 tracing::info!(
@@ -160,8 +158,7 @@ impl Reader<'_> {
                 self.read(peer, Some(until)).await
             }
             ResumePoint::Wait(why) => Ok(Pause::Behind(why)),
-            ResumePoint::Unknown(why) if awaits_peers_since.elapsed() < PEERS_ANSWER_WITHIN => {
-                self.awaits_peers_since = Some(awaits_peers_since);
+            ResumePoint::Unknown(why) if self.ctx.status.peer_wait.keep_waiting(self.last, Instant::now()) => {
                 Ok(Pause::Behind(why))
             }
             ResumePoint::Unknown(detail) | ResumePoint::Lost(detail) => Ok(Pause::Lost(detail)),
