@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bson::{Document, RawDocumentBuf};
 use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
+use headwater_host::stall::{PATIENCE, Stalled, unless_stalled};
 use headwater_model::CollectionUuid;
 use headwater_oplog::raw::BsonError;
 use headwater_protocol::frame::{self, FrameError, FrameKind};
@@ -91,20 +92,31 @@ struct Sealed {
 pub async fn run(
     ctx: Arc<StreamContext>,
     nodes: Arc<ScanNode>,
-    job: Job,
+    mut job: Job,
 ) -> Result<(CollectionUuid, Outcome), StreamError> {
     let uuid = job.part.collection;
     let host = ctx.host.clone();
-    let task = host.spawn(async move { steps(&ctx, &nodes, job).await });
+    let task = host.spawn(async move {
+        // This wait is no hang. It comes before that for a slot, or the first part could wait for one that waits for it.
+        job.turn.wait().await;
+        watched(Box::pin(steps(&ctx, &nodes, job))).await
+    });
     match task.await {
-        Ok(result) => result.map(|outcome| (uuid, outcome)),
+        Ok(Ok(result)) => result.map(|outcome| (uuid, outcome)),
+        Ok(Err(stalled)) => Err(StreamError::Reopen(format!("scanning a collection hung: {stalled}"))),
         Err(ended) => Err(StreamError::Reopen(format!("scanning a collection ended: {ended}"))),
     }
 }
 
+/// Gives up a part that hangs. The watch costs extra polls, so it begins only once a part has taken long.
+async fn watched<F: Future + Unpin>(mut work: F) -> Result<F::Output, Stalled> {
+    if let Ok(output) = tokio::time::timeout(PATIENCE, &mut work).await {
+        return Ok(output);
+    }
+    unless_stalled(work).await
+}
+
 async fn steps(ctx: &StreamContext, nodes: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
-    job.turn.wait().await;
-    // Only now, or the first part could wait for the slot of one that waits for it.
     let mut slot = ctx.budget.scans.take().await;
 
     let turn = std::mem::replace(&mut job.turn, StartGate::Now);
@@ -250,4 +262,28 @@ async fn ship(ctx: &StreamContext, mut sealed: mpsc::Receiver<Sealed>, turn: Sta
         });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::budget::Slots;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_part_that_hangs_is_given_up() {
+        assert_eq!(watched(std::future::pending::<()>()).await, Err(Stalled));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_wait_for_a_slot_is_no_hang() {
+        let slots = Slots::new(1);
+        let taken = slots.take().await;
+        let long_scan = async move {
+            tokio::time::sleep(10 * PATIENCE).await;
+            drop(taken);
+        };
+
+        let (waited, ()) = tokio::join!(watched(Box::pin(slots.take())), long_scan);
+        assert!(waited.is_ok());
+    }
 }
