@@ -83,7 +83,7 @@ pub fn values(text: &str, of: IdType, column: Option<&str>) -> Result<Vec<String
     let cells = if text.trim_start().starts_with(['[', '{']) {
         cells_of_json(text, column)?
     } else if let Some(column) = column {
-        cells_of_table(text, column)?
+        cells_of_table(text, of, column)?
     } else {
         cells_of_lines(text, of)?
     };
@@ -168,8 +168,8 @@ fn cells_of_lines(text: &str, of: IdType) -> Result<Vec<Cell>, String> {
     Ok(cells)
 }
 
-/// Whatever stands above the heading is a title.
-fn cells_of_table(text: &str, column: &str) -> Result<Vec<Cell>, String> {
+/// Whatever stands above the heading is a title, unless it can be an id: sorting a file moves its heading down.
+fn cells_of_table(text: &str, of: IdType, column: &str) -> Result<Vec<Cell>, String> {
     let is_column = |cell: &String| cell.eq_ignore_ascii_case(column);
     let heading = rows(text, &SEPARATORS)?
         .into_iter()
@@ -183,13 +183,22 @@ fn cells_of_table(text: &str, column: &str) -> Result<Vec<Cell>, String> {
         .into_iter()
         .rev()
         .max_by_key(|one| heading_text.matches(*one).count());
-    let mut rows = rows(text, separator.as_slice())?
-        .into_iter()
-        .skip_while(|row| row.line < line);
+    let mut titles = rows(text, separator.as_slice())?;
+    let start = titles.partition_point(|row| row.line < line);
+    let mut rows = titles.split_off(start).into_iter();
     let heading = rows.next().ok_or_else(no_heading)?.cells;
     let position = heading.iter().position(is_column).ok_or_else(no_heading)?;
     if heading[position + 1..].iter().any(is_column) {
         return Err(format!("two columns have the heading {column}; rename one"));
+    }
+
+    for title in &titles {
+        if title.cells.get(position).is_some_and(|cell| of.literal(cell).is_ok()) {
+            return Err(format!(
+                "line {} may have an id, but stands above the heading; make the heading the first line",
+                title.line
+            ));
+        }
     }
 
     let mut cells = Vec::new();
@@ -342,6 +351,8 @@ mod tests {
             ),
             ("name,id\nAnn,", IdType::String, Some("id"), "line 2 does not have"),
             ("name\nAnn", IdType::String, Some("id"), "no line has the heading"),
+            ("17\n203\nid", IdType::Integer, Some("id"), "line 1 may have an id"),
+            ("ann\nid\nzoe", IdType::String, Some("id"), "line 1 may have an id"),
         ] {
             let error = values(text, of, column).unwrap_err();
             assert!(error.contains(cause), "{text}: {error}");
