@@ -142,7 +142,8 @@ impl Doubts {
         // One collection may have as text what the others have as ids.
         for one in collections.iter().filter(|one| !one.applied.ignores_filter()) {
             let seen = &one.tally.seen[position];
-            if has_values(&named.compared) && has_values(seen) && named.compared.is_disjoint(seen) {
+            let shared = &named.compared & seen;
+            if has_values(&named.compared) && has_values(seen) && !has_values(&shared) {
                 self.add(
                     one.tally.is_whole,
                     format!("{}: {}", one.applied.name, other_type(named, seen)),

@@ -64,6 +64,13 @@ fn a_filter_that_cannot_exclude_anybody_is_a_doubt() {
 }
 
 #[test]
+fn arrays_in_both_collections_do_not_hide_another_type_of_their_elements() {
+    let source = backup(&[("shop.users", &["{of: [1]}"]), ("shop.logs", &["{of: ['MARK']}"])]);
+    let rules = json!([{ "ns": "shop.*", "filter": "{of: {$ne: 1, $size: 1}}" }]);
+    assert_doubt(&source, &rules, "shop.logs: its filter compares of with Number");
+}
+
+#[test]
 fn a_wide_rule_is_judged_over_all_its_collections() {
     let wide = |path: &str, optional: bool| json!([{ "ns": "shop.*", "mask": [{ "path": path, "with": "email", "optional": optional }] }]);
     assert_no_doubt(&shop(), &wide("email", true));
