@@ -179,7 +179,10 @@ impl Comparisons {
                     self.clause(path, inner);
                 }
             }
-            b"$elemMatch" => parts(clause).for_each(|inner| self.clause(path, inner)),
+            b"$elemMatch" => {
+                self.at(path).insert(ValueType::Array);
+                parts(clause).for_each(|inner| self.clause(path, inner));
+            }
             b"$expr" => self.expression(clause),
             b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$regex" => self.operand(path, clause),
             b"$in" | b"$nin" | b"$all" | b"$mod" => parts(clause).for_each(|member| self.condition(path, member)),

@@ -54,6 +54,11 @@ fn a_filter_that_cannot_exclude_anybody_is_a_doubt() {
             "customer with Array",
         ),
         (
+            "shop.orders",
+            format!("{{customer: {{$not: {{$elemMatch: {{$in: [{ANN}]}}}}}}}}"),
+            "customer with Array",
+        ),
+        (
             "shop.*",
             format!("{{customer: {{$ne: {ANN}}}}}"),
             "shop.logs: its filter compares customer",
