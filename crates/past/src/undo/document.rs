@@ -148,6 +148,7 @@ impl<'a> Course<'a> {
                 first: self.selected_at.unwrap_or(at),
                 last: at,
             },
+            last_write: at,
             has_run: false,
         });
     }
@@ -196,6 +197,7 @@ impl<'a> Course<'a> {
         let run = self.intent.run_of(origin);
         if let Some(damage) = self.damages.last_mut() {
             damage.has_run |= run.is_some();
+            damage.last_write = at;
         }
         if self.wanted.is_some() {
             self.last_wanted = self.wanted.clone();
@@ -380,6 +382,11 @@ mod tests {
                 "{d:{a:1,b:3}}",
             ),
             ("{a:1,n:1} {n:2} {n:2}", ConflictKind::ChangedAgain, "{a:1,n:2}"),
+            (
+                "{t:Date(900000000)} {t:Date(1)} {t:Date(3)}",
+                ConflictKind::ChangedAgain,
+                "{t:Date(900000000)}",
+            ),
             ("- {a:1} {a:1}", ConflictKind::InsertedAgain, "-"),
         ] {
             let last = document(history.rsplit(' ').next().unwrap());
@@ -404,6 +411,9 @@ mod tests {
             ("{a:1} - {a:3}", true),
             ("{n:1} {n:2} {n:2}", true),
             ("{a:1} {a:2} {a:3}", false),
+            ("{a:1,t:Date(1)} {a:2,t:Date(2)} {a:1,t:Date(3)}", true),
+            ("{t:Date(1)} {t:Date(2)} {t:Date(3)}", false),
+            ("{t:Date(900000000)} {t:Date(1)} {t:Date(800000000)}", false),
         ] {
             let last = document(history.rsplit(' ').next().unwrap());
             assert_eq!(repeated(history, None), Ok((last, is_sound)), "{history}");

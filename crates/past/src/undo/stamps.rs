@@ -65,6 +65,13 @@ pub(super) fn are_stamps(name: &[u8], writes: &[(Value<'_>, Period)]) -> bool {
     writes.iter().all(|(value, _)| seconds(*value).is_some()) && (fits(0) || ZONES.into_iter().any(fits))
 }
 
+/// Whether a write lowered a value, which no stamp does. `expiresAt` is data, even if a mistake sets it to the present.
+pub(super) fn is_set_back(old: Value<'_>, new: Value<'_>) -> bool {
+    seconds(old)
+        .zip(seconds(new))
+        .is_some_and(|(old, new)| old > new + TOLERANCE_SECONDS)
+}
+
 fn is_number(value: Value<'_>) -> bool {
     matches!(value.0, kind::INT32 | kind::INT64 | kind::DOUBLE)
 }
