@@ -115,7 +115,7 @@ impl Damage {
 
     /// A time where there was none, as in `deletedAt`, is the damage itself.
     fn is_stamp(&self, name: &[u8], old: Value<'_>, new: Value<'_>) -> bool {
-        old.0 == new.0 && !is_set_back(old, new) && are_stamps(name, &[(new, self.period)])
+        old.0 == new.0 && !is_set_back(name, old, new) && are_stamps(name, &[(new, self.period)])
     }
 
     /// A mistake that sets a field to the present writes another value each time.
@@ -124,7 +124,9 @@ impl Damage {
             last: self.last_write,
             ..self.period
         };
-        is_set_back(old, new) && is_set_back(old, now) && are_stamps(name, &[(new, self.period), (now, since)])
+        is_set_back(name, old, new)
+            && is_set_back(name, old, now)
+            && are_stamps(name, &[(new, self.period), (now, since)])
     }
 
     /// The last version of a document, without this damage.

@@ -11,7 +11,7 @@ use headwater_model::owner::SEARCH_TAGS;
 use headwater_oplog::raw::{self, Element, kind};
 use headwater_protocol::undo::{ConflictKind, Preference};
 
-use super::stamps::{Period, are_stamps};
+use super::stamps::{Period, are_stamps, is_set_back};
 use crate::json;
 
 /// The largest whole number up to which a double has every whole number.
@@ -116,7 +116,7 @@ impl<'a> Merger<'a> {
             ] => self.fields([b, a, w]),
             [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => appended([b, a, w]),
             _ if self.rules.counters.contains(&path) => counted(values),
-            [Some(selected), Some(kept), _] if self.is_stamp(selected, kept) => return same(after),
+            [Some(selected), Some(kept), _] if self.is_stamp(wanted, selected, kept) => return same(after),
             _ => None,
         };
         match (combined, self.rules.prefer) {
@@ -131,8 +131,9 @@ impl<'a> Merger<'a> {
         }
     }
 
-    fn is_stamp(&self, selected: Value<'_>, kept: Value<'_>) -> bool {
+    fn is_stamp(&self, sound: Option<Value<'_>>, selected: Value<'_>, kept: Value<'_>) -> bool {
         match (self.path.last(), self.rules.times) {
+            (Some(name), _) if sound.is_some_and(|sound| is_set_back(name, sound, selected)) => false,
             (Some(name), Some(times)) => are_stamps(name, &[(selected, times.selected), (kept, times.kept)]),
             _ => false,
         }
@@ -311,6 +312,17 @@ mod tests {
         (text != "-").then(|| headwater_query::parse_document(text).unwrap().into_bytes().into())
     }
 
+    fn in_1970() -> Rules<'static> {
+        let times = Times {
+            selected: Period::at(Ts(1)),
+            kept: Period::at(Ts(2)),
+        };
+        Rules {
+            times: Some(times),
+            ..Rules::default()
+        }
+    }
+
     /// `history` has the document before the mistake, after it, and after a later change.
     fn merged(history: &str, rules: Rules<'_>) -> Result<Option<Bytes>, ConflictKind> {
         let states: Vec<_> = history.split(' ').map(document).collect();
@@ -438,6 +450,18 @@ mod tests {
 
             assert_eq!(conflict.is_none(), is_stamp, "{selected}, {kept}");
             assert_eq!(result == state(1, kept), is_stamp, "{selected}, {kept}");
+        }
+    }
+
+    #[test]
+    fn a_value_that_the_mistake_lowered_is_no_stamp() {
+        for (history, wanted) in [
+            ("{__v:50} {__v:51} {__v:52}", Ok("{__v:52}")),
+            ("{} {__v:0} {__v:1}", Ok("{__v:1}")),
+            ("{__v:50} {__v:0} {__v:1}", Err(ChangedAgain)),
+            ("{t:Date(900000000)} {t:Date(1)} {t:Date(2)}", Err(ChangedAgain)),
+        ] {
+            assert_eq!(merged(history, in_1970()), wanted.map(document), "{history}");
         }
     }
 

@@ -66,7 +66,12 @@ pub(super) fn are_stamps(name: &[u8], writes: &[(Value<'_>, Period)]) -> bool {
 }
 
 /// Whether a write lowered a value, which no stamp does. `expiresAt` is data, even if a mistake sets it to the present.
-pub(super) fn is_set_back(old: Value<'_>, new: Value<'_>) -> bool {
+pub(super) fn is_set_back(name: &[u8], old: Value<'_>, new: Value<'_>) -> bool {
+    if REVISIONS.contains(&name) {
+        let [old, new] = [old, new].map(|(kind, value)| Element { kind, name, value }.number());
+        return old > new;
+    }
+
     seconds(old)
         .zip(seconds(new))
         .is_some_and(|(old, new)| old > new + TOLERANCE_SECONDS)
