@@ -202,6 +202,9 @@ impl<'a> Course<'a> {
         if self.wanted.is_some() {
             self.last_wanted = self.wanted.clone();
         }
+        // The command that resolves the conflicts of a run must not set back the stamps of all that this run has repaired.
+        self.rules.keeps_stamps =
+            self.intent.preferred.is_empty() && self.intent.runs.all().any(|run| run.covers(selected_at));
         self.rules.times = Some(Times {
             selected: Period {
                 first: selected_at,

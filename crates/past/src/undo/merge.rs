@@ -31,6 +31,8 @@ pub(super) struct Rules<'a> {
     pub is_repair: bool,
     /// Without them, a time stamp is a value like any other.
     pub times: Option<Times>,
+    /// Whether the later stamp stays even if earlier values are preferred.
+    pub keeps_stamps: bool,
 }
 
 /// When the two sides of a merge were written.
@@ -132,6 +134,10 @@ impl<'a> Merger<'a> {
     }
 
     fn is_stamp(&self, sound: Option<Value<'_>>, selected: Value<'_>, kept: Value<'_>) -> bool {
+        if self.rules.prefer == Some(Preference::Earlier) && !self.rules.keeps_stamps {
+            return false;
+        }
+
         match (self.path.last(), self.rules.times) {
             (Some(name), _) if sound.is_some_and(|sound| is_set_back(name, sound, selected)) => false,
             (Some(name), Some(times)) => are_stamps(name, &[(selected, times.selected), (kept, times.kept)]),
@@ -462,6 +468,21 @@ mod tests {
             ("{t:Date(900000000)} {t:Date(1)} {t:Date(2)}", Err(ChangedAgain)),
         ] {
             assert_eq!(merged(history, in_1970()), wanted.map(document), "{history}");
+        }
+    }
+
+    #[test]
+    fn a_preference_for_earlier_values_includes_stamps_unless_they_are_kept() {
+        for (keeps_stamps, wanted) in [(false, "{t:Date(1)}"), (true, "{t:Date(3)}")] {
+            let rules = Rules {
+                prefer: Some(Preference::Earlier),
+                keeps_stamps,
+                ..in_1970()
+            };
+            assert_eq!(
+                merged("{t:Date(1)} {t:Date(2)} {t:Date(3)}", rules),
+                Ok(document(wanted))
+            );
         }
     }
 

@@ -85,6 +85,7 @@ impl Intent {
                 .filter(|_| self.preferred.is_empty() || self.preferred.contains(key)),
             is_repair: false,
             times: None,
+            keeps_stamps: false,
         }
     }
 
