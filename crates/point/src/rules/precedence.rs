@@ -6,6 +6,7 @@ use headwater_model::Namespace;
 use headwater_model::owner::Role;
 use headwater_protocol::admin::RestoreRule;
 
+use super::gridfs::FILES_ID;
 use super::path::{ANY, Kept, covers};
 use crate::naming::{Item, Pattern};
 use crate::source::PointInTimeCollection;
@@ -46,6 +47,25 @@ pub(super) fn require_matches(patterns: &[Pattern], all: &[PointInTimeCollection
             unused.text()
         ),
     })
+}
+
+/// Whether a filter is `{}`, by which a rule says that it is meant to keep all documents.
+pub(super) fn keeps_all(filter: &str) -> bool {
+    String::from_iter(filter.split_whitespace()) == "{}"
+}
+
+/// The doubt about a rule without a filter that takes a collection from a later one with a filter.
+pub(super) fn lost_filter(name: &Namespace, rule: &RestoreRule, later: &RestoreRule) -> Option<String> {
+    let filter = later.filter.as_deref()?;
+    let follows_files = name.gridfs_files().is_some() && !filter.contains(FILES_ID);
+    if rule.filter.is_some() || keeps_all(filter) || follows_files {
+        return None;
+    }
+
+    Some(format!(
+        "the rule for {} switches off the filter in that for {}; repeat it there (`filter: '{{}}'` keeps all documents)",
+        rule.ns, later.ns
+    ))
 }
 
 /// The doubt about a rule that takes a collection from a later one, if it shows values that the later one would have hidden.

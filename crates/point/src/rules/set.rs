@@ -11,7 +11,7 @@ use headwater_query::parse_document_with;
 use super::filter::{Compiler, Origin};
 use super::gridfs::{FILES_ID, Following, files_of};
 use super::path::{covers, overlap};
-use super::precedence::{require_matches, rule_of, switched_off};
+use super::precedence::{keeps_all, lost_filter, require_matches, rule_of, switched_off};
 use super::rewrite::Rewrite;
 use super::unique;
 use super::validator::Validator;
@@ -266,9 +266,17 @@ impl Builder<'_> {
         for (later, pattern) in rules.rules.iter().zip(&self.patterns).skip(number + 1) {
             if item.owner.is_none() && pattern.matches(&item.from) {
                 self.set.doubts.extend(switched_off(rule, later));
+                self.set.doubts.extend(lost_filter(&item.from, rule, later));
             }
         }
-        if rule.filter.is_none() && rule.only.is_empty() && rule.mask.is_empty() {
+
+        // `{}` must settle the doubt about a lost filter even where other filters are rejected.
+        let is_restricted = item.is_encrypted() || item.owner.is_some() || matches!(item.kind, Kind::TimeSeries);
+        let is_unfiltered = rule
+            .filter
+            .as_deref()
+            .is_none_or(|filter| is_restricted && keeps_all(filter));
+        if is_unfiltered && rule.only.is_empty() && rule.mask.is_empty() {
             return Ok(Action::Keep);
         }
 

@@ -152,6 +152,21 @@ fn a_narrow_rule_must_decide_about_the_masks_of_a_wider_one() {
 }
 
 #[test]
+fn a_narrow_rule_must_decide_about_the_filter_of_a_wider_one() {
+    let filter = "{email: {$ne: 'MARK'}}";
+    let mut rules = json!([{ "ns": "shop.orders" }, { "ns": "shop.*", "filter": filter }]);
+    assert_doubt(&shop(), &rules, "switches off the filter");
+
+    for own in [filter, "{}"] {
+        rules[0]["filter"] = json!(own);
+        assert_no_doubt(&shop(), &rules);
+    }
+
+    let series = collection("shop.system.buckets.orders", doc! { "timeseries": {} }, Vec::new());
+    assert_eq!(restored(&series, &["{}"], json!([rules[0]])), Ok(vec![doc! {}]));
+}
+
+#[test]
 fn set_changes_a_type_only_on_request() {
     let set = |value: &str, change_type: bool| json!([{ "ns": "shop.users", "mask": [{ "path": "born", "with": { "set": value }, "change_type": change_type }] }]);
     assert_doubt(
