@@ -44,6 +44,8 @@ pub(super) struct Matches {
     pub changed: u64,
     /// The types of the values that `set` has replaced, other than null.
     pub replaced: BTreeSet<u8>,
+    /// Whether it has given an integer a pseudonym.
+    pub has_integers: bool,
     /// The first result, for people.
     pub example: Option<String>,
 }
@@ -239,6 +241,7 @@ impl Pass<'_> {
                     _ => self.key.write(self.out, value),
                 };
                 written.ok_or(MaskError::Type(*number, value.kind))?;
+                self.matches[*number].has_integers |= matches!(value.kind, kind::INT32 | kind::INT64 | kind::DOUBLE);
                 number
             }
         };

@@ -85,6 +85,8 @@ pub struct RuleSet {
     pub(super) collections: BTreeMap<CollectionUuid, Applied>,
     /// The doubts that need no document.
     pub(super) doubts: BTreeSet<String>,
+    /// The doubts that hold if the mask with that number meets integers.
+    pub(super) doubts_of_integers: BTreeMap<Namespace, Vec<(usize, String)>>,
     /// Whether a doubt is an error.
     pub is_strict: bool,
     /// The validators that documents may fail after their rule.
@@ -291,6 +293,8 @@ impl Builder<'_> {
         for doubt in unique::check(rule, data, rules.is_version_2())? {
             self.set.doubts.insert(format!("{}: {doubt}", item.from));
         }
+        let of_integers = unique::beside_spared(rule, data);
+        self.set.doubts_of_integers.insert(item.from.clone(), of_integers);
         self.set.validators.extend(Validator::of(item, rule));
         self.rewrite(Some(number), data, meta_field).map(Action::Rewrite)
     }

@@ -73,6 +73,15 @@ impl Ruled {
         let mut doubts = Doubts::of(all);
         doubts.settled.splice(..0, self.rules.doubts.iter().cloned());
 
+        for one in all {
+            let name = &one.applied.name;
+            for (mask, doubt) in self.rules.doubts_of_integers.get(name).into_iter().flatten() {
+                if one.tally.matches[*mask].has_integers {
+                    doubts.settled.push(format!("{name}: {doubt}"));
+                }
+            }
+        }
+
         if self.rules.is_strict && !doubts.settled.is_empty() {
             return Err(first_of(&doubts.settled).join("\n"));
         }

@@ -50,6 +50,35 @@ pub(super) fn check(
     Ok(doubts)
 }
 
+/// The masks whose pseudonyms share a unique index with the raw values of spared documents, by number. Each has the doubt that
+/// holds if it meets integers, which are few enough to collide.
+pub(super) fn beside_spared(rule: &RestoreRule, data: &PointInTimeCollection) -> Vec<(usize, String)> {
+    let mut doubts = Vec::new();
+    if rule.spare.is_none() {
+        return doubts;
+    }
+
+    for definition in data.indexes.iter().filter(|index| truthy(index, "unique")) {
+        let name = definition.get_str("name").unwrap_or_default();
+        let Ok(keys) = definition.get_document("key") else {
+            continue;
+        };
+
+        for (number, Mask { path, with, .. }) in rule.mask.iter().enumerate() {
+            let is_key = keys
+                .keys()
+                .any(|key| overlap(path, key) || overlap(path, &without_positions(key)));
+            if is_key && *with == MaskKind::Hash && !covers("_id", path) {
+                let doubt = format!(
+                    "a spared integer at {path} can equal a pseudonym in the unique index {name}; remove spare, or that mask"
+                );
+                doubts.push((number, doubt));
+            }
+        }
+    }
+    doubts
+}
+
 /// An index can name a position in an array, through which a mask passes.
 fn without_positions(path: &str) -> String {
     let names = path.split('.').enumerate();

@@ -167,6 +167,24 @@ fn a_narrow_rule_must_decide_about_the_filter_of_a_wider_one() {
 }
 
 #[test]
+fn spared_integers_must_not_share_a_unique_index_with_pseudonyms() {
+    let index = doc! { "name": "u", "key": { "n": 1, "name": 1 }, "unique": true };
+    let documents = encoded(&["{_id: 1, n: 7, name: 'MARK', age: 1}", "{_id: 2, staff: true}"]);
+    let source = InMemoryCollections::default().with(collection("shop.users", doc! {}, vec![index]), documents);
+    let sparing = |path: &str| {
+        let mut rules = masks(json!({ path: "hash" }));
+        rules[0]["spare"] = json!("{staff: true}");
+        rules
+    };
+
+    assert_doubt(&source, &sparing("n"), "a spared integer at n");
+    assert_no_doubt(&source, &masks(json!({ "n": "hash" })));
+    for path in ["_id", "name", "age"] {
+        assert_no_doubt(&source, &sparing(path));
+    }
+}
+
+#[test]
 fn set_changes_a_type_only_on_request() {
     let set = |value: &str, change_type: bool| json!([{ "ns": "shop.users", "mask": [{ "path": "born", "with": { "set": value }, "change_type": change_type }] }]);
     assert_doubt(
