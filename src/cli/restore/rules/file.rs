@@ -205,10 +205,11 @@ fn is_on(mask: &Value, key: &str) -> Result<bool, String> {
     }
 }
 
-/// A value in the syntax of mongosh. What YAML has read as a string may be in that syntax already, such as `ISODate(…)`.
+/// A value in the syntax of mongosh. What YAML has read as a string is text, except for a call such as `ISODate(…)`. A second
+/// pair of quotes makes text of that too.
 fn as_in_filter(value: &Value) -> String {
     match value {
-        Value::String(text) if text.starts_with(['{', '[', '\'', '"']) || is_call(text) => text.clone(),
+        Value::String(text) if is_call(text.trim_start_matches(['\'', '"'])) => text.clone(),
         Value::Array(elements) => format!("[{}]", Vec::from_iter(elements.iter().map(as_in_filter)).join(", ")),
         Value::Object(fields) => {
             let fields = fields
@@ -246,6 +247,10 @@ mod tests {
             (2, "ISODate('1990-01-01')", "ISODate('1990-01-01')"),
             (2, "{at: [NumberLong(0)]}", "{\"at\": [NumberLong(0)]}"),
             (2, "Jane Doe (masked)", "\"Jane Doe (masked)\""),
+            (2, "'[redacted]'", "\"[redacted]\""),
+            (2, "'{}'", "\"{}\""),
+            (2, "\"'a'\"", "\"'a'\""),
+            (2, "\"'Long(0)'\"", "'Long(0)'"),
             (2, "'00000'", "\"00000\""),
         ] {
             let rules = parsed(&format!(
