@@ -10,6 +10,7 @@ use std::time::Duration;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
+use headwater_point::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::RestoreView;
 use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode, partial_of};
 use tokio::io::AsyncWriteExt;
@@ -101,9 +102,16 @@ impl Sink {
 /// The error of a stream that broke off. The daemon is asked for it, since it knows why.
 pub async fn interrupted(client: &Client, id: u64) -> CommandError {
     let why = restores::of(client, id).await.ok().and_then(|view| view.error);
-    let why = why.unwrap_or_else(|| "the connection was lost".to_owned());
-    CommandError::new(Exit::Failed, format!("the archive stream was interrupted: {why}"))
-        .help("the incomplete archive was discarded; run the command again")
+    interruption(why.as_deref().unwrap_or("the connection was lost"))
+}
+
+fn interruption(why: &str) -> CommandError {
+    let help = if why.contains(FAILED_BY_DOUBT) {
+        "fix the rules, and restore again"
+    } else {
+        "the incomplete archive was discarded; run the command again"
+    };
+    CommandError::new(Exit::Failed, format!("the archive stream was interrupted: {why}")).help(help)
 }
 
 /// Waits until the service reports the end of a restore whose stream has ended.
@@ -275,6 +283,17 @@ impl Drop for Partial {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stream_that_a_doubt_has_ended_needs_other_rules() {
+        let doubt = format!("{FAILED_BY_DOUBT}: no document has autor");
+        for (why, advice) in [
+            (doubt.as_str(), "fix the rules"),
+            ("the connection was lost", "run the command again"),
+        ] {
+            assert!(interruption(why).help.unwrap().contains(advice), "{why}");
+        }
+    }
 
     #[test]
     fn nothing_that_exists_is_overwritten() {
