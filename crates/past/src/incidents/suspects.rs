@@ -334,11 +334,13 @@ pub(crate) fn is_queue(series: &Series, marks: &[&Mark]) -> bool {
     let is_new = |mark: &&Mark| Millis::from(mark.born) * 1000 + wait >= span.begin;
     let new = Span::of(marks.iter().copied().filter(is_new));
 
-    // A worker without a session writes like a slow statement, but waits for each reply.
+    // A worker without a session deletes like a slow statement, but waits for each reply. Waits between updates say nothing: a
+    // busy server has them within one `updateMany`.
     let waits = marks
         .windows(2)
         .filter(|pair| pair[1].begin - pair[0].end > BULK_GAP)
         .count() as u64;
-    let is_one_by_one = !is_bulk(marks) || waits >= MASS.max(span.count / 2);
+    let awaits_replies = series.kind.operation == Operation::Delete && waits >= MASS.max(span.count / 2);
+    let is_one_by_one = !is_bulk(marks) || awaits_replies;
     10 * new.count >= 9 * span.count && is_one_by_one
 }
