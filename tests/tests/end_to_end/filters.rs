@@ -47,6 +47,10 @@ async fn excluded_documents_never_reach_the_store_and_every_reader_says_so() -> 
     };
     let case = Case::new().await?;
     let (client, uri) = (case.source.client(), case.source.uri());
+    // With the small cache of a test server, a busy machine rejects the transaction of 20 MiB below.
+    let larger_cache = doc! { "setParameter": 1, "wiredTigerEngineRuntimeConfig": "cache_size=1G" };
+    run(client, "admin", larger_cache).await?;
+
     let ask = async |text: &str| line(&case.headwater, text).await;
     let collection = |name| client.database("shop").collection::<Document>(name);
     fill(client, "orders", 0..10).await?;
