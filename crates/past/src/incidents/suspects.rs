@@ -208,7 +208,9 @@ impl<'a> Precedents<'a> {
     fn weighed(&self, suspect: Suspect<'a>) -> Option<Suspect<'a>> {
         let marks = self.marks(&suspect.places);
         let changed = documents(marks.iter().copied());
-        if changed < 2 || is_queue(&self.activity.series[suspect.places[0].series], &marks) {
+        if changed < 2
+            || !self.may_have_hastened(&suspect) && is_queue(&self.activity.series[suspect.places[0].series], &marks)
+        {
             return None;
         }
 
@@ -235,6 +237,18 @@ impl<'a> Precedents<'a> {
             Some(Harm::Destruction)
         };
         Some(Suspect { harm, ..suspect })
+    }
+
+    /// Whether updates are followed by TTL deletions that a new date has caused. Then they are no work of a queue.
+    fn may_have_hastened(&self, suspect: &Suspect<'_>) -> bool {
+        if suspect.kind.operation != Operation::Update {
+            return false;
+        }
+
+        self.activity
+            .places_of(&suspect.kind.namespace, Operation::Delete)
+            .map(|place| self.activity.mark(place))
+            .any(|mark| mark.hastened > 0 && mark.first > suspect.span.first)
     }
 
     /// Whether updates write what most earlier ones of their kind did, as in marking messages as read.
