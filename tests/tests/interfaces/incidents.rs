@@ -31,7 +31,11 @@ pub async fn found(live: &Live) -> Result<()> {
         .says(0, &format!("changes shop --since {before} --all"))
         .await?
         .stdout;
-    let has_all = |table: &str| (0..COLLECTIONS).all(|number| table.contains(&format!("club.ordinary{number}")));
+    // Below the table, the incident names the other changes of its seconds. On a fast machine, those are all.
+    let has_all = |output: &str| {
+        let table = output.split("\n\n").next().unwrap_or_default();
+        (0..COLLECTIONS).all(|number| table.contains(&format!("club.ordinary{number}")))
+    };
     ensure!(has_all(&all) && !has_all(&folded), "{all}\n{folded}");
 
     for find_incidents in [false, true] {
