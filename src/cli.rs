@@ -63,10 +63,14 @@ use global::Global;
 
 const EXAMPLES: &str = "\
 Examples:
-  headwater quickstart --uri mongodb://localhost:27017     run a daemon and an agent
-  headwater status                                         show backup status
-  headwater timeline shop                                  show what can be restored
-  headwater restore shop --at -15m --to-dir ./dump         restore to 15 minutes ago
+  # Run a daemon and an agent
+  headwater quickstart --uri mongodb://localhost:27017
+  # Show backup status
+  headwater status
+  # Show what can be restored
+  headwater timeline shop
+  # Restore to 15 minutes ago
+  headwater restore shop --at -15m --to-dir ./dump
 ";
 
 fn exits() -> String {
@@ -200,7 +204,12 @@ impl Cli {
         let command = typed::without_empty_variables(Cli::described());
         let mut command = restore::prefer_typed_destination(command, &arguments);
         let mut matches = command.try_get_matches_from_mut(arguments)?;
-        Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+
+        let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
+        if cli.global.json {
+            cli.global.output = Format::Json;
+        }
+        Ok(cli)
     }
 }
 

@@ -47,7 +47,7 @@ pub enum Access {
         #[arg(long)]
         all_deployments: bool,
         /// Write the key to this new file instead of printing it; an existing file is never overwritten
-        #[arg(long, value_name = "FILE", value_parser = typed::path())]
+        #[arg(long, alias = "to-file", value_name = "FILE", value_parser = typed::path())]
         to: Option<PathBuf>,
     },
     /// List API keys, without their secrets

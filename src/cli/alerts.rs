@@ -22,7 +22,7 @@ pub enum Alerts {
         /// Id of the alert
         id: String,
         /// Comment for other users, such as who is working on it
-        #[arg(long, default_value = "seen")]
+        #[arg(long, value_name = "TEXT", default_value = "seen")]
         comment: String,
     },
     /// Send a test notification through every configured channel

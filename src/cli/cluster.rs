@@ -20,10 +20,14 @@ use crate::output::{Format, counted, table};
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
   headwater cluster status
-  headwater cluster actors shop   show the actors of shop
-  headwater cluster drain 2       move work off node 2 for maintenance
-  headwater cluster undrain 2     return node 2 to service
-  headwater cluster remove 2      remove node 2 permanently
+  # Show the actors of shop
+  headwater cluster actors shop
+  # Move work off node 2 for maintenance
+  headwater cluster drain 2
+  # Return node 2 to service
+  headwater cluster undrain 2
+  # Remove node 2 permanently
+  headwater cluster remove 2
   headwater cluster recover --store URI --dir DIR --dry-run\n")]
 pub enum Cluster {
     /// Show each node's state, vote and replica sets, and the command to add a node
@@ -31,7 +35,7 @@ pub enum Cluster {
     /// Show the supervision tree of every node: each actor's state, restarts and last error
     Actors {
         /// Hide the actors of other deployments
-        #[arg(add = complete::deployments())]
+        #[arg(value_name = "NAME", add = complete::deployments())]
         deployment: Option<DeploymentName>,
     },
     /// Move all work off a node, for maintenance
@@ -62,13 +66,13 @@ pub enum Cluster {
         #[arg(long)]
         dry_run: bool,
         /// Skip the confirmation; there is no prompt without a terminal
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
     },
     /// Let backups expire by the leader's clock at once, after a long outage or a corrected clock
     AcceptClock {
         /// Skip the confirmation
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
     },
     /// Create a new cluster from the store after losing all daemons

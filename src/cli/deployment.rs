@@ -28,24 +28,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Add, change and remove the databases that are backed up.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
-  headwater deployment add shop --uri mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0
+  headwater deployment add shop --uri 'mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0'
   headwater deployment add shop --uri mongodb://db1/ --encrypt
-  headwater deployment update shop --uri mongodb://backup:NEW@db1,db2/?replicaSet=rs0
+  headwater deployment update shop --uri 'mongodb://backup:NEW@db1,db2/?replicaSet=rs0'
   headwater deployment list
   headwater deployment stop shop\n")]
 pub enum Deployment {
     /// Start backing up a deployment
     #[command(before_help = "Examples:
-  headwater deployment add shop --uri mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0
-  headwater deployment add shop --uri mongodb://db1,db2/?replicaSet=rs0 --user backup --password-file shop.password
-  HEADWATER_SOURCE_URI=mongodb://… headwater deployment add shop --snapshot-interval 1h\n")]
+  headwater deployment add shop --uri 'mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0'
+  headwater deployment add shop --uri 'mongodb://db1,db2/?replicaSet=rs0' --user backup --password-file shop.password
+  HEADWATER_SOURCE_URI=mongodb://db1 headwater deployment add shop --snapshot-interval 1h\n")]
     Add {
         /// Name for the deployment
         name: DeploymentName,
         #[command(flatten)]
         source: Source,
         /// Interval between snapshots [default: the daemon's snapshots.interval, 6h]
-        #[arg(long, value_name = "TIME", value_parser = interval_seconds)]
+        #[arg(long, alias = "interval", value_name = "DURATION", value_parser = interval_seconds)]
         snapshot_interval: Option<u64>,
         /// Encrypt the deployment's data in the store; the daemons need a master key. This cannot be changed later
         /// [default: the daemon's encryption.byDefault, off]
@@ -66,10 +66,10 @@ pub enum Deployment {
     /// An agent tests a connection string first. The backup continues where it left off if the source still holds the last stored oplog
     /// entry; otherwise nothing is changed.
     #[command(before_help = "Examples:
-  headwater deployment update shop --uri mongodb://backup:NEW@db1,db2/?replicaSet=rs0
-  HEADWATER_SOURCE_URI=mongodb://… headwater deployment update shop
+  headwater deployment update shop --uri 'mongodb://backup:NEW@db1,db2/?replicaSet=rs0'
+  HEADWATER_SOURCE_URI=mongodb://db1 headwater deployment update shop
   headwater deployment update shop --ns-exclude '*.cache' --ns-exclude shop.logs
-  headwater deployment update shop --uri mongodb://new1/?replicaSet=rs0 --new-source\n")]
+  headwater deployment update shop --uri 'mongodb://new1/?replicaSet=rs0' --new-source\n")]
     #[command(mut_arg("uri", |uri| uri.required_unless_present_any(["ns_include", "ns_exclude", "ns_all"])))]
     Update {
         /// Deployment
@@ -122,7 +122,7 @@ pub enum Deployment {
         #[arg(long)]
         dry_run: bool,
         /// Skip the confirmation; there is no prompt without a terminal
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
     },
     /// Remove a deployment with all its snapshots
@@ -137,7 +137,7 @@ pub enum Deployment {
         #[arg(long)]
         dry_run: bool,
         /// Skip the confirmation
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
     },
 }
@@ -146,7 +146,7 @@ pub enum Deployment {
 #[derive(Debug, Args)]
 pub struct Filter {
     /// Back up only these namespaces: db.coll or db.*; may be repeated. Together with --ns-exclude it replaces any earlier filter
-    #[arg(long, value_name = "PATTERN", value_parser = Pattern::new)]
+    #[arg(long, visible_alias = "ns", value_name = "PATTERN", value_parser = Pattern::new)]
     ns_include: Vec<Pattern>,
     /// Leave these namespaces out of the backup; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = Pattern::new)]

@@ -22,7 +22,8 @@ const TEXT_WIDTH: usize = 80;
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater doctor
-  headwater doctor --config /etc/headwater/daemon.yaml      before the first start, or if the daemon does not start\n")]
+  # Before the first start, or if the daemon does not start
+  headwater doctor --config /etc/headwater/daemon.yaml\n")]
 pub struct Doctor {
     /// Test this settings file on this machine, without a daemon; run it as the daemon's user
     #[arg(long, value_name = "FILE", value_parser = typed::path())]

@@ -61,7 +61,7 @@ const OPTIONS: [(&str, Option<&str>, &str); 4] = [
         "--output table|json",
         None,
         "Output format; `query` also supports csv. Results go to standard output, everything else to standard error. \
-         With json, errors are JSON too",
+         With json, errors are JSON too. --json is short for --output json",
     ),
 ];
 

@@ -33,6 +33,9 @@ pub struct Global {
     /// Output format
     #[arg(long, global = true, value_enum, ignore_case = true, default_value = "table")]
     pub output: Format,
+    /// Short for --output json
+    #[arg(long, global = true, conflicts_with = "output")]
+    pub json: bool,
 }
 
 impl Global {

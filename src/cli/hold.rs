@@ -34,7 +34,7 @@ pub enum Hold {
         #[arg(add = complete::deployments())]
         name: DeploymentName,
         /// The last point in time to keep: latest, -15m, 15:20, '2026-12-18 15:20', a snapshot, or an oplog position
-        #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
         at: At,
         /// Reason, shown to other users
         #[arg(long, value_name = "TEXT")]
@@ -48,7 +48,7 @@ pub enum Hold {
         /// Hold number
         number: u64,
         /// Skip the confirmation
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
     },
     /// Exclude collections that are emptied on purpose, such as by a nightly purge, from loss detection
@@ -57,7 +57,7 @@ pub enum Hold {
         #[arg(add = complete::deployments())]
         name: DeploymentName,
         /// Patterns such as logs.events or 'logs.*'; they replace the previous patterns
-        #[arg(required_unless_present = "none", conflicts_with = "none")]
+        #[arg(value_name = "PATTERN", required_unless_present = "none", conflicts_with = "none")]
         patterns: Vec<String>,
         /// Remove all patterns, so that every loss counts again
         #[arg(long)]

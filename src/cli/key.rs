@@ -25,10 +25,12 @@ use crate::output::{Format, table};
 /// Create and rotate the master keys of encrypted backups.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
-  headwater key new --to /etc/headwater/master.keys   for daemon --master-key-file
+  # For daemon --master-key-file
+  headwater key new --to /etc/headwater/master.keys
   headwater key list
   headwater key export --config daemon.yaml --to-dir kit
-  headwater key rotate                                after a new key was put first in the file
+  # After a new key was put first in the file
+  headwater key rotate
   headwater key rotate shop\n")]
 pub enum Key {
     /// Create a master key, as a line for --master-key-file, or another kind of key; it needs no daemon
@@ -66,7 +68,7 @@ pub struct New {
     #[arg(long, value_enum, ignore_case = true, default_value = "master")]
     kind: Kind,
     /// Write the key to this new file instead of printing it; an existing file is never overwritten
-    #[arg(long, value_name = "FILE", value_parser = typed::path())]
+    #[arg(long, alias = "to-file", value_name = "FILE", value_parser = typed::path())]
     to: Option<PathBuf>,
 }
 

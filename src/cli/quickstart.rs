@@ -41,7 +41,7 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater quickstart --uri mongodb://localhost:27017
-  headwater quickstart --uri mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0 --name shop --dir /data/backup\n")]
+  headwater quickstart --uri 'mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0' --name shop --dir /data/backup\n")]
 pub struct Quickstart {
     #[command(flatten)]
     source: Source,

@@ -66,12 +66,12 @@ pub use text::warnings;
   headwater restore shop --at latest --to-cluster-file new-cluster.uris\n")]
 #[command(group(ArgGroup::new("destination").required(true).args(["to_uri", "to_uri_file", "to_cluster", "to_cluster_file", "to_dir", "to_archive", "to_dbpath"])))]
 pub struct Restore {
-    /// Deployment to restore, or DEPLOYMENT/SET for one replica set of a sharded cluster [default: the only one]
+    /// Deployment to restore, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// Point in time: latest, 15:25, 'yesterday 15:00', '2026-11-22 10:33' (local time, or with a zone), -15m, a
     /// snapshot id or its suffix, or an oplog position T,I
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = typed_at, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = typed_at, add = complete::points_in_time())]
     at: TypedAt,
     /// Restore to the MongoDB deployment at this URI. Other local users can see a password here; omit it to be
     /// prompted, or use --to-uri-file
@@ -98,7 +98,7 @@ pub struct Restore {
     #[arg(long, value_name = "DIR", value_parser = typed::path())]
     to_dbpath: Option<PathBuf>,
     /// Only these namespaces: db.coll, db.* or *; may be repeated
-    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    #[arg(long, visible_alias = "ns", value_name = "PATTERN", value_parser = pattern)]
     ns_include: Vec<String>,
     /// Exclude these namespaces; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
@@ -137,7 +137,7 @@ pub struct Restore {
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     rules: RuleOptions,

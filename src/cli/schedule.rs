@@ -25,7 +25,7 @@ use crate::restore_point;
 #[command(before_help = "Examples:
   headwater schedule show shop
   headwater schedule set shop --interval 1h --base 2d --daily 7d --weekly 4w --monthly 13mo --yearly 7y
-  headwater schedule set shop --at '02:00 Europe/Berlin'\n")]
+  headwater schedule set shop --reference-time '02:00 Europe/Berlin'\n")]
 pub enum Schedule {
     /// Show the schedule, the next ten snapshots, and why each existing one is kept
     #[command(before_help = "Examples:\n  headwater schedule show shop\n")]
@@ -37,7 +37,7 @@ pub enum Schedule {
     /// Change the schedule; existing snapshots keep their expiry dates
     #[command(before_help = "Examples:
   headwater schedule set shop --interval 1h --dry-run
-  headwater schedule set shop --interval 1d --at '02:00 Europe/Berlin'
+  headwater schedule set shop --interval 1d --reference-time '02:00 Europe/Berlin'
   headwater schedule set shop --base 5d --daily 30d --weekly 0 --monthly 0 --window 48h\n")]
     Set {
         /// Deployment
@@ -56,7 +56,7 @@ pub enum Schedule {
 #[group(required = true, multiple = true, args = ["interval", "reference", "zone"])]
 pub struct Change {
     /// Time between snapshots, at least a minute
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, alias = "snapshot-interval", value_name = "DURATION", value_parser = seconds)]
     interval: Option<u64>,
     /// Time of day that snapshots are aligned to, optionally with its time zone: 02:00, '02:00 Europe/Berlin', '02:00
     /// +01:00'. A named zone follows daylight saving time

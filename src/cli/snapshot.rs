@@ -39,7 +39,7 @@ pub enum Snapshot {
         #[arg(long)]
         wait: bool,
         /// How long to keep the snapshot [default: the schedule's retention]
-        #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+        #[arg(long, value_name = "DURATION", value_parser = milliseconds)]
         expires: Option<u64>,
         /// Keep the snapshot until it is released or deleted
         #[arg(long)]
@@ -88,7 +88,7 @@ pub enum Snapshot {
         #[arg(add = complete::snapshots())]
         id: SnapshotId,
         /// How long to keep the snapshot from now [default: until its current expiry date]
-        #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+        #[arg(long, value_name = "DURATION", value_parser = milliseconds)]
         expires: Option<u64>,
     },
     /// Delete one snapshot, or all that are older than a given age

@@ -83,7 +83,7 @@ pub struct MoveStore {
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

@@ -52,11 +52,13 @@ pub enum Support {
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater support bundle --dry-run | less
-  headwater support bundle --to-file case-17.json --log-file agent.log
-  headwater support bundle --config /etc/headwater/daemon.yaml --log-file daemon.log     if no daemon runs\n")]
+  headwater support bundle --to case-17.json --log-file agent.log
+  # If no daemon runs
+  headwater support bundle --config /etc/headwater/daemon.yaml --log-file daemon.log\n")]
 pub struct Bundle {
     /// File to create
-    #[arg(long, value_name = "FILE", default_value = "headwater-support.json", value_parser = typed::path())]
+    #[arg(long = "to", alias = "to-file")]
+    #[arg(value_name = "FILE", default_value = "headwater-support.json", value_parser = typed::path())]
     to_file: PathBuf,
     /// Include the tail of this log file, such as an agent's; may be repeated
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
@@ -68,7 +70,7 @@ pub struct Bundle {
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 
@@ -85,7 +87,7 @@ impl Bundle {
         let file = &self.to_file;
         if !self.dry_run && file.exists() {
             let failure = CommandError::new(Exit::Conflict, format!("{} already exists", file.display()));
-            return Err(failure.help("choose another name with --to-file, or remove it"));
+            return Err(failure.help("choose another name with --to, or remove it"));
         }
         let sections = self.collect(&global).await?;
         let text = format!("{:#}", document(&sections));

@@ -43,7 +43,7 @@ pub enum Trash {
         #[arg(long, value_name = "FILE", value_parser = typed::path())]
         cluster_key: PathBuf,
         /// Skip the confirmation
-        #[arg(long)]
+        #[arg(short, long)]
         yes: bool,
     },
 }

@@ -15,19 +15,26 @@ use crate::output::Format;
 /// Verify that backups are intact and can be restored.
 #[derive(Debug, Subcommand)]
 #[command(before_help = "Examples:
-  headwater verify data shop               check that no stored object is missing
-  headwater verify data shop --full        also verify every checksum
-  headwater verify restore shop            run a replay check
-  headwater verify source shop             compare the backup with the source
+  # Check that no stored object is missing
+  headwater verify data shop
+  # Also verify every checksum
+  headwater verify data shop --full
+  # Run a replay check
+  headwater verify restore shop
+  # Compare the backup with the source
+  headwater verify source shop
   headwater verify status shop\n")]
 pub enum Verify {
     /// Check that all stored objects exist; with --full, verify every byte
     #[command(before_help = "Examples:
-  headwater verify data shop               check that no stored object is missing
-  headwater verify data shop --full        also verify every checksum
+  # Check that no stored object is missing
+  headwater verify data shop
+  # Also verify every checksum
+  headwater verify data shop --full
   headwater verify data shop --full --snapshot ID
   headwater verify data shop --full --copy vault
-  headwater verify data shop/sh0           only one member of a sharded cluster\n")]
+  # Only one member of a sharded cluster
+  headwater verify data shop/sh0\n")]
     Data(Stored),
     /// Run a replay check: a point in time is built in two ways, which must agree. `restore --verify` tests with a server
     #[command(before_help = "Examples:

@@ -175,7 +175,7 @@ pub(super) fn chosen<'a>(
 ) -> Result<(BTreeSet<&'a Namespace>, Option<String>), RequestError> {
     let mut chosen: BTreeSet<&Namespace> = all.filter(|name| names.contains(name)).collect();
     if chosen.is_empty() && *names != Namespaces::OfUsers {
-        let message = "--ns matches no collection on either side; check its spelling";
+        let message = "--ns-include matches no collection on either side; check its spelling";
         return Err(RequestError::new(RequestErrorKind::NotFound, message));
     }
     let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_complete(name));

@@ -51,7 +51,7 @@ pub struct Recover {
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     /// Continue even if another process writes to the store; it will be locked out
     #[arg(long)]

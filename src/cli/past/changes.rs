@@ -27,16 +27,16 @@ const FIELDS_WIDTH: usize = 40;
 /// It shows so many rows of each incident, and of ordinary changes, so that it fits a screen. A command names as many.
 const ROWS_SHOWN: usize = 8;
 const NOTHING_STANDS_OUT: &str = "Nothing stands out. If you know of a mistake, give its rows to undo as --row ID, or narrow the search with\n\
-                                  --ns, --op, --fields or --filter, which prints the command.";
+                                  --ns-include, --op, --fields or --filter, which prints the command.";
 
 /// Search the stored oplog for incidents and other changes, by default those of the last hour.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater changes shop
   headwater changes shop --op delete,drop --since 'yesterday 15:00'
-  headwater changes shop --ns shop.orders --since 15:00 --until 15:30 --filter '{customer: 7}'\n")]
+  headwater changes shop --ns-include shop.orders --since 15:00 --until 15:30 --filter '{customer: 7}'\n")]
 pub struct Changes {
-    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    /// Deployment, or one of its replica sets as NAME/MEMBER [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     #[command(flatten)]

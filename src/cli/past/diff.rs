@@ -27,17 +27,17 @@ const URI: uri::Names = uri::Names {
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater diff shop --from -1h
-  headwater diff shop --from 15:20 --to 15:30 --ns shop.orders --show
-  headwater diff shop --from 15:20 --to source --ns shop.orders\n")]
+  headwater diff shop --from 15:20 --to 15:30 --ns-include shop.orders --show
+  headwater diff shop --from 15:20 --to source --ns-include shop.orders\n")]
 pub struct Diff {
-    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    /// Deployment, or one of its replica sets as NAME/MEMBER [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// First point in time, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     from: At,
     /// Second point in time, or "source" to read the live database
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = second, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = second, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
     to: Second,
     /// Connection string that the daemon uses for the live database [default: HEADWATER_LIVE_URI, or the deployment's]
@@ -47,7 +47,7 @@ pub struct Diff {
     #[arg(long, value_name = "FILE")]
     to_uri_file: Option<PathBuf>,
     /// Only these namespaces: db.coll, db.* or *; may be repeated [default: all user collections]
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long = "ns-include", visible_alias = "ns", value_name = "PATTERN")]
     ns: Vec<String>,
     /// Print the documents that differ
     #[arg(long)]

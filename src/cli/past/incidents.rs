@@ -139,7 +139,10 @@ fn ways_to_read(source: &Named, incident: &Incident) -> Vec<(&'static str, Strin
         lines.extend([
             (
                 "  compare",
-                format!("headwater diff {name}{} --from {before} --to {last} --show", each("ns")),
+                format!(
+                    "headwater diff {name}{} --from {before} --to {last} --show",
+                    each("ns-include")
+                ),
             ),
             (
                 "  restore",

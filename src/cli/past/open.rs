@@ -44,19 +44,19 @@ const DEFAULT_PORT: u16 = 27100;
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater open shop --at 15:20
-  headwater open shop --at 15:20 --mongod --ns shop.orders
+  headwater open shop --at 15:20 --mongod --ns-include shop.orders
   headwater open shop --at -1h --listen 0.0.0.0:27100 --password-file pw --tls-cert cert.pem --tls-key key.pem\n")]
 pub struct Open {
-    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    /// Deployment, or one of its replica sets as NAME/MEMBER [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// Point in time, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
     at: At,
     /// Address to listen on; a non-loopback address requires a password and TLS [default: 127.0.0.1:27100, or a free
     /// port]
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "ADDR")]
     listen: Option<SocketAddr>,
     /// Require authentication with the password in this file
     #[arg(long, value_name = "FILE")]
@@ -78,7 +78,7 @@ pub struct Open {
     #[arg(conflicts_with_all = ["tls_cert", "max_read", "max_time"])]
     mongod: Option<PathBuf>,
     /// With --mongod: copy only these namespaces: db.coll, db.* or *; may be repeated
-    #[arg(long, alias = "ns-include", value_name = "PATTERN", value_parser = pattern, requires = "mongod")]
+    #[arg(long = "ns-include", visible_alias = "ns", value_name = "PATTERN", value_parser = pattern, requires = "mongod")]
     ns: Vec<String>,
     #[command(flatten)]
     limits: Limits,

@@ -35,14 +35,14 @@ const PAGE_BYTES: usize = 16 << 20;
   headwater query shop.orders --at -1h --output csv --fields _id,address.city > orders.csv\n"
 )]
 pub struct Query {
-    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    /// Deployment, or one of its replica sets as NAME/MEMBER [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// Collection
     #[arg(value_name = "DB.COLLECTION")]
     namespace: String,
     /// Point in time, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     #[arg(default_value = "latest")]
     at: At,
     /// Filter, as in mongosh

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::answer::{Answer, Facts};
 use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable, quoted, resolved};
-use crate::cli::deployment_name::Named;
+use crate::cli::deployment_name::{self, Named};
 use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
 use crate::confirm;
@@ -27,24 +27,25 @@ use crate::output::{Format, pairs};
 /// `headwater undo` takes back one mistake.
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
-  headwater rewind shop --ns shop.orders --to 15:25 --to-uri mongodb://writer@db1 --dry-run
-  headwater rewind shop --ns shop.orders --to 15:25 --only deleted --to-uri-file writer.uri
-  headwater rewind shop --ns shop.orders --to 1797607503,11 --keep-newer 1797607507,90 --to-uri-file writer.uri\n")]
+  headwater rewind shop --ns-include shop.orders --at 15:25 --to-uri mongodb://writer@db1 --dry-run
+  headwater rewind shop --ns-include shop.orders --at 15:25 --only deleted --to-uri-file writer.uri
+  headwater rewind shop --ns-include shop.orders --at 1797607503,11 --keep-newer 1797607507,90 --to-uri-file writer.uri\n")]
 pub struct Rewind {
-    /// Deployment
+    /// Deployment [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
-    name: DeploymentName,
+    name: Option<DeploymentName>,
     /// Collection
-    #[arg(long, value_name = "DB.COLLECTION")]
+    #[arg(long = "ns-include", visible_alias = "ns", value_name = "DB.COLLECTION")]
     ns: String,
     /// Point in time to return to, as for `headwater restore`
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
-    to: At,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(alias = "to")]
+    at: At,
     /// Rewind only documents that were deleted, updated or inserted since then [default: all three]
     #[arg(long, value_enum, value_name = "KIND[,KIND]", value_delimiter = ',')]
     only: Vec<Only>,
     /// Skip documents that changed after this point in time, usually the end of the mistake
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     keep_newer: Option<At>,
     #[command(flatten)]
     writing: Writing,
@@ -71,7 +72,7 @@ impl Rewind {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named {
-            deployment: self.name.clone(),
+            deployment: deployment_name::or_only(client, self.name.clone()).await?,
             member: None,
         };
         let mut request = self.request(client, &source).await?;
@@ -93,7 +94,7 @@ impl Rewind {
             .or(plan.facts.from.map(At::Position));
         let done = follow(client, &source, &request).await?;
         done.facts.report_beyond(&plan.facts, format);
-        format.print(&done, |done| self.done_text(done))?;
+        format.print(&done, |done| self.done_text(&source.deployment, done))?;
         match done.view.refused {
             0 => Ok(()),
             refused => {
@@ -112,7 +113,7 @@ impl Rewind {
         };
         Ok(RewindRequest {
             namespace: self.ns.clone(),
-            to: snapshot_id::of_point_in_time(client, &self.name, self.to.clone()).await?,
+            to: snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?,
             uri: self.writing.uri()?,
             allow_other_server: self.writing.allow_other_server,
             only: self.only.iter().map(operation).collect(),
@@ -122,21 +123,22 @@ impl Rewind {
         })
     }
 
-    fn done_text(&self, Report { view, facts }: &Report) -> String {
+    fn done_text(&self, name: &DeploymentName, Report { view, facts }: &Report) -> String {
         let mut lines = vec![("written", format!("{} of {}", view.written, writes(view)))];
         if view.skipped > 0 {
             lines.push(("skipped", format!("{} that changed during the rewind", view.skipped)));
         }
         if let (Some(snapshot), Some(from)) = (&view.snapshot, facts.from) {
-            let (name, ns, from) = (&self.name, quoted(&self.ns), Ts::from(from));
+            let ns = quoted(&self.ns);
+            let from = Ts::from(from);
             lines.push(("snapshot", format!("{snapshot} has the previous state")));
             lines.push((
                 "compare",
-                format!("headwater diff {name} --ns {ns} --from {from} --show"),
+                format!("headwater diff {name} --ns-include {ns} --from {from} --show"),
             ));
         }
         let run = view.run.as_ref().filter(|_| !is_rehearsal(view.server.as_ref()));
-        lines.extend(run.map(|run| ("undo", undo_command(&self.name, run))));
+        lines.extend(run.map(|run| ("undo", undo_command(name, run))));
         pairs(&lines)
     }
 }

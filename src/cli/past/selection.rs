@@ -27,16 +27,16 @@ pub(super) struct Selecting {
     #[arg(long, value_name = "ID[,ID]", value_delimiter = ',')]
     except_row: Vec<String>,
     /// Only these namespaces: db.coll, db.* or *; may be repeated [default: all user collections]
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long = "ns-include", visible_alias = "ns", value_name = "PATTERN")]
     ns: Vec<String>,
     /// Only these operations
     #[arg(long, value_name = "OP[,OP]", value_delimiter = ',', value_parser = operations())]
     op: Vec<Operation>,
     /// Only changes after this point in time
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     since: Option<At>,
     /// Only changes up to this point in time [default: latest]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     until: Option<At>,
     /// Only changes of documents that match this filter before or afterwards
     #[arg(long, value_name = "DOCUMENT")]
@@ -112,7 +112,7 @@ pub(super) fn options(selection: &Selection) -> String {
         ("row", list(&selection.rows)),
         ("except-row", list(&selection.except_rows)),
         ("written-by", list(&selection.written_by)),
-        ("ns", selection.namespaces.clone()),
+        ("ns-include", selection.namespaces.clone()),
         ("op", list(&operations)),
         ("fields", selection.fields.clone()),
         ("session", one(&selection.session)),

@@ -26,7 +26,7 @@ use super::selection::Selecting;
 use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable};
 use crate::cli::complete;
-use crate::cli::deployment_name::Named;
+use crate::cli::deployment_name::{self, Named};
 use crate::output::{Format, counted, pairs};
 use crate::{confirm, signals};
 
@@ -41,13 +41,13 @@ const SHOWN: usize = 10;
 #[command(before_help = "Examples:
   headwater undo shop --incident dcjn0krb0hd209bc70n4848 --to-uri mongodb://writer@db1
   headwater undo shop --row dcjn0krb0hd209bc70n4848 --to-uri mongodb://writer@db1
-  headwater undo shop --ns shop.members --fields tier --since 15:25 --until 15:26 --to-uri mongodb://writer@db1 --dry-run
-  headwater undo shop --ns 'school.*' --op drop --since -1h --to-uri-file writer.uri
+  headwater undo shop --ns-include shop.members --fields tier --since 15:25 --until 15:26 --to-uri mongodb://writer@db1 --dry-run
+  headwater undo shop --ns-include 'school.*' --op drop --since -1h --to-uri-file writer.uri
   headwater undo shop --written-by 5f0c1e2a9b7d4c31 --to-uri-file writer.uri\n")]
 pub struct Undo {
-    /// Deployment
+    /// Deployment [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
-    name: DeploymentName,
+    name: Option<DeploymentName>,
     #[command(flatten)]
     selection: Selecting,
     /// Treat this integer field as a counter and keep its later increments; may be repeated
@@ -95,7 +95,7 @@ impl Undo {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let source = Named {
-            deployment: self.name.clone(),
+            deployment: deployment_name::or_only(client, self.name.clone()).await?,
             member: None,
         };
         let mut request = UndoRequest {
@@ -124,10 +124,10 @@ impl Undo {
         report.facts.report(format);
         if request.dry_run && !self.writing.dry_run && (report.view.write > 0 || !report.view.definitions.is_empty()) {
             if format == Format::Table {
-                errln!("{}", report.text(&self.name));
+                errln!("{}", report.text(&source.deployment));
             }
             let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
-            confirm::typed(&about, &self.name.to_string(), false)?;
+            confirm::typed(&about, source.deployment.as_str(), false)?;
             // What is written while the user reads the plan is not selected.
             request.selection.since = report.facts.from.map(At::Position);
             request.selection.until = report.facts.to.map(At::Position);
@@ -135,13 +135,13 @@ impl Undo {
             let plan = std::mem::replace(&mut report, follow(&request).await?);
             report.facts.report_beyond(&plan.facts, format);
         }
-        format.print(&report, |report| report.text(&self.name))?;
+        format.print(&report, |report| report.text(&source.deployment))?;
         let conflicts = report.view.conflicts + report.view.definition_conflicts;
         if report.view.is_complete() {
             return Ok(());
         }
 
-        let advice = report.advice(&self.name);
+        let advice = report.advice(&source.deployment);
         if self.writing.dry_run {
             if format == Format::Table {
                 errln!("help: {advice}");

@@ -27,7 +27,7 @@ use crate::restore_point::position_here;
   headwater history production shop.orders --id 'ObjectId(\"6741a3e7c2f1b40a5d9e8f01\")' --since -2h\n"
 )]
 pub struct Versions {
-    /// Deployment, or one of its replica sets as DEPLOYMENT/SET [default: the only one]
+    /// Deployment, or one of its replica sets as NAME/MEMBER [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]
     source: Option<Named>,
     /// Collection
@@ -37,10 +37,10 @@ pub struct Versions {
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     id: String,
     /// Start of the search; all later oplog is read [default: the oldest snapshot]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     since: Option<At>,
     /// End of the search [default: latest]
-    #[arg(long, value_name = "INSTANT", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = point_in_time, add = complete::points_in_time())]
     until: Option<At>,
     #[command(flatten)]
     limits: Limits,

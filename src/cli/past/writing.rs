@@ -25,7 +25,7 @@ pub(super) struct Writing {
     #[arg(long)]
     pub dry_run: bool,
     /// Skip the confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     pub yes: bool,
 }
 

@@ -23,7 +23,7 @@ const RULE_WIDTH: usize = 200;
 #[command(next_help_heading = "Some documents, or masked ones")]
 pub struct RuleOptions {
     /// Restore only the documents that match this filter, in every selected collection
-    #[arg(long, value_name = "FILTER", conflicts_with = "rules")]
+    #[arg(long, value_name = "DOCUMENT", conflicts_with = "rules")]
     filter: Option<String>,
     /// YAML file that gives each collection its filter, the fields that it keeps, and its masks
     #[arg(long, value_name = "FILE", value_parser = typed::path())]

@@ -29,7 +29,7 @@ pub struct Delete {
     #[arg(required_unless_present = "older_than", conflicts_with = "older_than", add = complete::snapshots())]
     id: Option<SnapshotId>,
     /// Delete all snapshots older than this, except kept and held ones and the newest
-    #[arg(long, value_name = "TIME", value_parser = milliseconds)]
+    #[arg(long, value_name = "DURATION", value_parser = milliseconds)]
     older_than: Option<u64>,
     /// Delete it even if it is the last restorable point of the deployment
     #[arg(long, conflicts_with = "older_than")]
@@ -38,7 +38,7 @@ pub struct Delete {
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 

@@ -18,7 +18,7 @@ pub struct Tested {
     #[arg(add = complete::deployments())]
     name: Option<Named>,
     /// Point in time, as for `headwater restore` [default: random]
-    #[arg(long, allow_hyphen_values = true, add = complete::points_in_time())]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, add = complete::points_in_time())]
     at: Option<String>,
     /// Do not wait for completion; `verify status` shows its progress
     #[arg(long)]

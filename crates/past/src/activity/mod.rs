@@ -272,7 +272,7 @@ impl<'a> Activity<'a> {
         check_memory(
             self.bytes + room,
             "the changes",
-            "narrow the search with --since, --until or --ns",
+            "narrow the search with --since, --until or --ns-include",
         )
     }
 

@@ -55,7 +55,7 @@ impl UndoPlan {
                 }
                 if let Some((_, name)) = changed.iter().find(|(uuid, _)| replay.lacks(**uuid)) {
                     return Err(broken(&format!(
-                        "{name} entered or left the backup in that time; choose other collections with --ns"
+                        "{name} entered or left the backup in that time; choose other collections with --ns-include"
                     )));
                 }
             }

@@ -122,7 +122,7 @@ impl<'a> Survey<'a> {
             check_memory(
                 self.definitions.len() * DEFINITION_BYTES,
                 "the changes of definitions",
-                "narrow --ns",
+                "narrow --ns-include",
             )?;
         } else if !is_candidate {
             self.with_kept_changes.insert(event.collection);

@@ -67,7 +67,7 @@ impl Open {
             ..RestoreRequest::everything(at, Destination::Dbpath(Topology::Standalone))
         };
         let plan = restore::plan(client, &source, &request).await?;
-        let help = "set TMPDIR to a directory on a larger disk, or choose collections with --ns";
+        let help = "set TMPDIR to a directory on a larger disk, or choose collections with --ns-include";
         check_space(&std::env::temp_dir(), &plan).map_err(|failure| failure.help(help))?;
         let start = async || restore::start(client, &source, request.clone(), &plan).await;
         let (target, left_out) = match written(mongod, client, &plan, start).await? {
