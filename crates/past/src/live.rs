@@ -199,6 +199,12 @@ impl LiveDatabase {
                     format!("{target} cannot be reached: {detail}; the daemon must reach the address in --to-uri");
                 RequestError::new(RequestErrorKind::Unavailable, message)
             }
+            LoadError::Unauthorized { what, detail, .. } if what == LoadError::LOGIN => {
+                let message = format!(
+                    "the server rejects the login: {detail}; check the user name, the password and authSource in --to-uri"
+                );
+                RequestError::new(RequestErrorKind::Conflict, message)
+            }
             // The advice of a load names roles that a reader does not need.
             LoadError::Unauthorized { what, detail, .. } => {
                 let role = self.role;

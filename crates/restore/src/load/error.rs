@@ -120,6 +120,9 @@ pub enum LoadError {
 const CAUSE_CHARACTERS: usize = 700;
 
 impl LoadError {
+    /// What [`LoadError::Unauthorized`] names in place of a command if the server rejects the credentials themselves.
+    pub const LOGIN: &str = "the login";
+
     /// The fault itself, or the first one of several.
     pub fn cause(&self) -> &LoadError {
         match self {

@@ -439,7 +439,7 @@ impl Target {
                 detail: advice::refused(code, &detail),
             },
             _ if is_authentication(error) => LoadError::Unauthorized {
-                what: "the login".to_owned(),
+                what: LoadError::LOGIN.to_owned(),
                 detail,
                 advice: advice::WRONG_LOGIN.to_owned(),
             },
