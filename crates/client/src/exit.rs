@@ -14,7 +14,7 @@ pub enum Exit {
     Usage = 2,
     /// No such deployment, snapshot or restore.
     NotFound = 4,
-    /// The present state does not allow it.
+    /// The target or the present state does not allow it.
     Conflict = 5,
     /// The API key is missing, wrong, or lacks the permission.
     Auth = 6,
@@ -90,23 +90,30 @@ impl Exit {
                 "Follow the help line of the error. If it has none, check the daemon's log.",
             ),
             Exit::Usage => (
-                "The command line is invalid, or the command requires confirmation and has no terminal.",
+                "The command line, a setting or an input file is invalid, or the command requires confirmation and has no \
+                 terminal.",
                 "See `headwater COMMAND --help`; pass --yes to confirm from a script.",
             ),
             Exit::NotFound => (
-                "The deployment, snapshot or restore does not exist.",
+                "Something that the command names does not exist, such as a deployment, snapshot, restore, hold, key or node. \
+                 Or the store contains no backup.",
                 "See `headwater deployment list`, `headwater snapshot list NAME` or `headwater restores list`.",
             ),
             Exit::Conflict => (
-                "The resource already exists, is busy, or is in the wrong state.",
-                "Check `headwater status`, resolve the conflict, and try again.",
+                "The target or the present state does not allow the command. A MongoDB server rejects the login or a write, the \
+                 target of a restore is unreachable or unsuitable, a file or collection already exists, other work is in the \
+                 way, or a daemon is too old for an option.",
+                "The error names the cause. For a server, check the address, the password and the roles in --to-uri; otherwise \
+                 see `headwater status`.",
             ),
             Exit::Auth => (
-                "The API key is missing, is invalid, or lacks permission.",
+                "Headwater's API key or cluster key is missing, is invalid, or lacks permission. A wrong MongoDB password has \
+                 code 5.",
                 "Pass --key-file or set HEADWATER_KEY_FILE. The admin key is admin.key in the daemon's directory.",
             ),
             Exit::Unreachable => (
-                "No daemon is reachable at the given addresses.",
+                "No daemon is reachable at the given addresses, or its answer was lost. After a lost answer, the command may \
+                 have taken effect.",
                 "Start the daemon, or pass its address with --service or HEADWATER_SERVICE.",
             ),
             Exit::NotRestorable => (
@@ -118,7 +125,7 @@ impl Exit {
                 "Make sure that nothing else writes to the target, and restore again.",
             ),
             Exit::Damaged => (
-                "A verification found damaged or inconsistent backup data.",
+                "A verification or a recovery found damaged, missing or inconsistent backup data.",
                 "See `headwater verify status NAME` for what is affected; take a new snapshot, or resync if the head \
                  is damaged.",
             ),
@@ -129,16 +136,19 @@ impl Exit {
             Exit::Incomplete => (
                 "The restore is partial: the target rejected an index, view or option, --skip-damaged skipped lost \
                  documents, or shards share an _id. Everything else was restored. For an undo: the listed conflicts \
-                 or other damage of the incident remain. For a snapshot: it lacks collections that were not copied yet.",
-                "See `headwater restores show ID` for what is missing and why, and create it in a way that the target accepts.",
+                 or other damage of the incident remain. For a snapshot: it lacks collections that were not copied yet. \
+                 For build-indexes: some indexes were not built.",
+                "The output lists what is missing and why. For a restore, `headwater restores show ID` lists it again.",
             ),
             Exit::Retry => (
-                "The service is busy, starting or out of space; nothing was done.",
-                "Run the same command again later.",
+                "The service is busy, starting, without a majority or out of space. Or the store is unreachable, or the live \
+                 database of undo, rewind or diff is. An undo or a rewind may have written some documents.",
+                "Check any address that the error names, and run the same command again later.",
             ),
             Exit::Interrupted => (
-                "The command was interrupted. Work that runs on the daemon continues.",
-                "For a restore: `headwater restores wait ID` follows it again.",
+                "The command was interrupted, or its confirmation was declined. A daemon continues a restore to a server; an \
+                 undo stops, and a partial dump or data directory is discarded.",
+                "For a restore to a server, `headwater restores wait ID` follows it again. Otherwise, repeat the command.",
             ),
         }
     }
