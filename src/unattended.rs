@@ -6,7 +6,10 @@ use std::panic::PanicHookInfo;
 use headwater_host::errln;
 use headwater_host::real::stderr;
 use rustix::process::Signal;
+use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::output::Format;
 
 /// Hooks of logrotate and of certificate renewals send the first by habit, though files are reread without it. The second comes
 /// when a log reaches `ulimit -f`.
@@ -27,6 +30,18 @@ pub fn outlive_terminal_and_log() {
         tracing::warn!(%error, "the log has no thread, so a reader that stops would stop this process");
     }
     std::panic::set_hook(Box::new(print_panic));
+}
+
+/// Prints a result on a thread of its own, since standard output may be blocked too.
+pub fn print_json(result: impl Serialize + Send + 'static) {
+    let print = move || {
+        if let Err(failure) = Format::Json.print(&result, |_| String::new()) {
+            errln!("warning: {}; the backup continues", failure.message);
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("stdout".to_owned()).spawn(print) {
+        errln!("warning: cannot print the result: {error}; the backup continues");
+    }
 }
 
 /// A file has no reader that could stop. It needs no thread, which costs each message two context switches.

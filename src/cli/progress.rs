@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use console::Term;
 use headwater_host::errln;
-use indicatif::{ProgressBar, ProgressStyle};
+use headwater_host::real::stderr;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
 use crate::output::{bytes, seconds};
@@ -14,6 +16,8 @@ use crate::output::{bytes, seconds};
 const WINDOW: Duration = Duration::from_secs(15);
 /// How often a line is written where there is no terminal.
 pub const LINE_EVERY: Duration = Duration::from_secs(10);
+/// As often as `indicatif` draws by default.
+const DRAWS_PER_SECOND: u8 = 20;
 
 /// Bytes per second over a moving window.
 #[derive(Debug, Default)]
@@ -65,7 +69,7 @@ impl Progress {
     pub fn start() -> Self {
         let bar = std::io::stderr()
             .is_terminal()
-            .then(|| ProgressBar::new(0).with_style(style()));
+            .then(|| ProgressBar::with_draw_target(Some(0), terminal()).with_style(style()));
         let now = Instant::now();
         Progress {
             bar,
@@ -78,6 +82,11 @@ impl Progress {
 
     /// Shows the present step, and the bytes done of a total, which is 0 if unknown.
     pub fn show(&mut self, step: &str, done: u64, total: u64) {
+        if stderr::is_blocked() {
+            // Outdated progress would crowd the messages out of the queue.
+            return;
+        }
+
         let now = Instant::now();
         let total = if total == 0 { 0 } else { total.max(done) };
         self.rate.add(now - self.started, done);
@@ -108,6 +117,16 @@ impl Progress {
             bar.finish_and_clear();
         }
     }
+}
+
+/// Where the bar is drawn. A process that runs a backup must not wait for a terminal that Ctrl-S has stopped.
+fn terminal() -> ProgressDrawTarget {
+    let terminal = if stderr::never_blocks() {
+        Term::read_write_pair(std::io::stdin(), stderr::Canvas)
+    } else {
+        Term::buffered_stderr()
+    };
+    ProgressDrawTarget::term(terminal, DRAWS_PER_SECOND)
 }
 
 fn style() -> ProgressStyle {

@@ -146,10 +146,8 @@ impl Quickstart {
         );
         errln!("\nnext, in another terminal:\n{}", next_commands(&self.name));
         errln!("\nCtrl-C stops; the same command continues where it stopped.");
-        if format == Format::Json
-            && let Err(failure) = format.print(&set, |_| String::new())
-        {
-            errln!("warning: {}; the backup continues", failure.message);
+        if format == Format::Json {
+            crate::unattended::print_json(set);
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The one writer of standard error. A message that cannot be written is lost, and costs nothing else.
 
 use std::io::{self, Write};
+use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, OnceLock};
@@ -34,6 +35,39 @@ pub fn never_block() -> io::Result<()> {
     let relay = Relay::start(io::stderr())?;
     RELAY.get_or_init(|| relay);
     Ok(())
+}
+
+/// Whether [`never_block`] was called.
+pub fn never_blocks() -> bool {
+    RELAY.get().is_some()
+}
+
+/// Whether messages are waiting for a reader that has stopped.
+pub fn is_blocked() -> bool {
+    RELAY
+        .get()
+        .is_some_and(|relay| relay.is_blocked.load(Ordering::Relaxed))
+}
+
+/// [`write()`] for a library that draws on the terminal.
+#[derive(Debug)]
+pub struct Canvas;
+
+impl Write for Canvas {
+    fn write(&mut self, drawn: &[u8]) -> io::Result<usize> {
+        write(String::from_utf8_lossy(drawn).into_owned());
+        Ok(drawn.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl AsRawFd for Canvas {
+    fn as_raw_fd(&self) -> RawFd {
+        io::stderr().as_raw_fd()
+    }
 }
 
 /// Writes on a thread of its own. Callers wait for it while the output works, so that the last words of a process are not lost.

@@ -1,6 +1,8 @@
 //! A process that is asked to stop ends cleanly, whatever it is doing. Nothing else stops it.
 
 use std::fs::File;
+use std::io::Write;
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 use headwater_testkit::Process;
@@ -69,5 +71,46 @@ async fn neither_a_broken_log_nor_sighup_stops_a_backup() -> Result<()> {
 
     ensure!(agent.stop().await?.success());
     ensure!(daemon.stop().await?.success());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quickstart_works_on_a_terminal_that_ctrl_s_has_stopped() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
+    let headwater = env.headwater()?;
+
+    // The link to the terminal appears only after the terminal has received Ctrl-S.
+    let (input, mut keyboard) = std::io::pipe()?;
+    let mut command = Command::new("script");
+    command.args(["-qc", "read line; ln -s $(tty) terminal; cat", "/dev/null"]);
+    command.env("SHELL", "/bin/sh").current_dir(env.path());
+    let _script = Process::start("script", command.stdin(input).stdout(Stdio::null()))?;
+    keyboard.write_all(b"\x13\n")?;
+    let link = env.path().join("terminal");
+    let terminal = until("the terminal", || async {
+        Ok(File::options().write(true).open(&link).ok())
+    })
+    .await?;
+
+    let mut command = headwater.command(["quickstart", "--uri", &source.uri(), "--output", "json"]);
+    command.args([
+        "--name",
+        "default",
+        "--listen",
+        &format!("127.0.0.1:{}", headwater.port()),
+    ]);
+    command.arg("--dir").arg(headwater.node_folder());
+    command
+        .env("TERM", "xterm")
+        .stdout(terminal.try_clone()?)
+        .stderr(terminal);
+    let mut quickstart = Process::start("headwater quickstart", &mut command)?;
+    quickstart
+        .until_it_listens(headwater.port(), &headwater.log("daemon"))
+        .await?;
+
+    caught_up(&headwater, &source).await?;
+    ensure!(quickstart.stop().await?.success());
     Ok(())
 }
