@@ -30,6 +30,7 @@ mod progress;
 mod quickstart;
 mod restore;
 mod restores;
+mod runbook;
 mod schedule;
 mod snapshot;
 mod snapshot_id;
@@ -181,7 +182,7 @@ enum Command {
         /// Existing directory
         dir: PathBuf,
     },
-    /// Explain exit codes, connection options and settings
+    /// Explain emergencies, exit codes, connection options and settings
     #[command(subcommand)]
     Explain(explain::Explain),
     /// Print a completion script for a shell

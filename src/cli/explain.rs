@@ -1,4 +1,4 @@
-//! `headwater explain`: exit codes, connection options and settings.
+//! `headwater explain`: emergencies, exit codes, connection options and settings.
 
 use clap::Subcommand;
 use headwater_client::exit::Exit;
@@ -7,9 +7,10 @@ use headwater_config::keys::{FORMER, KEYS, variable};
 use headwater_config::settings::EXAMPLE;
 use serde_json::json;
 
+use super::runbook::{self, Emergency};
 use crate::output::{Format, wrapped};
 
-/// Explain exit codes, connection options and settings.
+/// Explain emergencies, exit codes, connection options and settings.
 #[derive(Debug, Subcommand)]
 #[command(
     before_help = "Examples:\n  headwater explain connection\n  headwater explain exit 8\n  headwater explain settings > headwater.yaml\n"
@@ -25,6 +26,11 @@ pub enum Explain {
     Connection,
     /// Print a settings file for `daemon --config` with every setting, its meaning and its default
     Settings,
+    /// Print the steps after a bad write, a lost database or a lost backup machine
+    Runbook {
+        /// What has happened [default: all cases]
+        case: Option<Emergency>,
+    },
 }
 
 impl Explain {
@@ -34,6 +40,10 @@ impl Explain {
             Explain::Exit { code } => exit(code, format),
             Explain::Connection => connection(format),
             Explain::Settings => settings(format),
+            Explain::Runbook { case } => {
+                let steps = runbook::steps(case);
+                format.print(&json!({ "text": steps }), |_| steps.trim_end().to_owned())
+            }
         }
     }
 }

@@ -84,7 +84,8 @@ impl Work for LeaderAlarm {
         } else if self.led.elapsed().as_secs() >= ctx.tuning.thresholds.node_down_s {
             let text = format!(
                 "node {} cannot find a leader, so backups are at risk and other alerts may not be sent: start the other \
-                 daemons, or check the network between them. If most are permanently lost, run `headwater cluster recover`",
+                 daemons, or check the network between them. If most are permanently lost, see \
+                 `headwater explain runbook lost-backup-machine`",
                 ctx.node
             );
             let problem = Problem {

@@ -202,7 +202,10 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     for (node, sight) in inputs.nodes.iter().filter(|(_, sight)| silent(sight)) {
         let address = state.nodes.get(node).map_or("", |known| known.address.as_str());
         let since_ms = now_ms.saturating_sub(i64::try_from(sight.silent_ms).unwrap_or(i64::MAX));
-        let reason = format!("at {address} does not answer: start it, or remove it");
+        let reason = format!(
+            "at {address} does not answer: start it, or remove it. If it is lost, see \
+             `headwater explain runbook lost-backup-machine`"
+        );
         found.push(Problem {
             since_ms: Some(since_ms),
             ..Problem::of(AlertKind::NodeDown, format!("node {node}"), &reason)
@@ -356,7 +359,8 @@ fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Problem {
     let text = format!(
         "{}. To see what happened and what can be undone: `headwater changes {name} --since {}`. The last point in time \
          before the loss is {before}; to restore it: `headwater restore {name} --at {before} --to-uri URI`. After the \
-         repair, `headwater hold release {name} {number}` ends this alert and lets that point expire",
+         repair, `headwater hold release {name} {number}` ends this alert and lets that point expire. \
+         `headwater explain runbook` has all steps",
         hold.reason.trim_end_matches('.'),
         hold.search_from(),
     );

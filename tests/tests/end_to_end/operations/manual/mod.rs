@@ -3,6 +3,7 @@
 
 mod page;
 mod production;
+mod runbook;
 mod terminal;
 
 use anyhow::{Context, Result, ensure};
@@ -10,6 +11,7 @@ use bson::{Document, doc};
 use futures::TryStreamExt;
 use headwater_testkit::ports::free_port;
 use headwater_tests::{ReplicaSetSpec, TestEnvironment};
+use mongodb::{Client, Collection};
 
 use self::page::{Step, steps, value_of};
 use self::terminal::Terminal;
@@ -75,6 +77,39 @@ impl Reader {
             .watch("headwater status --output json", is_restorable)
             .await
             .map(drop)
+    }
+}
+
+/// The collection `shop.members`, as the README and the runbook show it.
+struct Members(Collection<Document>);
+
+impl Members {
+    fn of(client: &Client) -> Members {
+        Members(client.database("shop").collection("members"))
+    }
+
+    fn documents() -> Vec<Document> {
+        let tiers = ["gold", "silver"].into_iter().cycle();
+        let member = |(id, tier): (i32, &str)| doc! { "_id": id, "tier": tier };
+        (0..500).zip(tiers).map(member).collect()
+    }
+
+    async fn fill(&self) -> Result<()> {
+        self.0.insert_many(Members::documents()).await?;
+        Ok(())
+    }
+
+    /// The mistake: an update without its filter.
+    async fn downgrade_all(&self) -> Result<()> {
+        self.0.update_many(doc! {}, doc! { "$set": { "tier": "none" } }).await?;
+        Ok(())
+    }
+
+    async fn ensure_intact(&self) -> Result<()> {
+        let cursor = self.0.find(doc! {}).sort(doc! { "_id": 1 }).await?;
+        let found: Vec<Document> = cursor.try_collect().await?;
+        ensure!(found == Members::documents(), "the members differ");
+        Ok(())
     }
 }
 
