@@ -131,9 +131,8 @@ fn free_address() -> Result<String> {
 async fn the_commands_of_the_readme_work() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let source = env.replica_set(ReplicaSetSpec::single().not_replayable()).await?;
-    let members = source.client().database("shop").collection::<Document>("members");
-    let before = [doc! { "_id": 1, "tier": "gold" }, doc! { "_id": 2, "tier": "silver" }];
-    members.insert_many(&before).await?;
+    let members = Members::of(source.client());
+    members.fill().await?;
     let page = page_with(
         "README.md",
         &[
@@ -156,7 +155,7 @@ async fn the_commands_of_the_readme_work() -> Result<()> {
         let (host, command) = (&step.host, step.command.clone());
         match value_of("headwater", &command) {
             Some("daemon") => step.command += &format!(" --dir {host} &> {host}.log &"),
-            Some(role @ ("quickstart" | "agent")) => step.command += &format!(" &> {role}.log &"),
+            Some("agent") => step.command += " &> agent.log &",
             Some("status") => {
                 reader
                     .terminal
@@ -164,14 +163,7 @@ async fn the_commands_of_the_readme_work() -> Result<()> {
                     .await?;
                 reader.until_restorable().await?;
             }
-            Some("changes") => {
-                let has_joined = |nodes: &str| nodes.matches(" voter ").count() == 2;
-                reader.terminal.watch("headwater cluster status", has_joined).await?;
-                reader.until_restorable().await?;
-                members
-                    .update_many(doc! {}, doc! { "$set": { "tier": "none" } })
-                    .await?;
-            }
+            Some("changes") => members.downgrade_all().await?,
             _ => {}
         }
         reader.follow(&step).await?;
@@ -183,11 +175,15 @@ async fn the_commands_of_the_readme_work() -> Result<()> {
         }
     }
 
+    let has_joined = |nodes: &str| nodes.matches(" voter ").count() == 2;
+    reader.terminal.watch("headwater cluster status", has_joined).await?;
+    reader.until_restorable().await?;
+
     let dumped = std::fs::read(reader.terminal.home().join("dump/shop/members.bson"))?;
-    assert_eq!(dumped, [before[0].to_vec()?, before[1].to_vec()?].concat());
+    let encoded: Result<Vec<_>, _> = Members::documents().iter().map(Document::to_vec).collect();
+    ensure!(dumped == encoded?.concat(), "the dump differs");
     ensure!(!reader.changes.is_empty(), "the README looks for no mistake");
-    assert_eq!(members.find(doc! {}).await?.try_collect::<Vec<_>>().await?, before);
-    Ok(())
+    members.ensure_intact().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
