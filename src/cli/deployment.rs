@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use headwater_client::client::Client;
-use headwater_client::failure::Outcome;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::{duration_text, milliseconds};
 use headwater_host::errln;
 use headwater_model::pattern::Pattern;
 use headwater_model::{DeploymentName, NamespaceFilter};
+use headwater_mongo::{conversion, lookalikes};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, ReplicaSetStatus, SourceChanged,
 };
@@ -35,6 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
   headwater deployment stop shop\n")]
 pub enum Deployment {
     /// Start backing up a deployment
+    ///
+    /// The exit code is 12 if it is added, but its source is a standalone server or an unsupported product.
     #[command(before_help = "Examples:
   headwater deployment add shop --uri 'mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0'
   headwater deployment add shop --uri 'mongodb://db1,db2/?replicaSet=rs0' --user backup --password-file shop.password
@@ -195,7 +199,9 @@ impl Deployment {
                     filter: filter.given(),
                 };
                 let view: DeploymentView = client.post("/api/v1/deployments", &request).await?;
-                format.print(&until_reached(client, view).await, added)
+                let view = until_reached(client, view).await;
+                format.print(&view, added)?;
+                require_oplog(&view)
             }
             Deployment::Update {
                 name,
@@ -354,6 +360,32 @@ fn added(view: &DeploymentView) -> String {
     text + &status::filter_line(name, &view.filter) + &warnings(view) + &status::versions(&view.replica_sets)
 }
 
+/// Fails for a source that has no oplog. Scripts often grant roles or initiate the set only afterwards, so those faults pass.
+fn require_oplog(view: &DeploymentView) -> Outcome {
+    let name = &view.name;
+    let help = match view.unreached.as_deref() {
+        Some(why) if why.contains(conversion::STANDALONE) => {
+            "convert the server, and the backup begins by itself".to_owned()
+        }
+        Some(why) if lookalikes::is_rejection(why) => format!("run `headwater deployment remove {name}`"),
+        _ => return Ok(()),
+    };
+    Err(CommandError::new(
+        Exit::Incomplete,
+        format!("{name} is added, but its source cannot be backed up"),
+    )
+    .help(help))
+}
+
+/// A source counts as a replica set until an agent finds out more, which is no reason to call it one.
+fn kind(view: &DeploymentView) -> &str {
+    if view.replica_sets.is_empty() {
+        "not known yet"
+    } else {
+        &view.kind
+    }
+}
+
 fn filtered(view: &DeploymentView) -> String {
     let DeploymentView { name, filter, .. } = view;
     format!(
@@ -422,7 +454,7 @@ fn show(view: &DeploymentView, format: Format) -> Outcome {
     format.print(view, |view| {
         let facts = [
             ("name", view.name.to_string()),
-            ("kind", view.kind.clone()),
+            ("kind", kind(view).to_owned()),
             ("state", state(view)),
             ("source", view.uri.clone()),
             ("backs up", view.filter.to_string()),

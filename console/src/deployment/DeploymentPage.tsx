@@ -9,7 +9,7 @@ import { behindText } from "../model/format";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
 import { UndoTab } from "../restore/UndoTab";
-import { DeploymentContext, lastBehind } from "../state/deployment";
+import { DeploymentContext, isConnecting, kindOf, lastBehind } from "../state/deployment";
 import { usePoll } from "../state/requests";
 import { deploymentLink, route } from "../state/route";
 import { may, type Right } from "../state/session";
@@ -48,8 +48,8 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
       {(view) => (
         <Screen
           title={view.name}
-          badge={view.backup && <StateBadge state={view.backup.state} />}
-          about={`${view.kind} · ${hostsOf(view.uri)}`}
+          badge={view.backup && !isConnecting(view) && <StateBadge state={view.backup.state} />}
+          about={`${kindOf(view)} · ${hostsOf(view.uri)}`}
           actions={
             view.state !== "active" && (
               <ActionButton label="Start backup" right="operate" primary action={deploymentApi(name).restart} />

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { Rewrapped, SourceChanged } from "../../generated/api";
 import { counted } from "../model/format";
 import { DeletionOutlook } from "../pages/TrashPage";
-import { useDeployment } from "../state/deployment";
+import { kindOf, useDeployment } from "../state/deployment";
 import { useLoad } from "../state/requests";
 import { may } from "../state/session";
 import { ActionButton, DialogButton } from "../ui/actions";
@@ -47,7 +47,7 @@ function Source() {
   );
   return (
     <Card title="Source" about="Credentials and options are not shown." actions={change}>
-      <Facts of={{ Address: <UserText>{view.uri}</UserText>, Kind: view.kind }} />
+      <Facts of={{ Address: <UserText>{view.uri}</UserText>, Kind: kindOf(view) }} />
       <Notice tone="good">
         {changed && `The connection string is saved.${changed.resync ? " A new initial sync begins." : ""}`}
       </Notice>

@@ -13,6 +13,16 @@ export const DeploymentContext = createContext<DeploymentView | undefined>(undef
 /** What the last answer about the present of a deployment may lack. */
 export const lastBehind = signal<{ name: string; behind?: Behind | null }>();
 
+/** Whether no agent has reported on the source yet, so that nothing is being copied. */
+export function isConnecting(view: DeploymentView) {
+  return view.replica_sets.length === 0 && view.backup?.state === "copying";
+}
+
+/** The API calls every source a replica set until an agent has reached it. */
+export function kindOf(view: DeploymentView) {
+  return view.replica_sets.length === 0 ? "not reached yet" : view.kind;
+}
+
 export function useDeployment() {
   const view = useContext(DeploymentContext);
   if (!view) throw new Error("this component belongs into the page of a deployment");

@@ -20,7 +20,7 @@ use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
-use crate::source::{Connect, Hello, Member, Source, SourceError, privileges};
+use crate::source::{Connect, Hello, Member, Source, SourceError, outsider, privileges};
 use crate::tail::peer_wait::PeerWait;
 use crate::{poll, scan, sharding, tail};
 
@@ -76,12 +76,9 @@ pub async fn run(
 }
 
 /// The name of the replica set that a server belongs to. A fault if the server holds no data.
-pub(crate) fn set_of(hello: &Hello) -> Result<&String, StreamError> {
+pub(crate) async fn set_of<'a>(node: &Member, hello: &'a Hello, uri: &str) -> Result<&'a String, StreamError> {
     let Some(set) = &hello.set else {
-        return Err(StreamError::refused(
-            "the source is a standalone server: it has no oplog",
-            "restart it with --replSet rs0 and run rs.initiate(); one member is enough",
-        ));
+        return Err(outsider::fault(node, hello, uri).await);
     };
     if !hello.primary && !hello.secondary {
         return Err(StreamError::refused(
@@ -119,7 +116,13 @@ struct Stream {
 impl Stream {
     /// Ends without an error only when it has begun an initial sync, whose orders the next stream gets.
     async fn open_stream(&mut self) -> Result<(), StreamError> {
-        let (source, node, hello) = self.find_source().await?;
+        let (source, node, hello) = match self.find_source().await {
+            Ok(found) => found,
+            Err(error) => {
+                let timeout = self.settings.source_timeout;
+                return Err(outsider::explain(error, &*self.connect, &self.order.uri, timeout).await);
+            }
+        };
         // What is wrong with a server that rejects this command shows in the following ones.
         let build = node
             .command("admin", bson::doc! { "buildInfo": 1 })
@@ -133,7 +136,7 @@ impl Stream {
             return Err(end);
         }
         self.reports.no_cluster(&self.order);
-        let set = self.named(&hello)?;
+        let set = self.named(set_of(&node, &hello, &self.order.uri).await?)?;
         if let Some(fault) = privileges::check(&node).await? {
             return Err(StreamError::Fault(fault));
         }
@@ -199,8 +202,7 @@ impl Stream {
     }
 
     /// The name under which the service stores the replica set.
-    fn named(&self, hello: &Hello) -> Result<ReplicaSetId, StreamError> {
-        let set = set_of(hello)?;
+    fn named(&self, set: &String) -> Result<ReplicaSetId, StreamError> {
         if let Some(member) = self.order.member.as_ref().filter(|member| *member != set) {
             let detail =
                 format!("the cluster lists these servers as replica set {member}, but their replica set is {set}");

@@ -9,7 +9,7 @@ use headwater_protocol::agent::{SourceTrial, SourceTried, StreamProblem};
 
 use crate::context::StreamError;
 use crate::sharding;
-use crate::source::{Connect, Source, privileges};
+use crate::source::{Connect, Source, outsider, privileges};
 use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
 
@@ -48,7 +48,10 @@ async fn inspect_source(
     order: &SourceTrial,
     found: &mut SourceTried,
 ) -> Result<(), StreamError> {
-    let source = Source::connect(connect, &order.uri, patience).await?;
+    let source = match Source::connect(connect, &order.uri, patience).await {
+        Ok(source) => source,
+        Err(error) => return Err(outsider::explain(error, connect, &order.uri, patience).await),
+    };
     let (node, hello) = source.reader().await?;
     if hello.router || hello.config_server {
         let report = sharding::read_topology(&source, &order.deployment).await?;
@@ -66,7 +69,7 @@ async fn inspect_source(
         });
         return try_join_all(each).await.map(drop);
     }
-    found.set = Some(set_of(&hello)?.clone());
+    found.set = Some(set_of(&node, &hello, &order.uri).await?.clone());
     if let Some(fault) = privileges::check(&node).await? {
         return Err(StreamError::Fault(fault));
     }

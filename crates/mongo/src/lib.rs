@@ -6,6 +6,7 @@
 
 mod authorities;
 mod certificates;
+pub mod conversion;
 mod known;
 mod login;
 pub mod lookalikes;
@@ -18,7 +19,7 @@ mod pieces;
 mod reading;
 pub mod route;
 pub mod shard_identity;
-mod topology;
+pub mod topology;
 
 use std::path::PathBuf;
 
@@ -39,6 +40,7 @@ pub struct ConnectionString {
     reading: Reading,
     srv: bool,
     hosts: Vec<String>,
+    replica_set: Option<String>,
     files: Vec<PathBuf>,
     database: Option<String>,
     /// Whether a login uses it to find its user.
@@ -73,6 +75,7 @@ impl ConnectionString {
                 .filter_map(|name| options.values.get(*name))
                 .map(PathBuf::from)
                 .collect(),
+            replica_set: options.values.get("replicaset").cloned(),
             remarks: options.remarks,
             reading: options.reading,
             srv: pieces.srv,
@@ -100,6 +103,11 @@ impl ConnectionString {
     /// Its hosts in lower case, with ports where they are written; for `mongodb+srv` the name of the DNS record.
     pub fn hosts(&self) -> &[String] {
         &self.hosts
+    }
+
+    /// The replica set that it asks for.
+    pub fn replica_set(&self) -> Option<&str> {
+        self.replica_set.as_deref()
     }
 
     /// The files with certificates that it names.

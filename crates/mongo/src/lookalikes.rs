@@ -39,11 +39,25 @@ pub fn by_build(build: &Document) -> Option<String> {
     build.contains_key("_t").then(|| rejection(COSMOS))
 }
 
+/// Whether an agent's reason for not reading a source is one of these rejections. Only its words reach a command, in any release.
+pub fn is_rejection(reason: &str) -> bool {
+    let product = reason.split_once("the source is ");
+    product.is_some_and(|(_, rest)| rest.contains(", which is not supported: "))
+}
+
 #[cfg(test)]
 mod tests {
     use mongodb::bson::doc;
 
     use super::*;
+
+    #[test]
+    fn an_unsupported_certificate_is_no_unsupported_product() {
+        assert!(is_rejection(&format!("source refuses: {}; {FIX}", rejection(COSMOS))));
+        assert!(!is_rejection(
+            "the client's certificate is X.509 version 1, which is not supported; renew it"
+        ));
+    }
 
     #[test]
     fn each_product_is_named_and_mongodb_is_not() {

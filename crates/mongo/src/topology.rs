@@ -1,5 +1,14 @@
 //! If the driver finds no usable server, its error is a dump of all it knows. This module turns that into a sentence.
 
+/// The state of a server that runs with `--replSet` and is no member. Its `hello` does not show the reason.
+pub const WITHOUT_SET: &str = "its replica set is not initiated, or does not list its present address";
+const OF_ANOTHER_SET: &str = "none of the hosts belongs to the replica set";
+
+/// Whether a sentence of [`plain`] is about a server that has answered, and that the driver ignores.
+pub fn names_outsider(sentence: &str) -> bool {
+    sentence.contains(WITHOUT_SET) || sentence.contains(OF_ANOTHER_SET)
+}
+
 /// A server in the dump.
 struct Server<'a> {
     address: &'a str,
@@ -29,7 +38,7 @@ fn sentence(dump: &str) -> String {
     match (servers.as_slice(), set) {
         // The driver removes hosts that belong to another replica set from its list.
         ([], Some(set)) => {
-            format!("none of the hosts belongs to the replica set {set}; correct replicaSet in the connection string")
+            format!("{OF_ANOTHER_SET} {set}; correct replicaSet in the connection string")
         }
         ([], None) => "no server was found for the connection string".to_owned(),
         (servers, set) => {
@@ -69,7 +78,7 @@ fn states(servers: &[Server<'_>]) -> String {
             (None, "RsSecondary" | "RSSecondary") => "secondary".to_owned(),
             (None, "RsArbiter" | "RSArbiter") => "arbiter".to_owned(),
             (None, "Standalone") => "member of no replica set".to_owned(),
-            (None, "RsGhost" | "RSGhost") => "member of a replica set that was not initiated".to_owned(),
+            (None, "RsGhost" | "RSGhost") => WITHOUT_SET.to_owned(),
             (None, "Unknown") => "it was not checked yet".to_owned(),
             (None, _) => "starting or recovering".to_owned(),
         };

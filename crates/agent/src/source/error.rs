@@ -46,6 +46,8 @@ const FAILED_TO_PARSE: i32 = 9;
 const UNKNOWN_FIELD: i32 = 40415;
 const UNAUTHORIZED: i32 = 13;
 const NAMESPACE_NOT_FOUND: i32 = 26;
+const INVALID_REPLICA_SET_CONFIG: i32 = 93;
+const NOT_YET_INITIALIZED: i32 = 94;
 const MAJORITY_READS_OFF: i32 = 148;
 const MAX_TIME_EXPIRED: i32 = 50;
 const CAPPED_POSITION_LOST: i32 = 136;
@@ -96,6 +98,16 @@ impl SourceError {
     /// Whether the login lacks a privilege.
     pub fn is_unauthorized(&self) -> bool {
         self.is(UNAUTHORIZED)
+    }
+
+    /// Whether the server's replica set has no configuration yet.
+    pub fn is_not_initiated(&self) -> bool {
+        self.is(NOT_YET_INITIALIZED)
+    }
+
+    /// Whether the configuration of the server's replica set does not list it.
+    pub fn is_not_listed(&self) -> bool {
+        self.is(INVALID_REPLICA_SET_CONFIG)
     }
 
     /// Whether the server asks for a pause.

@@ -8,6 +8,8 @@ use headwater_model::{Optime, Ts};
 pub struct Hello {
     /// The name of the replica set; `None` for a standalone server or a mongos.
     pub set: Option<String>,
+    /// Whether it runs with `--replSet`, but has no configuration that lists it.
+    pub awaits_set: bool,
     /// The server's address in the set's configuration.
     pub me: Option<String>,
     /// Every data-bearing member that is not hidden.
@@ -52,6 +54,7 @@ impl Hello {
         let process = process.and_then(|version| version.get_object_id("processId")).ok();
         Hello {
             set: text("setName"),
+            awaits_set: flag("isreplicaset"),
             me: text("me").map(|me| me.to_lowercase()),
             members: [list("hosts"), list("passives")].concat(),
             primary: flag("isWritablePrimary") || flag("ismaster"),

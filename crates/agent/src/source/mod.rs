@@ -11,6 +11,7 @@ pub mod error;
 pub mod hello;
 pub mod member;
 pub mod oplog;
+pub(crate) mod outsider;
 pub mod privileges;
 
 use std::sync::Arc;

@@ -30,7 +30,7 @@ async fn a_standalone_is_refused_with_the_cure() {
     let agent = Agent::start(&host, &receiver);
     let fault = order_fault(&receiver).await;
     assert!(
-        matches!(&fault, StreamProblem::Refused { cure, .. } if cure.contains("rs.initiate()")),
+        matches!(&fault, StreamProblem::Refused { cure, .. } if cure.contains("rs.initiate({") && !cure.contains("keyFile")),
         "{fault:?}"
     );
     agent.stop().await;

@@ -296,5 +296,13 @@ async fn a_server_without_an_oplog_is_named_as_unsupported() -> Result<()> {
             .contains("FerretDB, which is not supported")
             .then_some(())
     };
-    headwater.until("the product to be named", &["status"], is_named).await
+    headwater
+        .until("the product to be named", &["status"], is_named)
+        .await?;
+
+    let added = headwater
+        .run(["deployment", "add", "default", "--uri", &source.uri])
+        .await?;
+    ensure!(added.code == 12, "{added:?}");
+    Ok(())
 }
