@@ -233,7 +233,7 @@ pub async fn run_agent(mut settings: AgentSettings, stop: watch::Receiver<bool>)
 }
 
 /// This machine's name, for users to read.
-fn host_name() -> String {
+pub fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").map_or_else(|_| String::new(), |name| name.trim().to_owned())
 }
 

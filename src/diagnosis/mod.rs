@@ -2,6 +2,7 @@
 
 mod certificates;
 mod keys;
+pub mod location;
 pub mod recent_log;
 mod storage;
 
@@ -15,7 +16,7 @@ use headwater_config::{MasterKeySource, Settings};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, StoreUri, WrappedKey};
 use headwater_node::machine::Machine;
-use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_protocol::diagnosis::{Diagnosis, MachineMarks, NodeReport};
 use headwater_store::objects::Objects;
 
 /// The machine that this process runs on.
@@ -66,6 +67,12 @@ impl Machine for ThisMachine {
         };
         found.extend(self.host.blocking(of_files).await.concat());
         found
+    }
+
+    async fn store_beside(&self, members: Vec<MachineMarks>) -> Option<StoreUri> {
+        let settings = self.settings.clone();
+        let find = move || location::are_here(&members).then(|| location::store_only_here(&settings).cloned())?;
+        self.host.blocking(find).await
     }
 
     fn report(&self) -> NodeReport {

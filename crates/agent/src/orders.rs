@@ -433,6 +433,7 @@ mod tests {
             set: None,
             cluster: None,
             fault: None,
+            machines: Vec::new(),
         });
         assert_eq!(reports.all_tried().len(), 1);
         assert_eq!(begun(&mut trials, &reports, vec![]), []);

@@ -9,7 +9,7 @@ use headwater_protocol::agent::{SourceTrial, SourceTried, StreamProblem};
 
 use crate::context::StreamError;
 use crate::sharding;
-use crate::source::{Connect, Source, outsider, privileges};
+use crate::source::{Connect, Source, machines, outsider, privileges};
 use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
 
@@ -27,6 +27,7 @@ pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceT
         set: None,
         cluster: None,
         fault: None,
+        machines: Vec::new(),
     };
     let fault = match tokio::time::timeout(WITHIN, inspect_source(connect, patience, &order, &mut found)).await {
         Ok(Ok(())) => None,
@@ -73,6 +74,7 @@ async fn inspect_source(
     if let Some(fault) = privileges::check(&node).await? {
         return Err(StreamError::Fault(fault));
     }
+    found.machines = machines::of_members(&source, &node, &hello).await;
     match order.after {
         Some(after) => holds(&source, after).await,
         None => Ok(()),

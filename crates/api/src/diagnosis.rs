@@ -156,16 +156,33 @@ impl Doctor {
         let untested = |test, refusal: RequestError| {
             Diagnosis::new(test, name, refusal.message).failed("see `headwater cluster status`")
         };
-        let tried = match self.deployments.trial(name, known, &known.uri).await {
-            Ok((order, _)) => self.router.call_leader(PeerRequest::TrySource(order), PATIENCE).await,
-            Err(refusal) => Err(refusal),
+        let tried: Result<Option<SourceTried>, RequestError> =
+            match self.deployments.trial(name, known, &known.uri).await {
+                Ok((order, _)) => self.router.call_leader(PeerRequest::TrySource(order), PATIENCE).await,
+                Err(refusal) => Err(refusal),
+            };
+        let location = match &tried {
+            Ok(Some(tried)) => self.diagnose_location(name, tried).await,
+            _ => None,
         };
+
         let mut found = vec![tried.map_or_else(|refusal| untested("source", refusal), |tried| of_source(name, tried))];
+        found.extend(location);
         match self.deployments.deployment(name).await {
             Ok(view) => found.extend(of_backup(&view)),
             Err(refusal) => found.push(untested("backup", refusal)),
         }
         found
+    }
+
+    /// The warning for a source that shares its machine with its backups.
+    async fn diagnose_location(&self, name: &DeploymentName, tried: &SourceTried) -> Option<Diagnosis> {
+        let machine = self.ctx.tuning.machine.as_ref()?;
+        let store = machine.store_beside(tried.machines.clone()).await?;
+        let text =
+            format!("{store} is on the source's own machine, so one failure can destroy the database and its backup");
+        let help = "add a second copy elsewhere in `store.copies`, or move the store: see `headwater store --help`";
+        Some(Diagnosis::new("store", name, text).warning(help))
     }
 }
 

@@ -247,6 +247,7 @@ mod tests {
             set: set.map(str::to_owned),
             cluster: cluster.map(str::to_owned),
             fault,
+            machines: Vec::new(),
         }
     }
 

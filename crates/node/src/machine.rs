@@ -3,14 +3,17 @@
 use std::fmt::Debug;
 
 use async_trait::async_trait;
-use headwater_model::{DeploymentName, WrappedKey};
-use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
+use headwater_model::{DeploymentName, StoreUri, WrappedKey};
+use headwater_protocol::diagnosis::{Diagnosis, MachineMarks, NodeReport};
 
 /// The machine of a node.
 #[async_trait]
 pub trait Machine: Debug + Send + Sync {
     /// Tests stores, space and certificates, and whether the master keys still open these data keys.
     async fn diagnose(&self, subject: &str, data_keys: &[(DeploymentName, WrappedKey)]) -> Vec<Diagnosis>;
+
+    /// A store that shares this machine with all these members of a source, and has no second copy elsewhere.
+    async fn store_beside(&self, members: Vec<MachineMarks>) -> Option<StoreUri>;
 
     /// System, settings and log, without secrets.
     fn report(&self) -> NodeReport;

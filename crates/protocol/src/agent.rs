@@ -24,6 +24,7 @@ use headwater_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::comparison::{CompareOrder, CompareReport};
+use crate::diagnosis::MachineMarks;
 use crate::slices::{PartProgress, optime_bson};
 
 /// A request for orders, which also reports on the agent.
@@ -137,6 +138,9 @@ pub struct SourceTried {
     pub cluster: Option<String>,
     /// Why it cannot be streamed, or cannot be continued after the last stored entry.
     pub fault: Option<StreamProblem>,
+    /// The machine of each member of a replica set; empty if one is not known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<MachineMarks>,
 }
 
 /// One deployment to stream.

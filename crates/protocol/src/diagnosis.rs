@@ -2,6 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
+/// What tells one machine from another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachineMarks {
+    /// Its name. Each container has its own.
+    pub host_name: String,
+    /// When its kernel started, in seconds since 1970, which is the same in all its containers.
+    pub booted_s: Option<i64>,
+}
+
 /// The result of one test of an installation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -394,6 +394,7 @@ fn orders_requests() -> Result<Vec<Value>> {
         set: set.map(str::to_owned),
         cluster: set.map(str::to_owned),
         fault,
+        machines: Vec::new(),
     };
     let mut trials = Vec::from(faults().map(|fault| tried(None, Some(fault))));
     trials.push(tried(Some("a"), None));

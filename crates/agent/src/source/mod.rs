@@ -9,6 +9,7 @@ pub mod connect;
 pub mod driver;
 pub mod error;
 pub mod hello;
+pub(crate) mod machines;
 pub mod member;
 pub mod oplog;
 pub(crate) mod outsider;

@@ -68,6 +68,7 @@ async fn faults_of_a_running_installation_are_found() -> Result<()> {
         found.iter().any(|one| one.test == "space") && found.iter().all(|one| one.severity != Failed),
         "{found:#?}"
     );
+    has(&found, "store", Warning, "own machine")?;
     let strict = headwater.run(["doctor", "--strict"]).await?;
     ensure!(
         strict.code == 11 && strict.stdout.contains("nobody is notified of alerts"),
