@@ -7,6 +7,13 @@ use crate::records::integrity::{Damage, DamageKind, Integrity, MORE_OBJECTS, Rep
 use crate::records::replica_sets::ImageRef;
 use crate::state::State;
 
+impl Integrity {
+    /// Whether recorded damage may include an object. Once the record has overflowed, no check would add the key of another one.
+    pub fn covers(&self, object: &str) -> bool {
+        self.damage.contains_key(object) || self.damage.contains_key(MORE_OBJECTS)
+    }
+}
+
 impl State {
     /// What is known of the integrity of a replica set.
     pub fn integrity_of(&self, set: &ReplicaSetId) -> Option<&Integrity> {

@@ -97,6 +97,19 @@ fn a_removed_deployment_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_record_that_has_overflowed_covers_every_object() {
+    let mut state = routine();
+    done(&mut state, &report_damage("a"));
+    assert!(state.integrity[&set()].covers("a"));
+    assert!(!state.integrity[&set()].covers("b"));
+
+    for n in 0..limits::DAMAGE_KEPT_PER_SET {
+        done(&mut state, &report_damage(&format!("pack {n}")));
+    }
+    assert!(state.integrity[&set()].covers("b"));
+}
+
+#[test]
 fn what_is_damaged_beyond_the_bound_is_known_together_and_no_snapshot_of_it_is_forgotten() {
     let mut state = routine();
     for n in 0..limits::DAMAGE_KEPT_PER_SET + 5 {

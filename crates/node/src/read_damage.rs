@@ -16,9 +16,6 @@ use tokio::time::Instant;
 use crate::context::NodeContext;
 use crate::submit::ask_check;
 
-/// The key under which the control state records all damaged objects beyond [`limits::DAMAGE_KEPT_PER_SET`].
-const MORE_OBJECTS: &str = "more objects";
-
 /// Places of an oplog, each by the last entry before it.
 pub type OplogPlaces = BTreeSet<(Incarnation, Optime)>;
 
@@ -74,7 +71,7 @@ pub fn suspect_oplog(ctx: &NodeContext, set: &ReplicaSetId, incarnation: Incarna
 /// find changed bytes in that object.
 pub fn suspect(ctx: &NodeContext, set: &ReplicaSetId, error: &StoreError, if_damaged: CheckKind) {
     let state = ctx.control.state();
-    let is_recorded = |key: &String| state.integrity_of(set).is_some_and(|known| covers(&known.damage, key));
+    let is_recorded = |key: &String| state.integrity_of(set).is_some_and(|known| known.covers(key));
     match error {
         StoreError::Damaged { key, .. } if !is_recorded(key) => request_check(ctx, set, if_damaged, key),
         // A block that is in no pack has no key by which its loss could be recorded.
@@ -83,11 +80,6 @@ pub fn suspect(ctx: &NodeContext, set: &ReplicaSetId, error: &StoreError, if_dam
         }
         _ => {}
     }
-}
-
-/// Whether recorded damage may include an object. Once the record has overflowed, no check would add the key of another one.
-fn covers<D>(damage: &BTreeMap<String, D>, key: &str) -> bool {
-    damage.contains_key(key) || damage.contains_key(MORE_OBJECTS)
 }
 
 /// Requests a check because of one object.
@@ -118,16 +110,6 @@ async fn submit_request(ctx: NodeContext, set: ReplicaSetId, kind: CheckKind) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_record_that_has_overflowed_covers_every_object() {
-        let mut damage = BTreeMap::from([("a".to_owned(), ())]);
-        assert!(covers(&damage, "a"));
-        assert!(!covers(&damage, "b"));
-
-        damage.insert(MORE_OBJECTS.to_owned(), ());
-        assert!(covers(&damage, "b"));
-    }
 
     #[test]
     fn many_failed_reads_request_few_checks() {
