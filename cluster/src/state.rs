@@ -19,7 +19,7 @@ use crate::records::grooms::Grooming;
 use crate::records::history::History;
 use crate::records::holds::Holds;
 use crate::records::integrity::Integrity;
-use crate::records::keys::{Key, KeyFile};
+use crate::records::keys::{Key, KeyFile, RevokedKey};
 use crate::records::leases::Lease;
 use crate::records::levels::Level;
 use crate::records::locks::StoreLocks;
@@ -109,10 +109,9 @@ pub struct State {
     /// The key files of each node, by the name of their keys. Since level 5.
     #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
     pub key_files: PersistentMap<(NodeId, KeyName), KeyFile>,
-    /// The names of the keys that were replaced or revoked, by hash. None is forgotten, since a file may be of any age. Since
-    /// level 5.
+    /// The keys that were replaced or revoked, by hash. Since level 5.
     #[serde(default, skip_serializing_if = "PersistentMap::is_empty")]
-    pub revoked_keys: PersistentMap<String, KeyName>,
+    pub revoked_keys: PersistentMap<String, RevokedKey>,
     /// Whether a recovery is under way, which rebuilds this state from the catalog in the store.
     pub recovering: bool,
 }

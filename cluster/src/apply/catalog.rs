@@ -98,6 +98,11 @@ pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
             (state.deletions.delay_s, state.deletions.last_id) = (delay_s, last_id)
         }
         CatalogEntry::Erasing { directory, remains } => _ = state.deletions.erasing.insert(directory, remains),
+        CatalogEntry::RevokedKeys { keys } => {
+            for (hash, key) in keys {
+                state.revoked_keys.insert(hash, key);
+            }
+        }
         CatalogEntry::End => state.recovering = false,
     }
 }

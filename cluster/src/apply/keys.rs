@@ -4,7 +4,7 @@ use headwater_model::{Feature, limits};
 
 use super::nodes;
 use crate::plan::key_files::{self, Verdict};
-use crate::records::keys::{Key, SuppliedKey};
+use crate::records::keys::{Key, RevokedKey, SuppliedKey};
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::state::State;
 
@@ -25,7 +25,7 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
         let message = format!("a key can be limited to at most {} deployments", limits::KEY_SCOPE_MAX);
         return Err(Response::refused(RejectionKind::Limit, message));
     }
-    if let Some(name) = state.revoked_keys.get(&key.hash) {
+    if let Some(RevokedKey { name, .. }) = state.revoked_keys.get(&key.hash) {
         let message = format!("this key was revoked as {name}; `headwater key new --kind api` creates another");
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
@@ -63,9 +63,37 @@ pub(crate) fn remove(state: &mut State, id: &str) -> Answer {
     };
 
     if state.has(Feature::KeyFiles) {
-        state.revoked_keys.insert(key.hash, key.name);
+        remember_revoked(state, key);
     }
     Ok(Response::Done)
+}
+
+/// A revocation must never fail, so the oldest one makes room. Keys from files count apart: they are the ones that come back by
+/// accident, and a script that creates a key for each job must not push them out.
+fn remember_revoked(state: &mut State, key: Key) {
+    let is_from_file = state.key_files.keys().any(|(_, name)| *name == key.name);
+    let last_number = state.revoked_keys.values().map(|revoked| revoked.number).max();
+
+    let same_kind = || {
+        state
+            .revoked_keys
+            .iter()
+            .filter(|(_, revoked)| revoked.is_from_file == is_from_file)
+    };
+    let is_full = same_kind().count() >= limits::REVOKED_KEYS_KEPT;
+    let oldest = same_kind()
+        .min_by_key(|(_, revoked)| revoked.number)
+        .map(|(hash, _)| hash.clone());
+    if is_full && let Some(hash) = oldest {
+        state.revoked_keys.remove(&hash);
+    }
+
+    let revoked = RevokedKey {
+        name: key.name,
+        number: last_number.map_or(0, |last| last + 1),
+        is_from_file,
+    };
+    state.revoked_keys.insert(key.hash, revoked);
 }
 
 pub(crate) fn supply(state: &mut State, supplied: &SuppliedKey) -> Answer {

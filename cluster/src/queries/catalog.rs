@@ -1,7 +1,7 @@
 //! The catalog: the part of the control state that a new cluster needs after the loss of every daemon, in pieces.
 //!
 //! It is kept in the backing store (`crates/store/src/catalog.rs`), so that the store alone suffices. It leaves out nodes,
-//! keys, leases, alerts, restores, checks and the audit log, which belong to the lost daemons; the secrets of
+//! valid keys, leases, alerts, restores, checks and the audit log, which belong to the lost daemons; the secrets of
 //! connection strings; and the owners of replica sets.
 //!
 //! A catalog names each deployment by its directory, as the objects of the store do: several deployments in the trash may have
@@ -21,6 +21,8 @@ use crate::state::State;
 
 /// Condemned packs in one piece, which must fit into a command.
 const PACKS_PER_PIECE: usize = 100;
+/// The same for revoked keys.
+const KEYS_PER_PIECE: usize = 100;
 
 /// The part of the control state that a recovery needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +61,7 @@ impl Catalog {
             })
         }));
         pieces.extend(of_trash(state));
+        pieces.extend(of_revoked_keys(state));
         for piece in &mut pieces {
             if let CatalogEntry::Deployment { deployment, .. } = piece {
                 deployment.uri = redact::for_storage(&deployment.uri);
@@ -238,6 +241,15 @@ fn of_trash(state: &State) -> Vec<CatalogEntry> {
             .map(|(directory, remains)| CatalogEntry::Erasing { directory, remains }),
     );
     pieces
+}
+
+fn of_revoked_keys(state: &State) -> Vec<CatalogEntry> {
+    let all = Vec::from_iter(state.revoked_keys.iter().map(|(hash, key)| (hash.clone(), key.clone())));
+    all.chunks(KEYS_PER_PIECE)
+        .map(|keys| CatalogEntry::RevokedKeys {
+            keys: keys.iter().cloned().collect(),
+        })
+        .collect()
 }
 
 /// What users know of the directories of a catalog.

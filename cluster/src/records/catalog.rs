@@ -1,6 +1,6 @@
 //! The pieces of a catalog; see [`crate::catalog::Catalog`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{DeploymentName, Epoch, Incarnation, Optime, ReplicaSetId, SnapshotId};
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::deployments::Deployment;
 use super::holds::Hold;
 use super::integrity::{Damage, Repair};
+use super::keys::RevokedKey;
 use super::replica_sets::ReplicaSet;
 use super::snapshots::Snapshot;
 use super::trash::{Remains, TrashEntry};
@@ -148,13 +149,23 @@ pub enum CatalogEntry {
         /// What to delete.
         remains: Remains,
     },
+    /// API keys that no file may bring back. Since level 5.
+    RevokedKeys {
+        /// The keys, by hash.
+        keys: BTreeMap<String, RevokedKey>,
+    },
 }
 
 impl CatalogEntry {
     /// The deployment with whose data key the piece is sealed. `None` for pieces that are read without a key.
     pub fn deployment(&self) -> Option<&DeploymentName> {
         match self {
-            Self::Begin { .. } | Self::End | Self::Named { .. } | Self::Deletions { .. } | Self::Erasing { .. } => None,
+            Self::Begin { .. }
+            | Self::End
+            | Self::Named { .. }
+            | Self::Deletions { .. }
+            | Self::Erasing { .. }
+            | Self::RevokedKeys { .. } => None,
             Self::Deployment { name, .. } | Self::Hold { name, .. } | Self::Purges { name, .. } => Some(name),
             Self::Trash { entry, .. } => Some(&entry.directory),
             Self::ReplicaSet { set, .. }
@@ -190,7 +201,8 @@ impl CatalogEntry {
             | Self::Named { .. }
             | Self::Trash { .. }
             | Self::Deletions { .. }
-            | Self::Erasing { .. } => {}
+            | Self::Erasing { .. }
+            | Self::RevokedKeys { .. } => {}
         }
         self
     }

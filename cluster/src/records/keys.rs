@@ -25,6 +25,17 @@ pub struct Key {
     pub created_ms: i64,
 }
 
+/// A key that was replaced or revoked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokedKey {
+    /// The name that it had.
+    pub name: KeyName,
+    /// A key that was revoked later has a higher one.
+    pub number: u64,
+    /// Whether a file of a node supplied it.
+    pub is_from_file: bool,
+}
+
 /// The key in a file of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuppliedKey {

@@ -1,10 +1,12 @@
 //! Key files rotate keys, and outdated ones change nothing.
 
 use headwater_cluster::alerts::{AlertInputs, Problem, Thresholds, evaluate};
+use headwater_cluster::catalog::Catalog;
 use headwater_cluster::keys::SuppliedKey;
 use headwater_cluster::{Command, Key, Level, NodeId, State, apply, codec, key_files};
-use headwater_model::KeyRole;
+use headwater_model::{KeyRole, limits};
 
+use crate::catalog::recovered;
 use crate::samples::{add_node, begun, done, start_node};
 
 pub fn supplied(node: u64, id: &str) -> SuppliedKey {
@@ -127,4 +129,23 @@ fn keys_rotate_among_older_daemons_and_are_guarded_after_the_upgrade() {
     read_file(&mut state, 2, "bb");
     read_file(&mut state, 1, "aa");
     assert_eq!(valid(&state), ["bb"]);
+}
+
+#[test]
+fn the_oldest_revoked_key_of_a_kind_makes_room_and_a_recovery_keeps_the_others() {
+    let mut state = rotated(Level::OWN);
+    // Hashes descend, so that their order is not that of the revocations.
+    let hash = |number: usize| format!("{:064x}", usize::MAX - number);
+    for number in 0..=limits::REVOKED_KEYS_KEPT {
+        let SuppliedKey { id, mut key, .. } = supplied(1, "cc");
+        key.name = "j".repeat(limits::NAME_MAX_BYTES).parse().unwrap();
+        key.hash = hash(number);
+        done(&mut state, &Command::AddKey { id: id.clone(), key });
+        done(&mut state, &Command::RemoveKey { id });
+    }
+
+    assert_eq!(state.revoked_keys.len(), limits::REVOKED_KEYS_KEPT + 1);
+    assert!(!state.revoked_keys.contains_key(&hash(0)));
+    assert!(state.revoked_keys.contains_key(&"aa".repeat(32)));
+    assert_eq!(recovered(&Catalog::of(&state)).revoked_keys, state.revoked_keys);
 }

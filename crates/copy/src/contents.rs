@@ -122,6 +122,7 @@ impl Contents {
         (own.recoveries, own.last_epoch, own.last_restore) =
             (control.recoveries, control.last_epoch, control.last_restore);
         own.deletions.delay_s = control.deletions.delay_s;
+        own.revoked_keys.clone_from(&control.revoked_keys);
         // The planner keeps the last point in time of a former filter by its entry.
         own.trash.clone_from(&first.state.trash);
         let known = own.deployments.clone();

@@ -597,6 +597,8 @@ pub const AUDIT_TEXT_MAX_BYTES: usize = 256;
 pub const NODES_MAX: usize = 64;
 /// API keys of one cluster.
 pub const KEYS_MAX: usize = 4096;
+/// Revoked keys from files that are remembered, and as many others. Each adds about 130 bytes to every catalog.
+pub const REVOKED_KEYS_KEPT: usize = 1000;
 /// Deployments to which one API key can be limited.
 pub const KEY_SCOPE_MAX: usize = 64;
 

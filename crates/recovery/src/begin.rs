@@ -136,6 +136,7 @@ fn name(piece: &CatalogEntry) -> String {
         CatalogEntry::Deployment { name, .. } | CatalogEntry::Named { name, .. } => name.to_string(),
         CatalogEntry::Trash { id, .. } => format!("entry {id} of the trash"),
         CatalogEntry::Deletions { .. } | CatalogEntry::Erasing { .. } => "the trash".to_owned(),
+        CatalogEntry::RevokedKeys { .. } => "the revoked API keys".to_owned(),
         CatalogEntry::Hold { name, number, .. } => format!("hold {number} of {name}"),
         CatalogEntry::Purges { name, .. } => format!("the purges of {name}"),
         CatalogEntry::ReplicaSet { set, .. } | CatalogEntry::Retired { set, .. } => set.to_string(),

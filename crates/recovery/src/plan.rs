@@ -211,6 +211,7 @@ impl ParsedCatalog {
                 | CatalogEntry::Trash { .. }
                 | CatalogEntry::Deletions { .. }
                 | CatalogEntry::Erasing { .. }
+                | CatalogEntry::RevokedKeys { .. }
                 | CatalogEntry::Damage { .. } => known.rest.push(piece),
             }
         }

@@ -47,6 +47,7 @@ pub fn state(state: &State) -> Result<(), LimitExceeded> {
     within("deeds that are remembered", state.audit.len(), limits::AUDIT_KEPT)?;
     within("nodes", state.nodes.len(), limits::NODES_MAX)?;
     within("keys", state.keys.len(), limits::KEYS_MAX)?;
+    within("revoked keys", state.revoked_keys.len(), 2 * limits::REVOKED_KEYS_KEPT)?;
     for set in state.replica_sets.keys() {
         let of_set = state.snapshots.iter().filter(|((of, _), _)| of == set);
         let waiting = of_set.filter(|(_, snapshot)| snapshot.image.is_none()).count();

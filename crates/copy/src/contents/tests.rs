@@ -1,5 +1,6 @@
 use headwater_cluster::NodeId;
 use headwater_cluster::catalog::placeholder_deployment;
+use headwater_cluster::keys::RevokedKey;
 use headwater_model::Epoch;
 
 use super::*;
@@ -160,4 +161,22 @@ fn a_copy_names_the_kept_snapshots_from_before_its_start() {
     catch_up(&mut copy, &first, &["a"], 3);
     take(&mut first, &["a"], 4, true);
     assert_eq!(copy.lacking(&first, &set("a"), ms(4)), [SnapshotId::new("d1").unwrap()]);
+}
+
+#[test]
+fn the_catalog_of_a_copy_has_the_revoked_keys() {
+    let revoked = RevokedKey {
+        name: "supplied-agent".parse().unwrap(),
+        number: 0,
+        is_from_file: true,
+    };
+    let mut control = State::default();
+    control.revoked_keys.insert("aa".repeat(32), revoked);
+
+    let mut copy = Contents::default();
+    copy.follow_cluster(&control, &Contents::of_first(&control));
+
+    let mut read = Contents::default();
+    read.add(copy.catalog().pieces);
+    assert_eq!(read.state.revoked_keys, control.revoked_keys);
 }

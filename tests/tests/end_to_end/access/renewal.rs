@@ -276,3 +276,55 @@ async fn a_daemon_that_starts_with_outdated_key_files_brings_no_key_back() -> Re
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_with_an_outdated_key_file_brings_no_key_back() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    let store = format!("file:{}/store", env.path().display());
+    let file = env.new_folder("keys")?.join("agents.key").display().to_string();
+    let key = |id: &str| format!("hw_{id}_{}", id.repeat(8));
+    let configured = |headwater: Headwater| {
+        headwater
+            .with_store(&store)
+            .with_env("HEADWATER_ACCESS_AGENT_KEY_FILE", &file)
+    };
+
+    let mut lost = configured(env.headwater()?);
+    lost.start_daemon().await?;
+    for id in ["0a1b2c3d", "4e5f6a7b"] {
+        fs::write(&file, key(id))?;
+        let is_listed = |keys: &Value| keys.to_string().contains(id).then_some(());
+        lost.until("the key", &["access", "list"], is_listed).await?;
+    }
+
+    // A catalog that has this deployment was written after the rotation. No agent runs, so it needs no server.
+    let later = json!({ "name": "added-later", "uri": format!("mongodb://127.0.0.1:{}", lost.port()) });
+    lost.json_by_http("POST /api/v1/deployments", "admin.key", Some(&later))
+        .await?;
+    let drill = ["cluster", "recover", "--dry-run", "--store", &store];
+    let has_it = |report: &Value| report.to_string().contains("added-later").then_some(());
+    lost.until("the catalog", &drill, has_it).await?;
+    lost.daemon()?.kill()?;
+
+    fs::write(&file, key("0a1b2c3d"))?;
+    let mut new = configured(env.headwater()?);
+    let dir = new.node_folder().display().to_string();
+    new.json(&[
+        "cluster", "recover", "--yes", "--force", "--dir", &dir, "--store", &store,
+    ])
+    .await?;
+    new.start_daemon().await?;
+
+    let is_back = until("the verdict on the file", || async {
+        let has_alert = new
+            .json(&["alerts", "list"])
+            .await?
+            .to_string()
+            .contains("key_file_outdated");
+        let is_back = new.json(&["access", "list"]).await?.to_string().contains("0a1b2c3d");
+        Ok((has_alert || is_back).then_some(is_back))
+    })
+    .await?;
+    ensure!(!is_back, "the replaced key is valid again");
+    Ok(())
+}
