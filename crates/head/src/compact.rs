@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
 use headwater_model::{CollectionUuid, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{Record, ResolvedRecord};
@@ -329,23 +330,18 @@ impl CompactionJob {
         key: &Bytes,
         updates: &Record,
     ) -> Result<Option<Record>, HeadError> {
-        let mut record = updates.clone();
-        for layer in self.layers[..from].iter().rev() {
-            let mut cursor = Cursor::new(blocks.clone(), Some(&layer.root), Some(key.clone()));
-            let older = match cursor.find(key).await {
-                Ok(Some(stored)) => stack::decoded(self.collection, &stored)?,
-                Ok(None) => continue,
-                Err(error) if error.is_loss() => return Ok(None),
-                Err(error) => return Err(error),
-            };
+        let find = |at: usize| async move {
+            let mut cursor = Cursor::new(blocks.clone(), Some(&self.layers[at].root), Some(key.clone()));
+            cursor.find(key).await
+        };
+        let below = stream::iter((0..from).rev()).then(find);
 
-            match Record::compose(older, record) {
-                Ok(longer @ Record::Changes(_)) => record = longer,
-                Ok(whole) if whole.weight() < updates.weight() => return Ok(Some(whole)),
-                Ok(_) | Err(_) => return Ok(None),
-            }
+        match stack::completed(self.collection, key, vec![updates.clone()], below).await {
+            Ok(Some(Record::Changes(_))) | Err(HeadError::Change { .. }) => Ok(None),
+            Ok(whole) => Ok(whole.filter(|whole| whole.weight() < updates.weight())),
+            Err(error) if error.is_loss() => Ok(None),
+            Err(error) => Err(error),
         }
-        Ok(None)
     }
 
     fn missing(&self, key: Bytes) -> MissingDocument {

@@ -240,8 +240,6 @@ pub(crate) async fn known(
     let uuid = collection.uuid();
     let tables = collection.tables().rev();
     let in_memory: Vec<Record> = tables.filter_map(|table| table.get(&key.0)).collect();
-    let mut known: Option<Record> = None;
-    let mut in_memory = in_memory.into_iter();
     let find = |at: usize| async move {
         let cursor = Cursor::new(blocks.clone(), Some(&collection.layers[at].root), Some(key.0.clone()));
         let mut cursor = cursor.omitting(collection.omitted.clone());
@@ -249,20 +247,6 @@ pub(crate) async fn known(
         found.map_err(|error| error.at(uuid, collection.namespace(), cursor.hole().as_ref()))
     };
     let newest_first = stream::iter((0..collection.layers.len()).rev());
-    let mut in_layers = newest_first.map(find).buffered(limits::LOOKUP_LAYERS_AT_ONCE);
-    while !matches!(known, Some(Record::Document { .. } | Record::Deleted)) {
-        let older = match in_memory.next() {
-            Some(record) => record,
-            None => match in_layers.next().await.transpose()? {
-                None => break,
-                Some(None) => continue,
-                Some(Some(value)) => stack::decoded(uuid, &value)?,
-            },
-        };
-        known = Some(match known.take() {
-            None => older,
-            Some(newer) => stack::compose(uuid, &key.0, older, newer)?,
-        });
-    }
-    Ok(known)
+    let in_layers = newest_first.map(find).buffered(limits::LOOKUP_LAYERS_AT_ONCE);
+    stack::completed(uuid, &key.0, in_memory, in_layers).await
 }

@@ -1,6 +1,9 @@
 //! Combining what the layers and tables of a collection hold for one key.
 
+use std::pin::pin;
+
 use bytes::Bytes;
+use futures::{Stream, StreamExt};
 use headwater_model::CollectionUuid;
 use headwater_oplog::record::{CappedOrder, Record, ResolvedRecord};
 
@@ -19,6 +22,34 @@ pub(crate) fn composed(
         record = compose(collection, key, record, record_of(collection, value)?)?;
     }
     Ok(record)
+}
+
+/// The values of one key as one record, down to a whole version or a deletion. Both sources have the newest first, and
+/// `in_layers` is read no further than needed.
+pub(crate) async fn completed(
+    collection: CollectionUuid,
+    key: &Bytes,
+    in_memory: Vec<Record>,
+    in_layers: impl Stream<Item = Result<Option<Bytes>, HeadError>>,
+) -> Result<Option<Record>, HeadError> {
+    let mut in_memory = in_memory.into_iter();
+    let mut in_layers = pin!(in_layers);
+    let mut known = None;
+    while !matches!(known, Some(Record::Document { .. } | Record::Deleted)) {
+        let older = match in_memory.next() {
+            Some(record) => record,
+            None => match in_layers.next().await.transpose()? {
+                None => break,
+                Some(None) => continue,
+                Some(Some(value)) => decoded(collection, &value)?,
+            },
+        };
+        known = Some(match known {
+            None => older,
+            Some(newer) => compose(collection, key, older, newer)?,
+        });
+    }
+    Ok(known)
 }
 
 /// [`Record::compose`]; an error names collection and key.
