@@ -45,7 +45,7 @@ enum Scope {
     /// All, at any cost.
     Forced,
     /// All if that is cheap, and otherwise a tier. With changes of up to `costly_bytes` it is taken to be too costly.
-    ByCost { costly_bytes: u64 },
+    ByCost { costly_bytes: u64, stuck_layers: usize },
     /// Those from this one on.
     Tier { from: usize },
 }
@@ -58,6 +58,8 @@ pub(crate) struct Surveyed {
     /// Up to so many bytes of change, no further survey is made. A survey reads a part of all changes, so one after every
     /// flush would cost the square of their number.
     pub costly_bytes: u64,
+    /// So many of the lowest layers are in no tier, since the updates of a missing or lost document in them fit no block.
+    pub stuck_layers: usize,
 }
 
 /// The result of a compaction; for [`crate::Head::finish_compaction`].
@@ -75,8 +77,20 @@ pub struct CompactionResult {
     pub(crate) after: Option<Vec<Layer>>,
     /// See [`Surveyed::costly_bytes`]; `None` if a full compaction was not considered.
     pub(crate) costly_bytes: Option<u64>,
+    /// Whether they are a tier that cannot be merged; see [`Surveyed::stuck_layers`].
+    pub(crate) is_stuck: bool,
     /// Documents that the oplog changes but that were never read. The compaction drops their changes.
     pub missing: Vec<MissingDocument>,
+}
+
+/// What a job did with its stack.
+enum Outcome {
+    Merged(Merged),
+    Unchanged,
+    /// The tier from this layer on has a record that fits no block.
+    Stuck {
+        from: usize,
+    },
 }
 
 /// The outcome of merging the layers of a stack from one of them up.
@@ -106,9 +120,17 @@ impl CompactionJob {
     /// A compaction if it is worth its cost; `None` if there is nothing to gain, or nothing changed since the last
     /// survey.
     pub(crate) fn by_cost(collection: &Collection) -> Option<CompactionJob> {
-        let Surveyed { layers, costly_bytes } = collection.surveyed;
+        let Surveyed {
+            layers,
+            costly_bytes,
+            stuck_layers,
+        } = collection.surveyed;
         let worth = !stack_is_settled(&collection.layers) && layers != collection.layers.len();
-        worth.then(|| CompactionJob::of(collection, Scope::ByCost { costly_bytes }))
+        let scope = Scope::ByCost {
+            costly_bytes,
+            stuck_layers,
+        };
+        worth.then(|| CompactionJob::of(collection, scope))
     }
 
     /// A full compaction at any cost; `None` if the stack is settled.
@@ -118,6 +140,7 @@ impl CompactionJob {
 
     /// The merge of a tier above the `fixed` lowest layers, if one is due.
     pub(crate) fn above(collection: &Collection, fixed: usize) -> Option<CompactionJob> {
+        let fixed = fixed.max(collection.surveyed.stuck_layers);
         let from = tier(&collection.layers, fixed).filter(|_| collection.surveyed.layers != collection.layers.len())?;
         Some(CompactionJob::of(collection, Scope::Tier { from }))
     }
@@ -170,19 +193,20 @@ impl CompactionJob {
     /// Runs the compaction. After an error the head is unchanged.
     pub fn run(self, blocks: Arc<dyn Blocks>) -> BoxFuture<'static, Result<CompactionResult, HeadError>> {
         Box::pin(async move {
-            let merged = match self.compacted(&blocks).await {
+            let outcome = match self.compacted(&blocks).await {
                 // A lost block must not stop the head. The layers stay until its range was read from the source again.
-                Err(error) if error.is_loss() && self.scope != Scope::Forced => None,
-                merged => merged?,
+                Err(error) if error.is_loss() && self.scope != Scope::Forced => Outcome::Unchanged,
+                outcome => outcome?,
             };
-            let from = match (&merged, self.scope) {
-                (&Some(Merged { from, .. }), _) | (None, Scope::Tier { from }) => from,
-                (None, _) => 0,
+            let from = match (&outcome, self.scope) {
+                (Outcome::Merged(Merged { from, .. }) | Outcome::Stuck { from }, _) => *from,
+                (Outcome::Unchanged, Scope::Tier { from }) => from,
+                (Outcome::Unchanged, _) => 0,
             };
             let costly_bytes = match self.scope {
                 Scope::Tier { .. } => None,
-                _ if merged.is_some() && from == 0 => Some(0),
-                Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
+                _ if matches!(outcome, Outcome::Merged(_)) && from == 0 => Some(0),
+                Scope::ByCost { costly_bytes, .. } if self.bytes_of_change() <= costly_bytes => Some(costly_bytes),
                 _ => Some(self.bytes_of_change() + self.bytes_of_change() / limits::COMPACT_CHEAP_FACTOR),
             };
 
@@ -194,9 +218,10 @@ impl CompactionJob {
                 rests_on: None,
                 after: None,
                 costly_bytes,
+                is_stuck: matches!(outcome, Outcome::Stuck { .. }),
                 missing: Vec::new(),
             };
-            if let Some(merged) = merged {
+            if let Outcome::Merged(merged) = outcome {
                 result.rests_on = merged.has_read_below.then(|| self.layers[..from].to_vec());
                 result.after = Some(merged.layers);
                 result.missing = merged.missing;
@@ -205,23 +230,25 @@ impl CompactionJob {
         })
     }
 
-    /// Chooses the layers and merges them; `None` if all stay as they are.
-    async fn compacted(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Merged>, HeadError> {
+    /// Chooses the layers and merges them.
+    async fn compacted(&self, blocks: &Arc<dyn Blocks>) -> Result<Outcome, HeadError> {
+        if self.may_be_full()
+            && let Some(expected) = self.survey(blocks).await?
+        {
+            return self.merged(blocks, 0, expected).await.map(Outcome::Merged);
+        }
+
         let from = match self.scope {
             Scope::Tier { from } => Some(from),
-            _ => match self.survey(blocks).await? {
-                Some(expected) => return self.merged(blocks, 0, expected).await.map(Some),
-                None => tier(&self.layers, 0),
-            },
+            Scope::ByCost { stuck_layers, .. } => tier(&self.layers, stuck_layers),
+            Scope::Forced => None,
         };
         let Some(from) = from else {
-            return Ok(None);
+            return Ok(Outcome::Unchanged);
         };
         match self.merged(blocks, from, Expected::Some).await {
-            // The updates of a document that no layer has fill a block. Only a full compaction reports it as missing.
-            Err(HeadError::TooLarge(_)) if self.may_be_full() => self.merged(blocks, 0, Expected::Some).await.map(Some),
-            Err(HeadError::TooLarge(_)) => Ok(None),
-            merged => merged.map(Some),
+            Err(HeadError::TooLarge(_)) => Ok(Outcome::Stuck { from }),
+            merged => merged.map(Outcome::Merged),
         }
     }
 
@@ -239,16 +266,25 @@ impl CompactionJob {
         self.layers[0].plain && self.bytes_of_change() < self.layers[0].root.bytes / limits::COMPACT_CHEAP_FACTOR
     }
 
+    /// How many bytes of the bottom layer a full compaction may rewrite; `None` if no survey is due.
+    fn rewrite_budget(&self) -> Option<u64> {
+        match self.scope {
+            Scope::ByCost { costly_bytes, .. } if self.bytes_of_change() <= costly_bytes => None,
+            // Only a full compaction drops the updates of a missing document. For a lost one it fails, so it waits like a survey.
+            Scope::ByCost { stuck_layers: 1.., .. } if self.must_shrink() => Some(u64::MAX),
+            Scope::Forced => Some(u64::MAX),
+            _ => Some(limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64),
+        }
+    }
+
     /// The leaves of the bottom layer that the changes touch; `None` if they are not worth rewriting.
     async fn survey(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Expected>, HeadError> {
         // Larger changes are worth the whole layer, and touch consecutive leaves or none.
         if !self.changes_are_small() {
             return Ok(Some(Expected::Some));
         }
-        let budget = match self.scope {
-            Scope::ByCost { costly_bytes } if self.bytes_of_change() <= costly_bytes => return Ok(None),
-            Scope::Forced => u64::MAX,
-            _ => limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64,
+        let Some(budget) = self.rewrite_budget() else {
+            return Ok(None);
         };
         let changes = merge(blocks, &self.layers[1..], Expected::Some);
         let touched = touched::survey(blocks, &self.layers[0].root, changes, budget).await?;
@@ -388,6 +424,24 @@ mod tests {
             layers: vec![Layer { root, plain: false }; layers],
             scope: Scope::Forced,
         }
+    }
+
+    #[test]
+    fn stuck_layers_are_merged_at_any_cost_only_in_a_high_stack_that_has_grown() {
+        let is_forced = |layers, stuck_layers, costly_bytes| {
+            let mut job = job(layers, 1);
+            job.scope = Scope::ByCost {
+                costly_bytes,
+                stuck_layers,
+            };
+            job.rewrite_budget() == Some(u64::MAX)
+        };
+        let high = limits::STACK_MAX_LAYERS + 1;
+
+        assert!(is_forced(high, 2, 0));
+        assert!(!is_forced(high - 1, 2, 0));
+        assert!(!is_forced(high, 0, 0));
+        assert!(!is_forced(high, 2, 1000));
     }
 
     #[test]

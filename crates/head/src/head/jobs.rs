@@ -94,6 +94,7 @@ impl Head {
             rests_on,
             after,
             costly_bytes,
+            is_stuck,
             missing,
         } = done;
         let Some(collection) = self
@@ -122,6 +123,12 @@ impl Head {
         };
         let surveyed = &mut collection.surveyed;
         surveyed.costly_bytes = costly_bytes.unwrap_or(surveyed.costly_bytes);
+        if is_stuck {
+            surveyed.stuck_layers = at + 1;
+        } else if has_bottom && after.is_some() {
+            surveyed.stuck_layers = 0;
+        }
+
         let Some(after) = after else {
             surveyed.layers = at + before.len();
             return Vec::new();

@@ -1,6 +1,7 @@
 //! What flushes and compactions write, with scattered updates and with busy documents.
 
 use super::*;
+use crate::tree::Cursor;
 
 /// Flushes and compacts `updates` scattered updates of 100 bytes so many times, on a base of 60 MB. Returns for each time the
 /// bytes that were written for each changed one, and the blocks that were read. Three documents share `busy` further updates.
@@ -114,4 +115,34 @@ fn a_busy_document_that_no_layer_has_is_still_reported_as_missing() {
 
     assert_eq!(fixture.layers(), 2);
     assert_eq!(fixture.compact_fully()[0].key, key_of(3));
+}
+
+#[test]
+fn a_busy_document_that_is_lost_holds_up_only_its_own_layers() {
+    // A block of updates must be small beside the collection, or a full compaction is due anyway.
+    let last = 240;
+    let mebibyte = "x".repeat(limits::MIB);
+    let mut fixture = Fixture::new();
+    (0..=last).for_each(|id| fixture.insert(id, &mebibyte));
+    fixture.compact_fully();
+
+    let root = fixture.head.collection(uuid(1)).unwrap().layers()[0].root.clone();
+    let mut cursor = Cursor::new(fixture.blocks(), Some(&root), Some(key_of(last).0));
+    let (leaf, _) = block_on(cursor.next_leaf()).unwrap().unwrap();
+    fixture.blocks.lose(leaf.id);
+    (0..52).for_each(|_| fixture.update(last, "v", &mebibyte));
+
+    let change = |fixture: &mut Fixture, id| {
+        fixture.update(id, "u", "changed");
+        fixture.flush();
+        fixture.compact();
+    };
+    // The first compactions meet the loss, and merge as many of those updates as fit a block.
+    (0..4).for_each(|id| change(&mut fixture, id));
+    let before = fixture.blocks.traffic();
+    (4..16).for_each(|id| change(&mut fixture, id));
+
+    let written = fixture.blocks.traffic().new_bytes - before.new_bytes;
+    assert!(written < limits::MIB as u64, "{written}");
+    assert!(fixture.layers() < 12, "{}", fixture.layers());
 }
