@@ -1,8 +1,6 @@
 //! What the streams of an agent share: the rate of reading, and the memory.
 
-use std::pin::pin;
-
-use headwater_host::stall::PATIENCE;
+use headwater_host::stall::excused;
 use headwater_model::limits::memory::{BYTES_PER_COMPARISON, BYTES_PER_SCAN, BYTES_PER_WIDE_TAIL};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -60,15 +58,9 @@ impl Slots {
 
     /// Waits for a slot, in the order of the calls.
     pub async fn take(&self) -> Slot<'_> {
-        let mut queued = pin!(self.free.acquire());
-        loop {
-            // This wait may take days and is no hang, so it wakes now and then. It keeps its place in the queue.
-            if let Ok(acquired) = tokio::time::timeout(PATIENCE / 2, queued.as_mut()).await {
-                // The semaphore is never closed.
-                let permit = acquired.ok();
-                return Slot { of: self, permit };
-            }
-        }
+        // The semaphore is never closed.
+        let permit = excused(self.free.acquire()).await.ok();
+        Slot { of: self, permit }
     }
 
     pub fn try_take(&self) -> Option<Slot<'_>> {

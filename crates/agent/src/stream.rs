@@ -316,7 +316,7 @@ impl Stream {
     }
 }
 
-/// Tail and poll are each watched by themselves, since either keeps the stream's task awake.
+/// Scan, tail and poll are each watched by themselves, since any of them keeps the stream's task awake.
 fn hung(stalled: Stalled) -> StreamError {
     StreamError::Reopen(format!("a part of it hung: {stalled}"))
 }
@@ -326,8 +326,8 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
     let begun = reply.sync.as_ref().map(|sync| sync.begun.as_ref());
     let initial_sync = async {
         let ended = match begun {
-            Some(None) => scan::begin::begin(&ctx).await,
-            Some(Some(begun)) if !begun.ended => scan::run(&ctx, begun).await,
+            Some(None) => unless_stalled(scan::begin::begin(&ctx)).await.map_err(hung)?,
+            Some(Some(begun)) if !begun.ended => unless_stalled(scan::run(&ctx, begun)).await.map_err(hung)?,
             _ => Ok(()),
         };
         match &ended {

@@ -1,6 +1,7 @@
 //! Notices work that hangs. Each wait for a store, a source or a peer has a deadline, so healthy work is woken now and then.
 
 use std::future::{Future, poll_fn};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -41,5 +42,15 @@ pub fn unless_stalled<F: Future>(work: F) -> impl Future<Output = Result<F::Outp
             }
         }
         Err(Stalled)
+    }
+}
+
+/// Runs a wait that may take any time and is no hang, as for a slow reader or for work that has a watch of its own.
+pub async fn excused<F: Future>(wait: F) -> F::Output {
+    let mut wait = pin!(wait);
+    loop {
+        if let Ok(output) = tokio::time::timeout(PATIENCE / 2, wait.as_mut()).await {
+            return output;
+        }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use headwater_host::stall::{PATIENCE, Stalled, unless_stalled};
+use headwater_host::stall::{PATIENCE, Stalled, excused, unless_stalled};
 use headwater_host::{Host, TaskEnded};
 
 #[tokio::test]
@@ -41,6 +41,13 @@ async fn other_work_in_the_same_task_hides_no_hang() {
         ended = unless_stalled(std::future::pending::<()>()) => assert_eq!(ended, Err(Stalled)),
         () = slow_work() => panic!("the hang was not noticed"),
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_excused_wait_is_no_hang() {
+    let long_wait = || tokio::time::sleep(10 * PATIENCE);
+    assert_eq!(unless_stalled(long_wait()).await, Err(Stalled));
+    assert_eq!(unless_stalled(excused(long_wait())).await, Ok(()));
 }
 
 async fn slow_work() {

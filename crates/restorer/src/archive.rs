@@ -11,6 +11,7 @@ use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, RestoreState as State};
 use headwater_host::spawn::caught;
+use headwater_host::stall::{Stalled, unless_stalled};
 use headwater_node::submit::submit;
 use headwater_point::skipping::Skipped;
 use headwater_protocol::admin::Destination;
@@ -57,7 +58,7 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
         .clone()
         .spawn(async move {
             let skipped = Skipped::default();
-            let written = caught(write_archive(&set, id, &restore, (&kept, &skipped), &writer)).await;
+            let written = caught(watched(write_archive(&set, id, &restore, (&kept, &skipped), &writer))).await;
             // The text of a panic may quote a document, and the control state is not encrypted.
             let written = written.unwrap_or_else(|_| {
                 Err(RequestError::internal(
@@ -99,6 +100,12 @@ pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -
     Ok(stream)
 }
 
+/// Fails work that hangs, so that its reader gets an error and the restore releases its image.
+fn watched<T>(work: impl Future<Output = Result<T, RequestError>>) -> impl Future<Output = Result<T, RequestError>> {
+    let hung = |stalled: Stalled| RequestError::internal(format!("the restore hung: {stalled}; start it again"));
+    unless_stalled(work).map(move |ended| ended.map_err(hung)?)
+}
+
 /// Writes the archive; returns the definitions that it leaves out, and the remarks for the user.
 async fn write_archive(
     set: &Arc<ReplicaSetContext>,
@@ -109,7 +116,8 @@ async fn write_archive(
 ) -> Result<(Vec<String>, Vec<String>), RequestError> {
     let (left_out, remarks) = if let Destination::Dbpath(topology) = &kept.request.to {
         let (sender, frames) = mpsc::channel(1);
-        let made = dbpath::send(set, (id, restore), (kept, topology), skipped, sender);
+        // It needs a watch of its own, since the pauses keep the whole awake.
+        let made = watched(dbpath::send(set, (id, restore), (kept, topology), skipped, sender));
         futures::future::try_join(made, forward(set, id, dbpath::with_pauses(frames).map(Ok), out))
             .await?
             .0
@@ -187,4 +195,31 @@ async fn update_progress(
         progress,
     };
     submit(&set.ctx.control, command).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_host::stall::PATIENCE;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_archive_waits_for_a_slow_reader_and_fails_when_it_hangs() {
+        let (writer, mut stream) = pipe(1);
+        let writing = watched(async move {
+            for _ in 0..3 {
+                writer.write(Bytes::new()).await.unwrap();
+            }
+            std::future::pending::<Result<(), RequestError>>().await
+        });
+        let reading = async {
+            for _ in 0..3 {
+                tokio::time::sleep(10 * PATIENCE).await;
+                assert!(matches!(stream.next().await, Some(Ok(_))));
+            }
+        };
+
+        let (written, ()) = tokio::join!(writing, reading);
+        assert!(written.unwrap_err().message.contains("the restore hung"));
+    }
 }

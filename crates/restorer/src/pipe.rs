@@ -2,6 +2,7 @@
 //! writer panics or is dropped, the stream ends with an error, and never looks complete.
 
 use bytes::Bytes;
+use headwater_host::stall::excused;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use tokio::sync::mpsc;
 
@@ -38,7 +39,9 @@ pub fn pipe(pieces: usize) -> (ArchiveWriter, ArchiveStream) {
 impl ArchiveWriter {
     /// Sends a piece; waits while the pipe is full.
     pub async fn write(&self, piece: Bytes) -> Result<(), ReaderClosed> {
-        self.0.send(ArchiveChunk::Bytes(piece)).await.map_err(|_| ReaderClosed)
+        excused(self.0.send(ArchiveChunk::Bytes(piece)))
+            .await
+            .map_err(|_| ReaderClosed)
     }
 
     /// Ends the stream with an error: the archive cannot be completed.

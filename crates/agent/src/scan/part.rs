@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bson::{Document, RawDocumentBuf};
 use bytes::Bytes;
 use headwater_block::slice::LeafSlice;
-use headwater_host::stall::{PATIENCE, Stalled, unless_stalled};
+use headwater_host::stall::{PATIENCE, Stalled, excused, unless_stalled};
 use headwater_model::CollectionUuid;
 use headwater_oplog::raw::BsonError;
 use headwater_protocol::frame::{self, FrameError, FrameKind};
@@ -101,7 +101,7 @@ pub async fn run(
         job.turn.wait().await;
         watched(Box::pin(steps(&ctx, &nodes, job))).await
     });
-    match task.await {
+    match excused(task).await {
         Ok(Ok(result)) => result.map(|outcome| (uuid, outcome)),
         Ok(Err(stalled)) => Err(StreamError::Reopen(format!("scanning a collection hung: {stalled}"))),
         Err(ended) => Err(StreamError::Reopen(format!("scanning a collection ended: {ended}"))),

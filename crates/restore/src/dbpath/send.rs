@@ -8,6 +8,7 @@ use futures::future::try_join_all;
 use futures::{SinkExt, Stream, StreamExt};
 use headwater_dbpath::stream::{self, Batcher, Directory};
 use headwater_dbpath::{Definition, Seed, term_after};
+use headwater_host::stall::excused;
 use headwater_point::accounts::should_restore;
 use headwater_point::naming::{Chosen, Item};
 use headwater_point::source::{Row, Rows, Source, SourceError};
@@ -173,7 +174,7 @@ impl Sender {
     }
 
     async fn send(&mut self, frame: Bytes) -> Result<(), RequestError> {
-        self.frames.send(frame).await.map_err(RequestError::internal)
+        excused(self.frames.send(frame)).await.map_err(RequestError::internal)
     }
 
     /// Ends the stream. Returns what is left out, and the remarks for the user.
