@@ -1,9 +1,13 @@
 //! What the streams of an agent share: the rate of reading, and the memory.
 
+mod scans;
+
 use headwater_host::stall::excused;
 use headwater_model::limits::memory::{BYTES_PER_COMPARISON, BYTES_PER_SCAN, BYTES_PER_WIDE_TAIL};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+pub use self::scans::ScanSlot;
+use self::scans::ScanSlots;
 use crate::settings::{AgentSettings, SCANS_AT_ONCE};
 use crate::throttle::SharedRate;
 
@@ -11,7 +15,7 @@ use crate::throttle::SharedRate;
 #[derive(Debug)]
 pub struct Budget {
     pub(crate) rate: SharedRate,
-    pub(crate) scans: Slots,
+    pub(crate) scans: ScanSlots,
     pub(crate) comparisons: Slots,
     pub(crate) wide_tails: Slots,
 }
@@ -28,7 +32,7 @@ impl Budget {
 
         Budget {
             rate: SharedRate::new(settings.read_rate),
-            scans: Slots::new(scans),
+            scans: ScanSlots::new(scans),
             comparisons: Slots::new(fitting(BYTES_PER_COMPARISON)),
             wide_tails: Slots::new(fitting(BYTES_PER_WIDE_TAIL)),
         }
@@ -44,8 +48,7 @@ pub(crate) struct Slots {
 
 /// One of the slots of a [`Budget`], until it is dropped.
 pub struct Slot<'a> {
-    of: &'a Slots,
-    permit: Option<SemaphorePermit<'a>>,
+    _permit: Option<SemaphorePermit<'a>>,
 }
 
 impl Slots {
@@ -60,26 +63,17 @@ impl Slots {
     pub async fn take(&self) -> Slot<'_> {
         // The semaphore is never closed.
         let permit = excused(self.free.acquire()).await.ok();
-        Slot { of: self, permit }
+        Slot { _permit: permit }
     }
 
     pub fn try_take(&self) -> Option<Slot<'_>> {
         let permit = Some(self.free.try_acquire().ok()?);
-        Some(Slot { of: self, permit })
-    }
-}
-
-impl Slot<'_> {
-    /// Lets all that wait go first.
-    pub(crate) async fn give_way(&mut self) {
-        drop(self.permit.take());
-        *self = self.of.take().await;
+        Some(Slot { _permit: permit })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::poll;
     use headwater_model::limits::MIB;
 
     use super::*;
@@ -90,23 +84,9 @@ mod tests {
             let mut settings = AgentSettings::new(Vec::new(), "key", "agent");
             settings.memory_bytes = Some(mebibytes * MIB);
             settings.scans_at_once = asked;
-            Budget::new(&settings).scans.count
+            Budget::new(&settings).scans.all.count
         };
         assert_eq!([100, 1024, 4096].map(|memory| scans(memory, SCANS_AT_ONCE)), [1, 3, 12]);
         assert_eq!(scans(1024, 8), 8);
-    }
-
-    #[tokio::test]
-    async fn work_that_gives_way_continues_after_the_waiting_work() {
-        let slots = Slots::new(1);
-        let mut stalled = slots.take().await;
-        let mut waiting = Box::pin(slots.take());
-        assert!(poll!(&mut waiting).is_pending());
-
-        let mut giving_way = Box::pin(stalled.give_way());
-        assert!(poll!(&mut giving_way).is_pending());
-        drop(waiting.await);
-        giving_way.await;
-        assert!(slots.try_take().is_none());
     }
 }

@@ -17,6 +17,7 @@ use super::node::ScanNode;
 use super::pack::{Packed, Packer};
 use super::plan::Part;
 use super::read::{self, ScannedRun};
+use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
 
 /// So many pieces wait, and are sealed together: about one reply of the server. Handing each to another thread by itself would
@@ -117,16 +118,16 @@ async fn watched<F: Future + Unpin>(mut work: F) -> Result<F::Output, Stalled> {
 }
 
 async fn steps(ctx: &StreamContext, nodes: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
-    let mut slot = ctx.budget.scans.take().await;
+    let slot = ctx.budget.scans.take(&ctx.set).await;
 
     let turn = std::mem::replace(&mut job.turn, StartGate::Now);
     let (pieces_in, pieces) = mpsc::channel(PIECES_AT_ONCE);
     let (sealed_in, sealed) = mpsc::channel(1);
     let sealer = Sealer::new(ctx, &job);
     let (outcome, (), ()) = tokio::try_join!(
-        read::run(ctx, nodes, job, &mut slot, pieces_in),
+        read::run(ctx, nodes, job, &slot, pieces_in),
         seal(ctx, sealer, pieces, sealed_in),
-        ship(ctx, sealed, turn),
+        ship(ctx, &slot, sealed, turn),
     )?;
     Ok(outcome)
 }
@@ -251,10 +252,15 @@ async fn seal(
     }
 }
 
-async fn ship(ctx: &StreamContext, mut sealed: mpsc::Receiver<Sealed>, turn: StartGate) -> Result<(), StreamError> {
+async fn ship(
+    ctx: &StreamContext,
+    slot: &ScanSlot<'_>,
+    mut sealed: mpsc::Receiver<Sealed>,
+    turn: StartGate,
+) -> Result<(), StreamError> {
     let mut turn = Some(turn);
     while let Some(slice) = sealed.recv().await {
-        ctx.service.sync_slice(&ctx.set, slice.frame).await?;
+        slot.upload(ctx.service.sync_slice(&ctx.set, slice.frame)).await?;
         drop(turn.take());
         ctx.status.scan(|scan| {
             scan.documents += slice.documents;

@@ -16,7 +16,7 @@ use super::node::ScanNode;
 use super::part::{Job, Outcome};
 use super::plan::{DocumentCount, ResumeToken, ScanPosition};
 use super::{listing, stalls};
-use crate::budget::Slot;
+use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
 use crate::source::member::numbers;
 use crate::source::{Batch, Member, Piece, SourceError, privileges, uuid};
@@ -60,7 +60,7 @@ pub async fn run(
     ctx: &StreamContext,
     nodes: &ScanNode,
     job: Job,
-    slot: &mut Slot<'_>,
+    slot: &ScanSlot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let place = Some((job.part.collection, job.part.part));
@@ -73,7 +73,7 @@ async fn attempts(
     ctx: &StreamContext,
     nodes: &ScanNode,
     job: Job,
-    slot: &mut Slot<'_>,
+    slot: &ScanSlot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let piece_bytes = ctx.settings.slice_bytes.div_ceil(PIECES_PER_SLICE);

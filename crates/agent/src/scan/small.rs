@@ -22,6 +22,7 @@ use super::method;
 use super::node::ScanNode;
 use super::part::{unsealable, unusable};
 use super::plan::{self, DocumentCount};
+use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
 use crate::source::{Member, Piece, SourceError, uuid};
 
@@ -96,7 +97,7 @@ pub async fn run(
         return Ok(sent);
     }
 
-    let _slot = ctx.budget.scans.take().await;
+    let slot = ctx.budget.scans.take(&ctx.set).await;
     let (out, mut slices) = mpsc::channel(1);
     let reading = async {
         if let Err(error) = gather(ctx, nodes, &candidates, out).await {
@@ -106,7 +107,7 @@ pub async fn run(
     };
     let sending = async {
         while let Some(gathered) = slices.recv().await {
-            send(ctx, &begun.collections, &mut sent, gathered).await?;
+            send(ctx, &slot, &begun.collections, &mut sent, gathered).await?;
         }
         Ok::<(), StreamError>(())
     };
@@ -195,6 +196,7 @@ async fn read(
 
 async fn send(
     ctx: &StreamContext,
+    slot: &ScanSlot<'_>,
     all: &[CollectionUuid],
     sent: &mut Sent,
     gathered: Whole,
@@ -231,7 +233,7 @@ async fn send(
         last: false,
     };
     let slice = LeafSlice { header, leaves }.seal().map_err(unsealable)?;
-    ctx.service.sync_slice(&ctx.set, slice).await?;
+    slot.upload(ctx.service.sync_slice(&ctx.set, slice)).await?;
     sent.slices += 1;
     report(ctx, counted);
     Ok(())
