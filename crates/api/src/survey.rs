@@ -448,8 +448,8 @@ impl StatusViews {
             of_store,
             trouble: owned.problem(),
             open: match report.received {
-                Some(_) => Vec::new(),
-                None => alerts::open_problems(&state, &id.to_string()),
+                Some(_) if report.gap_since.is_none() => Vec::new(),
+                _ => alerts::open_problems(&state, &id.to_string()),
             },
             behind_s: self.ctx.tuning.thresholds.oplog_behind_s,
         };

@@ -82,6 +82,12 @@ pub async fn an_agent_is_answered(live: &Live) -> Result<()> {
         ahead["agent_ahead_seconds"].as_i64() > Some(3600) && ahead["source_ahead_seconds"].as_i64() >= Some(60),
         "{ahead}"
     );
+    // An entry that was seen only once may just have been written.
+    let first_seen = reported(json!({ "source_newest": position(1_700_009_000), "source_silent_ms": 6000 })).await?;
+    ensure!(
+        !first_seen["troubles"].to_string().contains("no_majority"),
+        "{first_seen}"
+    );
     for (more, state) in [
         (json!({ "source_newest": position(1_700_009_000) }), "no_majority"),
         (json!({ "source_silent_ms": 60_000 }), "source_unreachable"),

@@ -45,7 +45,7 @@ pub struct HealthInputs<'a> {
     pub of_store: Vec<Problem>,
     /// Why work fails, and for how long it has.
     pub trouble: Option<(Duration, String)>,
-    /// The conditions whose alerts are open. They count only until an agent has reported.
+    /// The conditions whose alerts are open. They count only until the reports of an agent can decide.
     pub open: Vec<Problem>,
     /// The lag from which an alert opens, in seconds.
     pub behind_s: u64,
@@ -147,7 +147,12 @@ impl HealthInputs<'_> {
                 reason,
             ));
         }
+
         let since_ms = i64::from(report.unconfirmed_since()?) * 1000;
+        let is_known = self.open.iter().any(|open| open.state == BackupState::NoMajority);
+        if !is_known && !report.has_lasting_gap() {
+            return None;
+        }
         let reason = format!(
             "no majority of the source's members has acknowledged the writes since {}, so they can still be rolled \
              back and are not backed up: start the members that are down",
@@ -242,6 +247,7 @@ mod tests {
     use headwater_model::Ts;
 
     use super::*;
+    use crate::replica_set::live_status::LiveStatus;
 
     const NOW_MS: i64 = 1_795_400_000_000;
 
@@ -355,12 +361,39 @@ mod tests {
         let now = Instant::now();
         let mut report = report(now, 0);
         report.source_last = at(90);
+        report.gap_since = Some(ago(now, 80));
         let facts = HealthInputs {
             tip: at(90),
             ..facts(now, &report)
         };
         assert_eq!(states(&facts), [BackupState::NoMajority]);
         assert_eq!(facts.lag_s(), Some(89));
+    }
+
+    #[test]
+    fn the_first_entry_after_a_pause_has_time_to_reach_a_majority() {
+        let now = Instant::now();
+        let live = LiveStatus::default();
+        let after_report = |ago_s, confirmed_ago_s| {
+            live.record_agent_report(AgentReport {
+                source_last: at(confirmed_ago_s),
+                ..report(now, ago_s)
+            });
+            states(&facts(now, &live.last_report()))
+        };
+
+        assert_eq!(after_report(25, 46), []);
+        assert_eq!(after_report(24, 25), []);
+        assert_eq!(after_report(5, 25), [], "this is another gap");
+
+        let first_report = live.last_report();
+        let new_owner = HealthInputs {
+            open: vec![Problem::new(BackupState::NoMajority, None, String::new())],
+            ..facts(now, &first_report)
+        };
+        assert_eq!(states(&new_owner), [BackupState::NoMajority], "an open alert stays");
+
+        assert_eq!(after_report(0, 25), [BackupState::NoMajority]);
     }
 
     #[test]

@@ -279,6 +279,7 @@ impl ReplicaSetContext {
             fault_since: Some(Instant::now()),
             source_last: request.source_last,
             source_newest: request.source_newest,
+            gap_since: None,
             clocks,
             scan: request.scan,
             fault: request.fault,

@@ -24,6 +24,8 @@ pub struct AgentReport {
     pub source_last: Option<Optime>,
     /// The newest entry at the source, whether or not a majority has it.
     pub source_newest: Option<Optime>,
+    /// Since when `source_last` has been far behind `source_newest`. [`LiveStatus::record_agent_report`] sets it.
+    pub gap_since: Option<Instant>,
     /// When the source last answered the agent.
     pub source_heard: Option<Instant>,
     /// How the clocks of the source and the agent differ from this node's.
@@ -43,6 +45,9 @@ pub struct AgentReport {
 /// How far the majority may lag behind the primary before this is reported, in seconds: an idle primary writes an entry
 /// every 10 s, so shorter gaps are normal.
 const UNCONFIRMED_SECONDS: u32 = 15;
+/// The first entry after a pause is that far ahead too, until a majority has it. So the gap must outlast two of the
+/// heartbeats by which a secondary learns of the majority.
+const GAP_LASTS: Duration = Duration::from_secs(5);
 
 /// An agent that reported within this time counts as streaming.
 const STREAMS_WITHIN: Duration = Duration::from_secs(5);
@@ -53,7 +58,13 @@ impl AgentReport {
         self.fault.is_none() && self.received.is_some_and(|heard| heard.elapsed() < STREAMS_WITHIN)
     }
 
-    /// Since when no majority of the source's members has confirmed new writes, in seconds since 1970.
+    /// Whether the source has shown a gap between its newest entry and the majority for longer than a confirmation takes.
+    pub fn has_lasting_gap(&self) -> bool {
+        let seen = self.gap_since.zip(self.source_heard);
+        seen.is_some_and(|(first, last)| last.saturating_duration_since(first) >= GAP_LASTS)
+    }
+
+    /// The time of the last confirmed entry, in seconds since 1970, if the newest entry is far ahead of it.
     pub fn unconfirmed_since(&self) -> Option<u32> {
         let (newest, last) = (self.source_newest?.ts.seconds(), self.source_last?.ts.seconds());
         (newest.saturating_sub(last) >= UNCONFIRMED_SECONDS).then_some(last)
@@ -123,6 +134,8 @@ impl LiveStatus {
             (report.source_last, report.source_newest) = (known.source_last, known.source_newest);
             report.source_heard = known.source_heard;
         }
+        report.gap_since = report.unconfirmed_since().and(known.gap_since.or(report.source_heard));
+
         let is_same = |a: &StreamProblem, b: &StreamProblem| std::mem::discriminant(a) == std::mem::discriminant(b);
         if let (Some(fault), Some(former)) = (&report.fault, &known.fault)
             && is_same(fault, former)
