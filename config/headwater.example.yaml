@@ -31,7 +31,7 @@ store:
   oplogUri: ""                        # where oplog slices are stored; empty for store.uri
   syncUri: ""                         # where sync slices are stored; empty for store.uri
   deletionDelay: ""                   # how long deletions stay in the trash, the same for all nodes; empty keeps the current value, 7d in a new cluster
-  oplogInterval: ""                   # how long agents gather oplog entries for one write to the store, from 200ms to 3s; empty for 500ms on a bucket, else 200ms
+  oplogInterval: ""                   # how long agents gather oplog entries for one write to the store, from 200ms to 1m; empty for 500ms on a bucket, else 200ms
   extendLocks: "off"                  # on: extend the object locks of all backups by the default retention of the S3 bucket; the same for all nodes
   copies: []                          # second copies of all backups, a list such as [{name: vault, uri: s3://vault/prod}]; the same for all nodes
 

@@ -132,7 +132,7 @@ pub const STORE_DELETION_DELAY: Key = Key {
 /// The age at which an oplog slice is stored.
 pub const STORE_OPLOG_INTERVAL: Key = Key {
     path: "store.oplogInterval",
-    meaning: "how long agents gather oplog entries for one write to the store, from 200ms to 3s; empty for 500ms on a bucket, else 200ms",
+    meaning: "how long agents gather oplog entries for one write to the store, from 200ms to 1m; empty for 500ms on a bucket, else 200ms",
 };
 /// Whether object locks are extended.
 pub const STORE_EXTEND_LOCKS: Key = Key {

@@ -216,7 +216,7 @@ impl Settings {
                 text => Ok(Some(time_between(text, "0s", "52w")?.div_ceil(1000))),
             })?,
             oplog_interval_ms: lookup.get(keys::STORE_OPLOG_INTERVAL, None, |text| {
-                let [least, most] = [limits::OPLOG_SLICE_MAX_AGE_MS, limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS]
+                let [least, most] = [limits::OPLOG_SLICE_MAX_AGE_MS, limits::requests::OPLOG_INTERVAL_MAX_MS]
                     .map(crate::quantity::duration_text);
                 (!text.is_empty())
                     .then(|| time_between(text, &least, &most))

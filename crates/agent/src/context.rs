@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headwater_host::Host;
 use headwater_model::{Incarnation, NamespaceFilter, Optime, ReplicaSetId, Ts};
-use headwater_protocol::agent::{BalancerReport, NoopEntry, ScanProgress, StreamProblem};
+use headwater_protocol::agent::{BalancerReport, Batching, NoopEntry, ScanProgress, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -102,10 +102,28 @@ pub struct Status {
     pub(crate) stalls: Stalls,
     /// How long the tail has waited for a peer.
     pub(crate) peer_wait: PeerWait,
-    /// When the service last waited for this stream.
-    awaited: watch::Sender<Option<Instant>>,
+    /// How soon the service needs oplog entries.
+    pub(crate) demand: watch::Sender<Demand>,
     /// The oplog slices that were read, and that the service has not acknowledged yet.
     pub(crate) unacknowledged: AtomicUsize,
+}
+
+/// How soon the service needs oplog entries. The poll learns it, and the tail follows it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demand {
+    /// When the service last waited for this stream.
+    pub(crate) awaited: Option<Instant>,
+    /// A user waits for the entries up to this position.
+    pub(crate) wanted_until: Ts,
+    /// What the last reply allows.
+    pub(crate) batching: Batching,
+}
+
+impl Demand {
+    /// Whether the service has not waited for this stream lately.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.awaited.is_none_or(|at| at.elapsed() > IDLE_AFTER)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -150,28 +168,25 @@ impl Status {
             }),
             stalls,
             peer_wait,
-            awaited: watch::Sender::default(),
+            demand: watch::Sender::default(),
             unacknowledged: AtomicUsize::default(),
         }
     }
 
     /// Records that the service waits for this stream.
     pub(crate) fn hurry(&self) {
-        self.awaited.send_replace(Some(Instant::now()));
+        self.demand.send_modify(|demand| demand.awaited = Some(Instant::now()));
     }
 
-    /// Whether the service has not waited for this stream lately.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.awaited.borrow().is_none_or(|at| at.elapsed() > IDLE_AFTER)
+    /// Records that a user waits for the entries up to this position.
+    pub(crate) fn want_until(&self, at: Ts) {
+        self.demand.send_modify(|demand| demand.wanted_until = at);
     }
 
-    /// Returns once the stream is not idle.
-    pub(crate) async fn hurried(&self) {
-        let mut awaited = self.awaited.subscribe();
-        if self.is_idle() {
-            // The sender is a part of `self`, so this cannot fail.
-            let _ = awaited.changed().await;
-        }
+    /// Records how long the service lets entries wait.
+    pub(crate) fn allow(&self, batching: Batching) {
+        self.demand
+            .send_if_modified(|demand| std::mem::replace(&mut demand.batching, batching) != batching);
     }
 
     pub(crate) fn change<T>(&self, with: impl FnOnce(&mut StreamState) -> T) -> T {

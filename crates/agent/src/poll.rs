@@ -83,7 +83,8 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         if reads || reply.balancer.is_some() || reply.noop.is_some() {
             ctx.status.hurry();
         }
-        let is_idle = ctx.status.is_idle();
+        ctx.status.allow(reply.batching);
+        let is_idle = ctx.status.demand.borrow().is_idle();
         let pause = if is_idle {
             capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms())
         } else {
@@ -117,6 +118,8 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         }
         if let Some(order) = reply.look {
             looked = position::probe(ctx, order).await;
+            ctx.status
+                .want_until(looked.confirmed.unwrap_or_else(|| ctx.status.floor()));
         }
         if reply.look.is_some() || !sessions.is_empty() {
             // A user waits for this report, so poll again at once.

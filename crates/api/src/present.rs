@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use headwater_actors::deployment::ownership::Ownership;
 use headwater_actors::node::membership::Member;
+use headwater_backup::replica_set::batching;
 use headwater_backup::replica_set::catch_up::{CaughtUp, Patience};
 use headwater_model::{DeploymentName, Feature, ReplicaSetId, Ts};
 use headwater_node::context::NodeContext;
@@ -34,12 +35,42 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// The present, if a request for `at` means it. Call this before the stores are opened for the request.
+    /// The present, if a request for `at` means it. Call this before the stores are opened for the request: the agent may
+    /// still hold the entries of any recent point in time.
     pub(crate) async fn present_for(&self, name: &DeploymentName, member: Option<&str>, at: &At) -> Present {
-        match at {
-            At::Latest => self.present(name, member, Patience::Brief).await,
-            _ => Present::IRRELEVANT,
+        let position = match at {
+            At::Latest => return self.present(name, member, Patience::Brief).await,
+            At::Position(position) => Some(Ts::from(*position)),
+            At::WallClock(ms) => u32::try_from(ms / 1000).ok().map(Ts::end_of_second),
+            At::Snapshot(_) => None,
+        };
+
+        if let Some(position) = position
+            && !self.member.only_reads()
+        {
+            let mut sets = self.ctx.sets_of(name);
+            sets.retain(|set| member.is_none_or(|member| set.set() == member));
+            join_all(sets.iter().map(|set| self.flush_if_before(set, position))).await;
         }
+        Present::IRRELEVANT
+    }
+
+    /// Has the agent send what it holds back, if the stored oplog ends before a position. If that fails, the request itself
+    /// says how far the oplog reaches.
+    async fn flush_if_before(&self, set: &ReplicaSetId, position: Ts) {
+        if batching::longest(&self.ctx, set).is_off() {
+            return;
+        }
+
+        let tip = self.status_of(set).await.ok().and_then(|status| status.tip);
+        if tip.is_some_and(|tip| Ts::from(tip) < position) {
+            self.caught_up_at(set, Ts::ZERO, Patience::Brief).await;
+        }
+    }
+
+    async fn status_of(&self, set: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
+        let question = PeerRequest::Status(set.clone());
+        self.router.call_owner(set, question, Bytes::new(), ANSWER_WITHIN).await
     }
 
     /// Lets the backup of a deployment, or of one of its members, catch up with the source.
@@ -127,13 +158,7 @@ impl Presence {
     async fn caught_up_by_lag(&self, set: &ReplicaSetId, deadline: Instant) -> Option<CaughtUp> {
         sleep(REPORTED_WITHIN).await;
         while Instant::now() < deadline {
-            let asked = self.router.call_owner::<ReplicaSetStatus>(
-                set,
-                PeerRequest::Status(set.clone()),
-                Bytes::new(),
-                ANSWER_WITHIN,
-            );
-            if let Ok(status) = asked.await
+            if let Ok(status) = self.status_of(set).await
                 && status.lag_seconds.is_some_and(|lag| lag <= 1)
                 && status
                     .agent

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::batching;
 use headwater_backup::replica_set::health::{self, HealthInputs};
 use headwater_backup::replica_set::live_status::{AgentReport, Uncovered};
 use headwater_cluster::alerts::{self, AlertInputs, AlertKind, Problem, ReplicaSetHealth};
@@ -451,7 +452,7 @@ impl StatusViews {
                 Some(_) if report.gap_since.is_none() => Vec::new(),
                 _ => alerts::open_problems(&state, &id.to_string()),
             },
-            behind_s: self.ctx.tuning.thresholds.oplog_behind_s,
+            behind_s: batching::behind_s(&self.ctx.tuning),
         };
         let mut problems = self.standing_conditions(&state, id);
         if !problems.iter().any(|problem| problem.state == BackupState::Stopped) {

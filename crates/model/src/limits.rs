@@ -5,6 +5,7 @@
 
 pub mod disk;
 pub mod memory;
+pub mod requests;
 
 /// One mebibyte.
 pub const MIB: usize = 1 << 20;
@@ -80,7 +81,7 @@ pub const OPLOG_SLICE_MAX_AGE_MS: u64 = 200;
 /// The same for a store that bills every request: at Amazon, two writes a second from a busy source cost 26 $ a month,
 /// and five cost 65 $.
 pub const OPLOG_SLICE_MAX_AGE_BILLED_MS: u64 = 500;
-/// The most that `store.oplogInterval` may ask for. A restore to `latest` waits [`PRESENT_WAIT_SECONDS`] for the last slice.
+/// The most of `store.oplogInterval` that applies while the service waits for entries, and on agents before release 0.5.0.
 pub const OPLOG_SLICE_MAX_AGE_CHOSEN_MS: u64 = 3000;
 /// Small objects of an oplog that are read at once. A bucket then gives the 1280 slices that wait for a merge within a second.
 pub const OPLOG_READS_AT_ONCE: usize = 64;

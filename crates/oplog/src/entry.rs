@@ -147,6 +147,12 @@ impl<'a> Entry<'a> {
         self.op == Op::Noop && self.ns.is_empty() && self.filter.is_none()
     }
 
+    /// Whether it is the no-op that an idle primary writes by itself.
+    pub fn is_periodic_noop(&self) -> bool {
+        self.is_plain_noop()
+            && matches!(raw::find(self.o, "msg"), Ok(Some(message)) if message.text() == Some(b"periodic noop"))
+    }
+
     /// The operations within an `applyOps`, or else the entry itself. This ignores whether a transaction has committed.
     pub fn operations(self) -> impl Iterator<Item = Entry<'a>> {
         let inner = match self.op {

@@ -562,6 +562,27 @@ pub struct PollReply {
     /// Sessions to look for at the source, by their ids in hexadecimal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sessions: Vec<String>,
+    /// How long oplog entries may wait, until the next reply. Agents before release 0.5.0 ignore it.
+    #[serde(default, skip_serializing_if = "Batching::is_off")]
+    pub batching: Batching,
+}
+
+/// The permission to collect oplog entries for longer than usual, which saves requests to the store. The service withdraws it
+/// while it waits for entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Batching {
+    /// How long any entry may wait, in milliseconds; 0 for no longer than usual.
+    pub entries_ms: u64,
+    /// The same for the periodic no-ops of an idle source.
+    pub noops_ms: u64,
+}
+
+impl Batching {
+    /// Whether nothing may wait longer than usual.
+    pub fn is_off(&self) -> bool {
+        *self == Batching::default()
+    }
 }
 
 /// A request for documents that the oplog changes and the scan did not read.

@@ -159,6 +159,7 @@ async fn current_tip(set: &ReplicaSetContext) -> Result<Option<Optime>, RequestE
 
 /// Waits for an entry after `tip` as long as an agent streams, and returns whether one came.
 async fn wait_for_entry(set: &ReplicaSetContext, tip: Option<Optime>, deadline: Instant) -> Result<bool, RequestError> {
+    set.live_status.expect_entries();
     while set.live_status.last_report().is_streamed() && Instant::now() < deadline {
         if current_tip(set).await? != tip {
             return Ok(true);

@@ -12,6 +12,7 @@ pub(crate) mod peer_wait;
 mod peers;
 pub mod read;
 pub mod resume_point;
+mod waits;
 mod width;
 
 use std::convert::Infallible;

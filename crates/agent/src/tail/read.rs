@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::Stop;
 use super::chain::Run;
 use super::resume_point::{self, ResumeCheck, ResumePoint};
+use super::waits::{Content, Waits};
 use super::width::{Load, Width};
 use crate::capacity;
 use crate::context::{StreamContext, StreamError};
@@ -170,6 +171,7 @@ impl Reader<'_> {
         let mut batch_entries = self.width.batch_entries();
         let mut batches = node.tail(self.last.ts, batch_entries).await?;
         let mut joined = false;
+        let mut demand = self.ctx.status.demand.subscribe();
         let (mut heard, mut compared) = (Instant::now(), Instant::now());
         loop {
             if batch_entries != self.width.batch_entries() {
@@ -179,11 +181,17 @@ impl Reader<'_> {
                 joined = false;
             }
             self.cutter.slicer.set_target(self.width.slice_bytes());
-            self.cutter.noop_wait = self.noop_wait();
+            self.cutter.waits = Waits {
+                may_hold_noops: self.ctx.may_hold_noops,
+                of_many_streams: capacity::noop_wait(self.ctx.service.streams(), &self.ctx.settings),
+                demand: *demand.borrow_and_update(),
+                ..self.cutter.waits
+            };
             let batch = match self.cutter.due() {
                 Some(due) => tokio::select! {
                     batch = batches.next() => Some(batch),
-                    () = self.until(due) => None,
+                    () = tokio::time::sleep_until(due) => None,
+                    _ = demand.changed() => continue,
                 },
                 None => Some(batches.next().await),
             };
@@ -270,20 +278,6 @@ impl Reader<'_> {
         }
     }
 
-    /// How long a run of no-ops may wait at present.
-    fn noop_wait(&self) -> Option<Duration> {
-        let ctx = self.ctx;
-        capacity::noop_wait(ctx.service.streams(), &ctx.settings).filter(|_| ctx.may_hold_noops && ctx.status.is_idle())
-    }
-
-    /// Waits until the open run is due. No-ops are due as soon as the service waits for them.
-    async fn until(&self, due: Instant) {
-        match self.cutter.held_for() {
-            Some(_) => _ = tokio::time::timeout_at(due, self.ctx.status.hurried()).await,
-            None => tokio::time::sleep_until(due).await,
-        }
-    }
-
     /// The entry as it is stored.
     fn filtered<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonError> {
         let Some(wanted) = &self.ctx.filter else {
@@ -354,11 +348,10 @@ struct RunSplitter {
     first: Optime,
     last: Optime,
     since: Option<Instant>,
-    /// How long the oldest entry may wait.
-    age: Duration,
-    /// The same for a run of no-ops, if that may wait longer. It has no data that a user could lose.
-    noop_wait: Option<Duration>,
-    has_only_noops: bool,
+    waits: Waits,
+    content: Content,
+    /// Whether the last entry is known to be a periodic no-op.
+    follows_periodic_noop: bool,
     /// Whether the last batch was full.
     has_backlog: bool,
 }
@@ -371,25 +364,23 @@ impl RunSplitter {
             first: Optime::ZERO,
             last: Optime::ZERO,
             since: None,
-            age,
-            noop_wait: None,
-            has_only_noops: false,
+            waits: Waits {
+                usual: age,
+                ..Waits::default()
+            },
+            content: Content::Silence,
+            follows_periodic_noop: false,
             has_backlog: false,
         }
     }
 
     fn due(&self) -> Option<Instant> {
-        self.since.map(|since| since + self.held_for().unwrap_or(self.age))
-    }
-
-    /// How long the open run waits, if it has only no-ops and these may wait longer.
-    fn held_for(&self) -> Option<Duration> {
-        self.noop_wait.filter(|_| self.has_only_noops)
+        Some(self.since? + self.waits.of(self.first.ts, self.content))
     }
 
     fn run(&mut self, slice: Option<ClosedSlice>) -> Option<Run> {
         let slice = slice?;
-        (self.since, self.has_only_noops) = (None, false);
+        self.since = None;
         Some(Run {
             first: self.first,
             last: self.last,
@@ -406,9 +397,16 @@ impl RunSplitter {
         if self.slicer.is_empty() {
             self.first = at;
             self.since = Some(Instant::now());
-            self.has_only_noops = self.noop_wait.is_some();
+            self.content = Content::Silence;
         }
-        self.has_only_noops = self.has_only_noops && Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
+
+        // The entries of a busy source are not parsed, except the first of each run.
+        if self.content != Content::Writes {
+            self.content = self.content.max(Content::of(entry, self.follows_periodic_noop));
+        }
+        self.follows_periodic_noop =
+            self.content != Content::Writes && Entry::read(entry).is_ok_and(|entry| entry.is_periodic_noop());
+
         self.last = at;
         let slice = self.slicer.add(entry);
         self.run(slice)
@@ -462,19 +460,27 @@ mod tests {
             |ns: &str| rawdoc! { "op": "n", "ns": ns, "o": {}, "ts": Timestamp { time: 1, increment: 1 }, "t": 7_i64 };
         let (usual, long) = (slice_age(None), Duration::from_secs(21));
         let mut cutter = RunSplitter::new(usual);
-        cutter.noop_wait = Some(long);
+        cutter.waits.may_hold_noops = true;
+        cutter.waits.of_many_streams = Some(long);
+        cutter.waits.demand.batching.noops_ms = 55_000;
+        let periodic = || rawdoc! { "op": "n", "ns": "", "o": { "msg": "periodic noop" }, "ts": Timestamp { time: 1, increment: 1 }, "t": 7_i64 };
         for (entries, age) in [
             (vec![noop(""), noop("")], long),
             (vec![noop(""), entry(1, 10)], usual),
             (vec![entry(1, 10), noop("")], usual),
             (vec![noop("shop.orders")], usual),
             (vec![noop("")], long),
+            (vec![periodic()], long),
+            (vec![periodic(), periodic()], Duration::from_secs(55)),
+            (vec![periodic(), entry(1, 10)], usual),
+            (vec![periodic()], long),
+            (vec![periodic(), noop("")], long),
         ] {
             for entry in &entries {
                 assert!(cutter.add(position(entry).unwrap(), entry.as_bytes()).is_none());
             }
             assert_eq!(cutter.due(), Some(Instant::now() + age), "{entries:?}");
-            assert!(cutter.flush().is_some() && cutter.held_for().is_none());
+            assert!(cutter.flush().is_some() && cutter.due().is_none());
         }
     }
 

@@ -236,7 +236,7 @@ impl Kept {
                     noop: None,
                     balancer: None,
                     compare: self.compare.clone(),
-                    sessions: Vec::new(),
+                    ..PollReply::default()
                 })
             }
             other => Err(RequestError::new(RequestErrorKind::NotFound, other)),

@@ -309,6 +309,7 @@ impl ReplicaSetContext {
             fetch: self.live_status.fetches(),
             balancer,
             noop,
+            batching: self.batching(&state, record),
         })
     }
 

@@ -74,6 +74,9 @@ impl AgentReport {
 /// How long an unknown field of `collMod` is reported: until the daily comparison has copied the options from the source.
 const UNKNOWN_OPTION_LASTS: Duration = Duration::from_secs(86_400);
 
+/// How long entries count as awaited. An idle source writes its next one within 20 seconds.
+const AWAITED_FOR: Duration = Duration::from_secs(30);
+
 /// What a head lacks although the user expects it, with a text that says so.
 #[derive(Clone, Debug)]
 pub enum Uncovered {
@@ -87,6 +90,8 @@ pub enum Uncovered {
 struct Inner {
     report: AgentReport,
     applied: Option<(Incarnation, Optime)>,
+    /// When something last waited for an oplog entry.
+    entries_awaited: Option<Instant>,
     memtable_bytes: usize,
     /// Since when changes have met no document, and the text that says so.
     missing: Option<(Instant, String)>,
@@ -176,6 +181,16 @@ impl LiveStatus {
         let known = &self.lock().unknown_options;
         let recent = known.iter().filter(|(_, met)| met.elapsed() < UNKNOWN_OPTION_LASTS);
         recent.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Records that something waits for an oplog entry, so that the agent holds none back.
+    pub fn expect_entries(&self) {
+        self.lock().entries_awaited = Some(Instant::now());
+    }
+
+    /// Whether something has done so lately.
+    pub fn awaits_entries(&self) -> bool {
+        self.lock().entries_awaited.is_some_and(|at| at.elapsed() < AWAITED_FOR)
     }
 
     /// Records how far the head is.

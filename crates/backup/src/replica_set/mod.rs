@@ -1,6 +1,7 @@
 //! One replica set on a node: what its ingest and its children share.
 
 mod balancer;
+pub mod batching;
 pub mod blocks;
 pub mod catch_up;
 mod checkpoint_noops;

@@ -507,6 +507,9 @@ impl Work for OplogApplyActor {
         self.recover_filter().await?;
         self.watch.report(&mut self.head.head).await;
         self.answer_comparison().await?;
+        if self.read.is_some() || self.repair.is_some() || self.head.head.is_ahead() {
+            self.set.live_status.expect_entries();
+        }
         let is_exact = !self.head.head.is_ahead();
         let is_ready = |(request, compactions): &mut (ImageRequest, u64)| {
             is_exact && request.at_least <= applied.ts && self.head.has_ended_compactions(*compactions)
