@@ -9,6 +9,7 @@ use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_store::backend::memory::MemoryObjects;
 use headwater_store::health::{Monitored, StoreHealth};
+use headwater_store::layout;
 use headwater_store::objects::Objects;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -99,6 +100,11 @@ impl NodeContext {
     pub fn upkeep_intervals(&self) -> u32 {
         let sets = self.control.state().replica_sets.len();
         (sets / limits::SETS_PER_UPKEEP_INTERVAL).clamp(1, limits::UPKEEP_INTERVALS_MAX) as u32
+    }
+
+    /// Whether upkeep with little to do should wait, since the store bills each request. A full store needs its upkeep.
+    pub fn saves_requests(&self) -> bool {
+        self.objects.bills_requests(layout::MARKERS) && !self.store_health.is_full()
     }
 
     /// Fails if there is no such deployment.

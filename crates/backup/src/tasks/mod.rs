@@ -10,6 +10,7 @@ pub mod initial_sync;
 pub mod initial_sync_merge;
 pub mod loss;
 pub mod oplog_apply;
+mod replay_backlog;
 pub mod retention;
 pub mod snapshot;
 pub mod source_watch;

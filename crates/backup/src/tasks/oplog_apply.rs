@@ -17,16 +17,15 @@ use headwater_host::Backoff;
 use headwater_model::{Feature, Optime, SnapshotId, Ts};
 use headwater_node::submit::submit;
 use headwater_node::work::{Gauge, NextStep, Work, WorkError};
-use headwater_oplog::entry::Entry;
 use headwater_point::materialize::{MaterializeError, look_ahead};
 use headwater_protocol::error::RequestErrorKind;
-use headwater_protocol::slices::documents;
 use headwater_store::oplog_store::{OplogReader, OplogSlice, OplogStore};
 use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::head_requests::{ImageRequest, ReadRequest, RepairKind, RepairRequest};
 use crate::tasks::head_store::HeadStore;
+use crate::tasks::replay_backlog::ReplayBacklog;
 use crate::tasks::source_watch::SourceWatch;
 use crate::tasks::window_images::WindowImages;
 use crate::tasks::{ddl_in_progress, snapshot};
@@ -44,8 +43,7 @@ pub struct OplogApplyActor {
     held: Option<OplogSlice>,
     recovery_image_at: Optime,
     recovery_image_ms: i64,
-    /// Whether the slices since the recovery image had only no-ops.
-    is_idle: bool,
+    backlog: ReplayBacklog,
     window: WindowImages,
     /// The head has all repairs up to this position, and no later one.
     has_repairs_until: Optime,
@@ -115,7 +113,7 @@ impl OplogApplyActor {
             held: None,
             recovery_image_at: recovery_image.at,
             recovery_image_ms,
-            is_idle: true,
+            backlog: ReplayBacklog::default(),
             has_repairs_until: applied,
             oplog: stores.oplog,
             next_look: Instant::now(),
@@ -142,7 +140,9 @@ impl OplogApplyActor {
         let (_, record) = self.set.record()?;
         self.head.publish_recovery_image(&record).await?;
         self.recovery_image_at = self.head.head.applied();
-        (self.recovery_image_ms, self.is_retry, self.is_idle) = (self.set.ctx.now_ms(), false, true);
+        self.recovery_image_ms = self.set.ctx.now_ms();
+        self.is_retry = false;
+        self.backlog = ReplayBacklog::default();
         self.window.keep_if_due(&self.set).await
     }
 
@@ -156,8 +156,7 @@ impl OplogApplyActor {
 
     /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {
-        let is_plain_noop = |entry| Entry::read(entry).is_ok_and(|entry| entry.is_plain_noop());
-        self.is_idle = self.is_idle && documents(&slice.payload).all(|entry| entry.is_ok_and(is_plain_noop));
+        self.backlog.add(&slice.payload);
         let outcome = self.apply_watched(slice, until).await;
         let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
         let known = record.head_stop().map(|stop| stop.after);
@@ -413,8 +412,8 @@ impl OplogApplyActor {
         let is_sound = state
             .integrity_of(&self.set.id)
             .is_none_or(|known| known.damage.is_empty());
-        let intervals = if self.is_idle && is_sound {
-            ctx.upkeep_intervals()
+        let intervals = if is_sound {
+            self.backlog.intervals(ctx.saves_requests(), ctx.upkeep_intervals())
         } else {
             1
         };

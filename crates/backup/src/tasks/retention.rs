@@ -12,6 +12,7 @@ use headwater_cluster::command::RestoreProgress;
 use headwater_cluster::integrity::CheckKind;
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, ReplicaSet, Restore, RestoreState, State, retention};
+use headwater_model::limits::requests::QUIET_INTERVALS;
 use headwater_model::{Feature, Incarnation, Optime, SnapshotId};
 use headwater_node::history;
 use headwater_node::read_damage::suspect;
@@ -34,6 +35,8 @@ const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
 pub struct RetentionActor {
     set: Arc<ReplicaSetContext>,
     oplog: Instant,
+    /// How many more rounds on the oplog may be skipped to save requests.
+    skips_left: u32,
     /// How many bytes of each archive were read, and when that number was first seen.
     archives: BTreeMap<u64, (u64, Instant)>,
     /// The incarnations whose oplog is gone for good. Asking again would cost a request for each resync there ever was.
@@ -48,6 +51,7 @@ impl RetentionActor {
         RetentionActor {
             set,
             oplog,
+            skips_left: 0,
             archives: BTreeMap::new(),
             removed: BTreeSet::new(),
         }
@@ -118,6 +122,15 @@ impl RetentionActor {
             self.submit(command).await?;
         }
         Ok(())
+    }
+
+    /// Whether the oplog can wait. Each round begins with a listing, which costs more than some minutes of expired oplog do.
+    async fn may_skip_round(&self, record: &ReplicaSet) -> Result<bool, WorkError> {
+        if self.skips_left == 0 || !self.set.ctx.saves_requests() {
+            return Ok(false);
+        }
+        let oplog = self.set.stores(record.incarnation).await?.oplog;
+        Ok(!oplog.may_merge(self.set.ctx.tuning.merge))
     }
 
     /// Trims and merges the oplog of the current incarnation, and removes that of ended ones. A failure in one does not
@@ -264,8 +277,11 @@ impl Work for RetentionActor {
         self.end_forgotten_archives(&state, &record).await?;
         if now >= self.oplog {
             self.oplog = now + self.set.ctx.tuning.maintenance_interval();
-            if history::agrees(&self.set.ctx, history::RECENT).await? {
+            if self.may_skip_round(&record).await? {
+                self.skips_left -= 1;
+            } else if history::agrees(&self.set.ctx, history::RECENT).await? {
                 self.trim_oplog().await?;
+                self.skips_left = QUIET_INTERVALS - 1;
             }
         }
         Ok(NextStep::After(self.oplog - now))

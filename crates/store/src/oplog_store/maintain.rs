@@ -49,6 +49,13 @@ impl Default for MergeSettings {
     }
 }
 
+impl MergeSettings {
+    fn may_merge(&self, index: &Index) -> bool {
+        index.slices.len() >= self.keep_slices + self.min_slices.max(1)
+            || index.slices.values().sum::<u64>() >= self.segment_bytes
+    }
+}
+
 /// The result of a merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Merged {
@@ -144,11 +151,7 @@ impl OplogStore {
     /// Like [`OplogStore::merge_small`], and goes on behind damaged slices within `lost`: stretches that no other store could heal.
     pub async fn merge_past(&self, settings: MergeSettings, lost: &[(Optime, Optime)]) -> Result<Merged, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
-        let too_few = |index: &Index| {
-            index.slices.len() < settings.keep_slices + settings.min_slices.max(1)
-                && index.slices.values().sum::<u64>() < settings.segment_bytes
-        };
-        if self.spares_listing(too_few) {
+        if self.spares_listing(|index| !settings.may_merge(index)) {
             return Ok(Merged::default());
         }
         self.refresh().await?;
@@ -183,6 +186,11 @@ impl OplogStore {
         };
         let won = self.add_segment(manifest, segment, bytes).await?;
         Ok(if won { merged } else { Merged::default() })
+    }
+
+    /// Whether this process knows of enough slices for a merge. It makes no request.
+    pub fn may_merge(&self, settings: MergeSettings) -> bool {
+        self.index().as_ref().is_some_and(|index| settings.may_merge(index))
     }
 
     /// Whether the known index shows that there is no work, and the store need not be listed to confirm that.

@@ -42,6 +42,16 @@ pub struct GroomActor {
     next_removal: Instant,
     /// When all images are listed next. That finds those which a former owner stored late, or which a user has undeleted.
     next_whole_listing: Instant,
+    /// What was in use when leftovers were last removed.
+    swept: Option<InUse>,
+}
+
+/// What a replica set uses. Its images and sync slices become leftovers when this changes.
+#[derive(PartialEq, Eq)]
+struct InUse {
+    incarnation: Incarnation,
+    phase: Phase,
+    images: BTreeSet<leftovers::ImageName>,
 }
 
 impl GroomActor {
@@ -55,6 +65,7 @@ impl GroomActor {
             emptied: BTreeSet::new(),
             next_removal: Instant::now(),
             next_whole_listing: Instant::now(),
+            swept: None,
         }
     }
 
@@ -71,6 +82,26 @@ impl GroomActor {
         if !condemned.is_empty() && self.set.ctx.store_health.rejection().is_some() {
             self.next_removal = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
         }
+        Ok(())
+    }
+
+    /// Removes unreferenced images and sync slices. To save requests, an image that was never published waits for the next one.
+    async fn remove_leftovers(&mut self, is_asked: bool) -> Result<(), WorkError> {
+        let now = Instant::now();
+        let (state, record) = self.set.record()?;
+        let in_use = self.set.ctx.saves_requests().then(|| InUse {
+            incarnation: record.incarnation,
+            phase: record.phase,
+            images: leftovers::known(&state, &self.set.id),
+        });
+
+        if is_asked || self.next_whole_listing <= now {
+            leftovers::remove(&self.set, &mut self.emptied, Extent::Whole).await?;
+            self.next_whole_listing = now + WHOLE_LISTING_EVERY;
+        } else if in_use.is_none() || in_use != self.swept {
+            leftovers::remove(&self.set, &mut self.emptied, Extent::Recent).await?;
+        }
+        self.swept = in_use;
         Ok(())
     }
 
@@ -183,12 +214,7 @@ impl Work for GroomActor {
         }
         self.remove_condemned(&state, &record).await?;
         let given_up = self.give_up_window_images(&record, asked).await?;
-        if asked.is_some() || self.next_whole_listing <= now {
-            leftovers::remove(&self.set, &mut self.emptied, Extent::Whole).await?;
-            self.next_whole_listing = now + WHOLE_LISTING_EVERY;
-        } else {
-            leftovers::remove(&self.set, &mut self.emptied, Extent::Recent).await?;
-        }
+        self.remove_leftovers(asked.is_some()).await?;
         self.next = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
         let decision = match given_up {
             // The last count took their blocks for living ones.
