@@ -12,6 +12,7 @@ mod long_oplog;
 mod many_sources;
 mod read_back;
 mod report;
+mod requests;
 mod written_source;
 
 use std::time::Duration;
@@ -74,7 +75,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
             "aged" => aged::measure(scale).await?,
             "own" => own_data().await?,
             "distant" => distant::measure(scale).await?,
-            "requests" => distant::requests(scale).await?,
+            "requests" => requests::measure(scale).await?,
             "oplog" => long_oplog::measure(scale).await?,
             "size" => growth::of_source(Shape::Company, scale).await?,
             "tenants" => growth::of_source(Shape::SmallCollections, scale).await?,
