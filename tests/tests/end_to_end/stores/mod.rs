@@ -4,5 +4,6 @@ mod backends;
 mod conformance;
 mod directories;
 mod health;
+mod requests;
 mod restricted;
 mod rights;
