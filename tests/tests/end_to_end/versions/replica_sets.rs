@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bson::{Document, doc};
+use headwater_tests::verification::until_complete;
 use headwater_tests::{ReplicaSet, ReplicaSetSpec, TestEnvironment};
 use mongodb::Client;
 
@@ -81,7 +82,14 @@ async fn the_status_follows_a_downgrade() -> Result<()> {
     let mut source = env.replica_set(single("7.0")).await?;
     source.member_mut(0).spec_mut().release = "8.0".to_owned();
     source.restart_member(0).await?;
-    let mut headwater = protected(&env, &source.uri()).await?;
+
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+    headwater
+        .json(&["deployment", "add", "default", "--uri", &source.uri()])
+        .await?;
+    until_complete(&headwater).await?;
     until_status_has(&headwater, "MongoDB 8.0").await?;
 
     // An agent that saw an outage would open a new stream. A rolling downgrade has none.
