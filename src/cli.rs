@@ -7,15 +7,19 @@ mod apply;
 mod build_indexes;
 mod cluster;
 mod complete;
+#[cfg(test)]
+mod conventions;
 mod daemon;
 mod deployment;
 mod deployment_name;
 mod doctor;
+mod examples;
 mod explain;
 mod from_store;
 mod global;
 mod groom;
 mod groups;
+mod guesses;
 mod hold;
 #[cfg(test)]
 mod interfaces;
@@ -45,6 +49,7 @@ mod timeline;
 mod trash;
 mod typed;
 mod uri;
+mod usage_error;
 mod verify;
 mod waiting;
 
@@ -196,7 +201,8 @@ enum Command {
 impl Cli {
     /// The command line as users see it.
     fn described() -> clap::Command {
-        groups::group_commands(options::hide_global_options(Cli::command()))
+        let program = options::hide_global_options(Cli::command());
+        groups::group_commands(examples::show_unwrapped(program))
     }
 
     /// Parses the command line; environment variables give the defaults.
@@ -204,7 +210,9 @@ impl Cli {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let command = typed::without_empty_variables(Cli::described());
         let mut command = restore::prefer_typed_destination(command, &arguments);
-        let mut matches = command.try_get_matches_from_mut(arguments)?;
+        let mut matches = command
+            .try_get_matches_from_mut(&arguments)
+            .map_err(|error| usage_error::explained(error, Cli::described(), &arguments))?;
 
         let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
         if cli.global.json {

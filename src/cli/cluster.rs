@@ -28,6 +28,7 @@ use crate::output::{Format, counted, table};
   headwater cluster undrain 2
   # Remove node 2 permanently
   headwater cluster remove 2
+  # Plan a new cluster after losing all daemons
   headwater cluster recover --store URI --dir DIR --dry-run\n")]
 pub enum Cluster {
     /// Show each node's state, vote and replica sets, and the command to add a node

@@ -21,9 +21,10 @@ use crate::{keys, signals, systemd};
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater daemon --dir /var/lib/headwater --listen 0.0.0.0:7480
-  # First of three
+  # The first and the second daemon of a cluster
   headwater daemon --init --listen 10.0.0.1:7480 --store file:/mnt/backups
   headwater daemon --join 10.0.0.1:7480 --listen 10.0.0.2:7480 --store file:/mnt/backups --cluster-key cluster.key
+  # With TLS, or with a settings file
   headwater daemon --listen 10.0.0.1:7480 --tls-cert node1.pem --tls-key node1.key --ca-file ca.pem
   headwater daemon --config /etc/headwater.yaml\n")]
 pub struct Daemon {

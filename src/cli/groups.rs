@@ -2,6 +2,7 @@
 
 use clap::Command;
 
+use crate::cli::examples;
 use crate::output::wrapped;
 
 /// Headings and their commands, in the order of the help.
@@ -29,7 +30,7 @@ pub fn group_commands(program: Command) -> Command {
     let names = GROUPS.iter().flat_map(|(_, names)| *names);
     let width = names.map(|name| name.len()).max().unwrap_or(0);
     let indent = " ".repeat(width + 4);
-    let mut template = String::from("{before-help}{about-with-newline}\n{usage-heading} {usage}\n");
+    let mut template = examples::template_head(&program);
     for (heading, names) in GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for command in names.iter().filter_map(|name| program.find_subcommand(name)) {

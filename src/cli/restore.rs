@@ -49,10 +49,11 @@ pub use text::warnings;
 #[derive(Clone, Debug, Args)]
 #[command(before_help = "Examples:
   headwater restore shop --at latest --to-uri mongodb://spare:27017
+  headwater restore shop --at -15m --ns-include shop.orders --to-dir ./dump
+  headwater restore shop --at latest --to-dbpath /var/lib/mongodb
   headwater restore shop --at latest --to-uri-file spare.uri
   headwater restore shop --at latest --to-dbpath ./drill --mongod --verify --output json
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
-  headwater restore shop --at latest --to-dbpath /var/lib/mongodb
   headwater restore shop --at latest --to-dbpath ./data --replica-set rs0 --member db1:27017,db2:27017,db3:27017
   headwater restore shop --at latest --to-dbpath /var/lib/mongodb --mongod-config /etc/mongod.conf --mongod
   headwater restore shop --at 15:25 --to-dir ./dump && mongorestore --bypassDocumentValidation ./dump
@@ -65,6 +66,7 @@ pub use text::warnings;
       --to-cluster sh0=mongodb://new2:27018 --to-cluster sh1=mongodb://new3:27018
   headwater restore shop --at latest --to-cluster-file new-cluster.uris\n")]
 #[command(group(ArgGroup::new("destination").required(true).args(["to_uri", "to_uri_file", "to_cluster", "to_cluster_file", "to_dir", "to_archive", "to_dbpath"])))]
+#[command(override_usage = "headwater restore [OPTIONS] --at <TIME> --to-… <TARGET> [NAME]")]
 pub struct Restore {
     /// Deployment to restore, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(value_name = "NAME", add = complete::deployments())]

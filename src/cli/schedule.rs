@@ -39,6 +39,7 @@ pub enum Schedule {
   headwater schedule set shop --interval 1h --dry-run
   headwater schedule set shop --interval 1d --reference-time '02:00 Europe/Berlin'
   headwater schedule set shop --base 5d --daily 30d --weekly 0 --monthly 0 --window 48h\n")]
+    #[command(override_usage = "headwater schedule set <OPTIONS> <NAME>")]
     Set {
         /// Deployment
         #[arg(add = complete::deployments())]

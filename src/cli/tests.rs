@@ -21,22 +21,21 @@ fn run_again(test: &str, variables: &[(&str, &str)]) {
     assert!(ended.status.success() && said.contains("1 passed"), "{said}");
 }
 
-/// Splits a line as a shell would, as far as examples need it: with quotes, and an end at `|`, `>`, `&&` or two spaces.
+/// Splits a line as a shell would, as far as examples need it: with quotes, and an end at `|`, `>` or `&&`.
 fn arguments(line: &str) -> Vec<String> {
     let mut arguments = Vec::new();
     let mut argument = String::new();
     let mut quoted = None;
-    let command = line
-        .trim_start()
-        .find("   ")
-        .map_or(line.trim(), |at| &line.trim_start()[..at]);
-    for c in command.chars().chain([' ']) {
+    for c in line.chars().chain([' ']) {
         match (c, quoted) {
             ('\'' | '"', None) => quoted = Some(c),
             (c, Some(q)) if c == q => quoted = None,
             (' ', None) if matches!(argument.as_str(), "|" | ">" | "&&") => break,
             (' ', None) if argument.is_empty() => {}
             (' ', None) => arguments.push(std::mem::take(&mut argument)),
+            ('?' | '&' | '…', None) if argument.contains("://") => {
+                panic!("a shell would not pass this URI on: {line}")
+            }
             (c, _) => argument.push(c),
         }
     }
@@ -61,12 +60,8 @@ fn every_example_in_every_help_is_a_command_that_parses() {
     let mut commands = vec![Cli::command()];
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands().cloned());
-        let help = command.get_before_help().map(ToString::to_string).unwrap_or_default();
-        let joined = help.replace("\\\n", " ");
-        for line in joined
-            .lines()
-            .filter_map(|line| line.find("headwater ").map(|at| &line[at..]))
-        {
+        for example in examples::commands(&command) {
+            let line = &example[example.find("headwater ").unwrap()..];
             let line = line.replace("$?", "8").replace(" ID", " snap-1");
             // These commands may take the source from the environment.
             let has_source = ["deployment add", "deployment update"]
@@ -130,7 +125,7 @@ fn every_command_that_a_message_names_exists_with_its_options() {
 }
 
 #[test]
-fn every_command_with_something_to_say_leads_with_examples() {
+fn every_command_with_something_to_say_has_examples() {
     let all = Cli::command();
     for name in [
         "quickstart",

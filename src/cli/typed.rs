@@ -10,14 +10,23 @@ use headwater_model::written;
 
 /// Ignores empty environment variables of flags: `HEADWATER_KEY_FILE=` in a file with variables means that there is none.
 pub fn without_empty_variables(command: Command) -> Command {
+    without_variables(command, is_set_to_nothing)
+}
+
+/// Ignores the environment altogether.
+pub fn without_set_variables(command: Command) -> Command {
+    without_variables(command, |variable| std::env::var_os(variable).is_some())
+}
+
+fn without_variables(command: Command, is_ignored: fn(&OsStr) -> bool) -> Command {
     let command = command.mut_args(|argument| {
-        if argument.get_env().is_some_and(is_set_to_nothing) {
+        if argument.get_env().is_some_and(is_ignored) {
             argument.env(None::<&'static str>)
         } else {
             argument
         }
     });
-    command.mut_subcommands(without_empty_variables)
+    command.mut_subcommands(|below| without_variables(below, is_ignored))
 }
 
 fn is_set_to_nothing(variable: &OsStr) -> bool {

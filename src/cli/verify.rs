@@ -23,6 +23,7 @@ use crate::output::Format;
   headwater verify restore shop
   # Compare the backup with the source
   headwater verify source shop
+  # Show the results
   headwater verify status shop\n")]
 pub enum Verify {
     /// Check that all stored objects exist; with --full, verify every byte
