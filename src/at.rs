@@ -129,7 +129,7 @@ pub fn text(at: &At) -> String {
         At::Latest => "the newest restorable point in time".to_owned(),
         At::Snapshot(id) => format!("snapshot {id}"),
         At::Position(p) => crate::restore_point::position(*p),
-        At::WallClock(ms) => crate::restore_point::wall_clock_here(*ms),
+        At::WallClock(ms) => crate::restore_point::wall_clock(*ms),
     }
 }
 

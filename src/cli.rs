@@ -62,8 +62,9 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use jiff::tz::TimeZone;
 
-use crate::output::Format;
+use crate::output::{Format, terminal};
 use crate::runtime::on_runtime;
 use global::Global;
 
@@ -198,6 +199,20 @@ enum Command {
     },
 }
 
+impl Command {
+    /// The zone in which a terminal shows times: that of typed times, except beside log lines and `asOf`, which have UTC.
+    fn zone(&self) -> TimeZone {
+        match self {
+            Command::Quickstart(_)
+            | Command::Daemon(_)
+            | Command::Agent(_)
+            | Command::Store(_)
+            | Command::Cluster(cluster::Cluster::Recover(_)) => TimeZone::UTC,
+            _ => TimeZone::system(),
+        }
+    }
+}
+
 impl Cli {
     /// The command line as users see it.
     fn described() -> clap::Command {
@@ -233,7 +248,11 @@ pub fn main() -> ExitCode {
             return if error.use_stderr() { Exit::Usage } else { Exit::Ok }.into();
         }
     };
+
     let format = cli.global.output;
+    if format == Format::Table {
+        terminal::detect(cli.command.zone());
+    }
     match run(cli) {
         Ok(()) => Exit::Ok.into(),
         Err(failure) => {

@@ -5,11 +5,20 @@ use std::io::{BufRead, IsTerminal, Write};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 
+use crate::output::zoned;
+
 /// Asks the user to type the name, unless `yes`. `about` is the sentence that says what will happen.
 pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {
     let stdin = std::io::stdin();
     let terminal = stdin.is_terminal();
-    decide(about, name, yes, terminal, &mut stdin.lock(), &mut std::io::stderr())
+    decide(
+        &zoned(about),
+        name,
+        yes,
+        terminal,
+        &mut stdin.lock(),
+        &mut std::io::stderr(),
+    )
 }
 
 /// Like [`typed`], for commands that cost much and lose nothing: scripts go on without `--yes`.

@@ -1,14 +1,18 @@
 //! Output of commands: tables for people, JSON for scripts. Results go to standard output, everything else to standard error.
 
+mod layout;
+pub mod terminal;
+pub mod times;
+
 use std::io::{ErrorKind, Write};
 
 use headwater_host::errln;
 pub use headwater_model::readable::{bytes, seconds};
 use serde::Serialize;
-use unicode_width::UnicodeWidthStr;
 
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+pub use layout::{aligned, fitted};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -26,7 +30,7 @@ impl Format {
     /// Prints a result in this form.
     pub fn print<T: Serialize>(self, result: &T, text: impl FnOnce(&T) -> String) -> Outcome {
         match self {
-            Format::Table | Format::Csv => print(text(result).trim_end()),
+            Format::Table | Format::Csv => print(&zoned(text(result).trim_end())),
             Format::Json => {
                 let json = serde_json::to_string_pretty(result);
                 print(&json.map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?)
@@ -37,7 +41,7 @@ impl Format {
     /// Prints a failure to standard error in this form.
     pub fn print_failure(self, failure: &CommandError) {
         match self {
-            Format::Table | Format::Csv => errln!("{failure}"),
+            Format::Table | Format::Csv => remark(&failure.to_string()),
             Format::Json => errln!("{}", failure.json()),
         }
     }
@@ -60,35 +64,34 @@ pub fn is_pipe_closed(written: std::io::Result<()>) -> Outcome<bool> {
     }
 }
 
-/// Formats rows under a header; without rows, returns `none`.
+/// Prints a plan, a warning or an error to standard error, with its times in the command's zone.
+pub fn remark(text: &str) {
+    errln!("{}", zoned(text));
+}
+
+/// A text with its times in the command's zone.
+pub fn zoned(text: &str) -> String {
+    times::in_zone(text, &terminal::zone())
+}
+
+/// Formats rows under a header, to fit the terminal; without rows, returns `none`.
 pub fn table(header: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
+    table_with_minor(header, &[], rows, none)
+}
+
+/// Like [`table`], with columns that a narrow terminal can do without.
+pub fn table_with_minor(header: &[&str], minor: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
     if rows.is_empty() {
         return none.to_owned();
     }
-    let mut lines: Vec<Vec<String>> = vec![header.iter().map(|h| h.to_uppercase()).collect()];
-    lines.extend(rows);
-    aligned(&lines)
-}
 
-/// Formats lines in as many columns as the first one has.
-pub fn aligned(lines: &[Vec<String>]) -> String {
-    let columns = lines.first().map_or(0, Vec::len);
-    let width = |column: usize| {
-        lines
-            .iter()
-            .filter_map(|line: &Vec<String>| line.get(column))
-            .map(|cell: &String| cell.width())
-            .max()
-    };
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let laid = lines.iter().map(|line| {
-        let cells = line
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.width()));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    });
-    laid.collect::<Vec<_>>().join("\n")
+    let mut lines: Vec<Vec<String>> = vec![header.iter().map(|h| h.to_uppercase()).collect()];
+    // The zone changes the width of a time, so it comes before the layout.
+    lines.extend(
+        rows.iter()
+            .map(|row| Vec::from_iter(row.iter().map(|cell| zoned(cell)))),
+    );
+    fitted(lines, minor, terminal::width())
 }
 
 /// Breaks a text into lines of at most `width` columns, between words.

@@ -32,7 +32,7 @@ enum Day {
 
 /// Parses an instant; `None` if the text does not begin with a date or a time.
 pub(super) fn point_in_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, String>> {
-    // This program adds ", to its end" to the end of a second, and prints an instant in two zones with " = " between them.
+    // This program adds ", to its end" to the end of a second. Up to 0.4.0, it printed an instant in two zones with " = " between them.
     let text = text.trim_end_matches(", to its end");
     let text = text.rsplit_once(" = ").map_or(text, |(_, other)| other);
     if let Ok(instant) = text.parse::<Timestamp>() {

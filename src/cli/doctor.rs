@@ -11,9 +11,12 @@ use headwater_protocol::diagnosis::{Diagnosis, Severity};
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
 use crate::diagnosis::{self, HERE};
-use crate::output::{aligned, counted, wrapped};
+use crate::output::{aligned, counted, terminal, wrapped, zoned};
 
-/// With the columns before it, a text of this width fits a terminal of 120.
+/// On a narrower terminal, each text goes below the name of its test.
+const WIDE_TERMINAL: usize = 120;
+const INDENT: &str = "         ";
+/// With the columns before it, a text of this width fits a wide terminal.
 const TEXT_WIDTH: usize = 80;
 
 /// Test sources, rights, clocks, stores, space, keys, certificates and cluster links.
@@ -44,7 +47,7 @@ impl Doctor {
                 .await
                 .map_err(with_local_test)?,
         };
-        global.output.print(&found, |found| shown(found))?;
+        global.output.print(&found, |found| shown(found, terminal::width()))?;
         let warnings = if self.strict {
             count(&found, Severity::Warning)
         } else {
@@ -86,7 +89,8 @@ fn count(found: &[Diagnosis], severity: Severity) -> usize {
 }
 
 /// The worst results come last, where the terminal still shows them.
-fn shown(found: &[Diagnosis]) -> String {
+fn shown(found: &[Diagnosis], width: Option<usize>) -> String {
+    let narrow = width.filter(|width| *width < WIDE_TERMINAL);
     let mut rows = Vec::new();
     for (severity, label) in [
         (Severity::Ok, "ok"),
@@ -94,10 +98,20 @@ fn shown(found: &[Diagnosis]) -> String {
         (Severity::Failed, "FAILED"),
     ] {
         for one in found.iter().filter(|one| one.severity == severity) {
-            let mut first = [label.to_owned(), one.subject.clone(), one.test.clone()];
+            let text = zoned(&one.text);
             // The help stays on one line, since it may have a command to copy.
             let help = one.help.iter().map(|help| format!("help: {help}"));
-            for line in wrapped(&one.text, TEXT_WIDTH).into_iter().chain(help) {
+            if let Some(width) = narrow {
+                rows.push(vec![format!("{label:7}  {}: {}", one.subject, one.test)]);
+                let lines = wrapped(&text, width.saturating_sub(INDENT.len()))
+                    .into_iter()
+                    .chain(help);
+                rows.extend(lines.map(|line| vec![format!("{INDENT}{line}")]));
+                continue;
+            }
+
+            let mut first = [label.to_owned(), one.subject.clone(), one.test.clone()];
+            for line in wrapped(&text, TEXT_WIDTH).into_iter().chain(help) {
                 rows.push(std::mem::take(&mut first).into_iter().chain([line]).collect());
             }
         }

@@ -84,7 +84,7 @@ fn connection(format: Format) -> Outcome {
 fn connection_text() -> String {
     let one = |(flag, variable, meaning): (&str, Option<&str>, &str)| {
         let variable = variable.map_or_else(String::new, |name| format!(", or the variable {name}"));
-        format!("{flag}{variable}\n    {}", wrapped(meaning, 92).join("\n    "))
+        format!("{flag}{variable}\n    {}", wrapped(meaning, 76).join("\n    "))
     };
     format!(
         "Every command takes these options:\n\n{}",

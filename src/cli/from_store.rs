@@ -13,7 +13,6 @@ use headwater_api::Api;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
-use headwater_host::errln;
 use headwater_model::{DeploymentName, KeyRole, Ts, redact};
 use headwater_node::context::NodeContext;
 use headwater_node::settings::Tuning;
@@ -24,7 +23,7 @@ use headwater_store::backend::open::Access;
 
 use crate::cli::daemon;
 use crate::cli::past::quoted;
-use crate::output::Format;
+use crate::output::{self, Format};
 use crate::recover::Recovery;
 use crate::{keys, logging, restore_point};
 
@@ -141,10 +140,10 @@ impl Wanted {
             failure.help("pass the same --store or settings file that the daemons use")
         })?;
         if format == Format::Table {
-            errln!("{}", origin(&plan.report));
+            output::remark(&origin(&plan.report));
         }
         for loss in &plan.report.losses {
-            errln!("warning: {loss}");
+            output::remark(&format!("warning: {loss}"));
         }
         let (host, control, objects, keyring) = recovery.into_reader(plan).await?;
         let tuning = Tuning {
@@ -167,12 +166,9 @@ fn origin(report: &Report) -> String {
         .iter()
         .filter(|set| !set.removed)
         .filter_map(|set| set.oplog.as_ref()?.1.parse::<Ts>().ok());
-    let until = tips.min().map(|tip| {
-        format!(
-            "; it has the changes up to {}",
-            restore_point::position_here(tip.into())
-        )
-    });
+    let until = tips
+        .min()
+        .map(|tip| format!("; it has the changes up to {}", restore_point::position(tip.into())));
     let catalog = report.catalog.as_deref().unwrap_or("no catalog");
     format!(
         "reading the store without a daemon, using {catalog}{}",

@@ -10,7 +10,7 @@ use headwater_host::real::stderr;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
-use crate::output::{bytes, seconds};
+use crate::output::{self, bytes, seconds};
 
 /// The rate is averaged over this time.
 const WINDOW: Duration = Duration::from_secs(15);
@@ -106,8 +106,8 @@ impl Progress {
     /// Prints a line that stays when the bar is gone.
     pub fn say(&self, line: &str) {
         match &self.bar {
-            Some(bar) => bar.suspend(|| errln!("{line}")),
-            None => errln!("{line}"),
+            Some(bar) => bar.suspend(|| output::remark(line)),
+            None => output::remark(line),
         }
     }
 

@@ -22,7 +22,6 @@ use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_dbpath::Written;
-use headwater_host::errln;
 use headwater_model::limits;
 use headwater_point::search::SEARCH_INDEX;
 use headwater_protocol::admin::{At, Destination, Rename, RestoreOrder, RestorePlanView};
@@ -35,7 +34,7 @@ use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::archive::Sink;
 use crate::cli::uri::{self, Names, Target};
 use crate::cli::{complete, snapshot_id, typed};
-use crate::output::Format;
+use crate::output::{self, Format};
 use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
 pub use follow::{ended, follow};
@@ -286,7 +285,7 @@ impl Restore {
             return format.print(&plan, |plan| self.plan_text(plan));
         }
         if format == Format::Table {
-            errln!("{}", self.plan_text(&plan));
+            output::remark(&self.plan_text(&plan));
         }
         self.confirm(&source, &plan)?;
         let started = start(client, &source, request, &plan).await?;
@@ -316,7 +315,7 @@ impl Restore {
         }
         match sink {
             // Standard output has the archive already, so the result goes to standard error.
-            Some(Sink::Stdout) => errln!("{}", self.done_text(&done, began.elapsed())),
+            Some(Sink::Stdout) => output::remark(&self.done_text(&done, began.elapsed())),
             _ => format.print(&done, |done| self.done_text(done, began.elapsed()))?,
         }
         complete(&done)
@@ -481,7 +480,7 @@ pub async fn start(
 pub async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
-            Err(failure) if failure.still_planning => errln!("{}", failure.message),
+            Err(failure) if failure.still_planning => output::remark(&failure.message),
             answered => return answered,
         }
     }
@@ -558,8 +557,6 @@ mod tests {
             "dropped": ["shop.orders"], "to": "mongodb://spare",
         }))
         .unwrap();
-        // The snapshot must not depend on the machine's time zone.
-        let (local, utc) = (restore_point::position_here(plan.at), restore_point::position(plan.at));
-        crate::cli::texts::assert_snapshot("plan-restore", &restore.plan_text(&plan).replace(&local, &utc));
+        crate::cli::texts::assert_snapshot("plan-restore", &restore.plan_text(&plan));
     }
 }

@@ -12,13 +12,10 @@ use headwater_model::{DeploymentName, Feature};
 use headwater_protocol::admin::SnapshotView;
 use headwater_protocol::needs::Request;
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::cli::{complete, deployment_name, preview, snapshot};
 use crate::output::{Format, counted, pairs, table};
-use crate::restore_point;
 
 /// Show and change when snapshots are taken and how long they are kept.
 #[derive(Debug, Subcommand)]
@@ -273,8 +270,7 @@ fn text(view: &ScheduleView) -> String {
     });
     let header = ["snapshot", "expires", "kept because"];
     let kept = table(&header, rows.collect(), "There is no snapshot yet.");
-    let next: Vec<String> = view.next.iter().map(|due| in_zone(due, &view.zone)).collect();
-    format!("{facts}\nNext snapshots:\n  {}\n\n{kept}", next.join("\n  "))
+    format!("{facts}\nNext snapshots:\n  {}\n\n{kept}", view.next.join("\n  "))
 }
 
 fn period_row(period: &Period, retention: Retention) -> (String, String) {
@@ -294,14 +290,6 @@ fn zone_text(zone: &str) -> &str {
     match zone {
         "+00:00" => "UTC",
         zone => zone,
-    }
-}
-
-/// An instant of the service, preceded by the local time if the zone has a name.
-fn in_zone(due: &str, zone: &str) -> String {
-    match (due.parse::<Timestamp>(), TimeZone::get(zone)) {
-        (Ok(instant), Ok(zone)) => restore_point::in_zone(instant.as_millisecond(), &zone),
-        _ => due.to_owned(),
     }
 }
 

@@ -16,7 +16,7 @@ use crate::cli::from_store::FromStore;
 use crate::cli::snapshot::delete::Delete;
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
-use crate::output::{Format, bytes, counted, pairs, table, warning};
+use crate::output::{Format, bytes, counted, pairs, table_with_minor, warning};
 use crate::restore_point;
 
 /// Take, list and delete snapshots.
@@ -359,7 +359,12 @@ pub fn list_text(views: &[SnapshotView]) -> String {
     };
     let mut header = vec!["snapshot", "state", "point in time", "data", "new", "expires"];
     header.extend(is_cluster.then_some("of"));
-    let mut text = table(&header, views.iter().map(row).collect(), "There is no snapshot yet.");
+    let mut text = table_with_minor(
+        &header,
+        &["new", "data"],
+        views.iter().map(row).collect(),
+        "There is no snapshot yet.",
+    );
     for view in views {
         let remarks = [
             view.damaged.as_ref().map(|what| format!("damaged: {what}")),

@@ -13,7 +13,7 @@ use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as 
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
-use crate::output::{Format, bytes, counted, seconds, table};
+use crate::output::{Format, bytes, counted, seconds, table_with_minor};
 use crate::restore_point::short_position;
 
 /// Show the state of every backup.
@@ -67,7 +67,7 @@ fn text(status: &StatusView) -> String {
     let unreached = unreached.map(|deployment| vec![deployment.name.to_string(), deployment.state.to_string()]);
     let rows = status.replica_sets.iter().map(row).chain(unreached).collect();
     let none = "Nothing is backed up yet.\nnext: headwater deployment add NAME --uri URI, and start an agent";
-    let mut out = table(&HEADER, rows, none) + &details(&status.replica_sets);
+    let mut out = table_with_minor(&HEADER, &MINOR, rows, none) + &details(&status.replica_sets);
     out.extend(status.deployments.iter().map(|one| filter_line(&one.name, &one.filter)));
     out.extend(status.deployments.iter().map(|one| warnings(&one.name, &one.warnings)));
     let of_store = status.replica_sets.iter().find_map(|set| set.store_warning.as_ref());
@@ -121,10 +121,11 @@ const HEADER: [&str; 6] = [
     "restorable to",
     "last snapshot",
 ];
+const MINOR: [&str; 2] = ["last snapshot", "restorable from"];
 
 /// Replica sets as a table, with their problems below; without any, `none`.
 pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
-    let mut out = table(&HEADER, sets.iter().map(row).collect(), none) + &details(sets);
+    let mut out = table_with_minor(&HEADER, &MINOR, sets.iter().map(row).collect(), none) + &details(sets);
     for set in sets {
         if let Some(agent) = &set.agent {
             let ago = seconds(agent.seen_seconds_ago);

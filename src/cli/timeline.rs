@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::{complete, snapshot};
-use crate::output::{Format, seconds, table};
+use crate::output::{Format, seconds, table, terminal};
 use crate::restore_point;
 
 /// Show what can be restored.
@@ -75,6 +75,11 @@ fn all_text(all: &[Named]) -> String {
 fn text(timeline: &TimelineView) -> String {
     // Most deployments have one incarnation; a second one begins with a resync.
     let has_several_incarnations = timeline.ranges.iter().any(|range| range.incarnation.0 > 1);
+    // Both forms of two positions would not fit a usual terminal.
+    let position = match terminal::width() {
+        Some(_) => restore_point::short_position,
+        None => restore_point::position,
+    };
     let row = |range: &TimelineRange| {
         let length = range.range.to.t.saturating_sub(range.range.from.t);
         let set = if has_several_incarnations {
@@ -85,8 +90,8 @@ fn text(timeline: &TimelineView) -> String {
         let set = if range.damaged { format!("{set} (damaged)") } else { set };
         vec![
             set,
-            restore_point::position(range.range.from),
-            restore_point::position(range.range.to),
+            position(range.range.from),
+            position(range.range.to),
             seconds(u64::from(length)),
         ]
     };

@@ -4,10 +4,11 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use headwater_client::client::Client;
-use headwater_host::errln;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::DeploymentView;
 use tokio::time::Instant;
+
+use crate::output;
 
 /// After this time, a user at a terminal begins to wonder.
 const ON_TERMINAL_AFTER: Duration = Duration::from_secs(2);
@@ -56,7 +57,7 @@ impl Waiting {
     /// Prints that line.
     pub async fn poll(&mut self, reason: impl Future<Output = Option<String>>) {
         if let Some(line) = self.line(reason).await {
-            errln!("{line}");
+            output::remark(&line);
         }
     }
 

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use headwater_client::client::{Client, next_piece};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_host::errln;
 use headwater_protocol::admin::Position;
 use headwater_protocol::needs::Request;
 use headwater_protocol::past::PastLine;
@@ -15,8 +14,8 @@ use serde::Serialize;
 use super::printable;
 use crate::cli::deployment_name::Named;
 use crate::cli::progress::LINE_EVERY;
-use crate::output::{Format, bytes};
-use crate::restore_point::position_here;
+use crate::output::{self, Format, bytes};
+use crate::restore_point;
 
 /// What an answer says beside its results.
 #[derive(Debug, Default, Serialize)]
@@ -41,11 +40,11 @@ impl Facts {
         }
         for (name, position) in [("at", self.at), ("from", self.from), ("to", self.to)] {
             if let Some(position) = position {
-                errln!("{name:4} {}", position_here(position));
+                output::remark(&format!("{name:4} {}", restore_point::position(position)));
             }
         }
         for remark in &self.remarks {
-            errln!("warning: {}", printable(remark));
+            output::remark(&format!("warning: {}", printable(remark)));
         }
     }
 
@@ -115,7 +114,7 @@ impl Answer {
         let message = format!("{} read", bytes(read));
         self.ticks += 1;
         if self.spinner.is_hidden() && !self.spinner.is_finished() && self.ticks.is_multiple_of(LINE_EVERY.as_secs()) {
-            errln!("searching the backup: {message}");
+            output::remark(&format!("searching the backup: {message}"));
         }
         self.spinner.set_message(message);
     }

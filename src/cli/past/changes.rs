@@ -10,8 +10,6 @@ use headwater_protocol::admin::At;
 use headwater_protocol::incidents::Incident;
 use headwater_protocol::past::{Burst, ChangesRequest, Operation, PastLine};
 use headwater_protocol::undo::Selection;
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use serde_json::json;
 
 use super::answer::{Answer, Facts};
@@ -20,7 +18,7 @@ use super::selection::Selecting;
 use super::{Limits, printable};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
-use crate::output::{Format, table};
+use crate::output::{Format, table_with_minor, terminal, times};
 
 /// The table shows so much of a list of paths; JSON has all.
 const FIELDS_WIDTH: usize = 40;
@@ -199,22 +197,11 @@ fn found_selection(search: &Selection, facts: &Facts, bursts: &[Burst], is_whole
 }
 
 fn text(rows: &[&Burst], incidents: &[Incident]) -> String {
-    let zone = TimeZone::system();
-    let time = |seconds: u32| {
-        Timestamp::from_second(seconds.into())
-            .unwrap_or_default()
-            .to_zoned(zone.clone())
-    };
+    let zone = terminal::zone();
     let row = |burst: &Burst| {
-        let (first, last) = (time(burst.first.t), time(burst.last.t));
-        let end = match first.date() == last.date() {
-            true if first == last => "",
-            true => "–%T",
-            false => "–%F %T",
-        };
         let renamed = burst.renamed_to.as_ref().map(|to| format!(" → {to}"));
         vec![
-            format!("{}{}", first.strftime("%F %T"), last.strftime(end)),
+            times::range(burst.first.t, burst.last.t, &zone),
             burst.count.to_string(),
             operation_name(burst.operation),
             printable(&format!("{}{}", burst.namespace, renamed.unwrap_or_default())),
@@ -238,8 +225,9 @@ fn text(rows: &[&Burst], incidents: &[Incident]) -> String {
         "note",
         "row",
     ];
-    table(
+    table_with_minor(
         &header,
+        &["last change", "time before", "session"],
         rows.iter().copied().map(row).collect(),
         "No change matches. --since searches further back.",
     )

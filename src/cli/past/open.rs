@@ -33,8 +33,8 @@ use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::{pattern, point_in_time};
 use crate::cli::{complete, snapshot_id};
-use crate::output::{Format, print};
-use crate::restore_point::position_here;
+use crate::output::{self, Format, print};
+use crate::restore_point::position;
 use crate::signals::stop_requested;
 
 /// Near the ports of MongoDB, and none of them, so that no application connects by mistake.
@@ -186,9 +186,9 @@ impl Open {
             return print(&json!({ "uri": uri, "at": at, "remarks": remarks }).to_string());
         }
         for remark in remarks {
-            errln!("warning: {}", printable(remark));
+            output::remark(&format!("warning: {}", printable(remark)));
         }
-        errln!("{name} at {} is open, read-only.", position_here(at));
+        output::remark(&format!("{name} at {} is open, read-only.", position(at)));
         errln!(
             "It closes with Ctrl-C, or after {} without a query. Connect mongosh, Compass or mongodump to:",
             self.silence()

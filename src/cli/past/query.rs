@@ -15,7 +15,7 @@ use crate::cli::deployment_name::Named;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::point_in_time;
 use crate::cli::{complete, snapshot_id};
-use crate::output::{Format, aligned, print};
+use crate::output::{Format, fitted, print, terminal};
 
 /// Documents in a table without `--limit`: about a screen.
 const TABLE_ROWS: u64 = 50;
@@ -187,7 +187,7 @@ impl Pages {
                 let rows: Vec<Vec<String>> = rows
                     .map(|row| row.iter().map(|cell| shortened(cell)).collect())
                     .collect();
-                self.listing.add(&aligned(&rows))
+                self.listing.add(&fitted(rows, &[], terminal::width()))
             }
         }
     }

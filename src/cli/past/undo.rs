@@ -10,7 +10,6 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
-use headwater_host::errln;
 use headwater_model::{DeploymentName, Ts};
 use headwater_protocol::admin::At;
 use headwater_protocol::past::PastLine;
@@ -27,7 +26,7 @@ use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable};
 use crate::cli::complete;
 use crate::cli::deployment_name::{self, Named};
-use crate::output::{Format, counted, pairs};
+use crate::output::{self, Format, counted, pairs};
 use crate::{confirm, signals};
 
 /// The conflicts that are printed of each kind and path, and the paths that are told apart: about a screen.
@@ -124,7 +123,7 @@ impl Undo {
         report.facts.report(format);
         if request.dry_run && !self.writing.dry_run && (report.view.write > 0 || !report.view.definitions.is_empty()) {
             if format == Format::Table {
-                errln!("{}", report.text(&source.deployment));
+                output::remark(&report.text(&source.deployment));
             }
             let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
             confirm::typed(&about, source.deployment.as_str(), false)?;
@@ -144,7 +143,7 @@ impl Undo {
         let advice = report.advice(&source.deployment);
         if self.writing.dry_run {
             if format == Format::Table {
-                errln!("help: {advice}");
+                output::remark(&format!("help: {advice}"));
             }
             return Ok(());
         }

@@ -15,8 +15,8 @@ use super::{Limits, columns, printable, resolved};
 use crate::cli::complete;
 use crate::cli::deployment_name::Named;
 use crate::cli::restore::point_in_time;
-use crate::output::{Format, print};
-use crate::restore_point::position_here;
+use crate::output::{Format, print, zoned};
+use crate::restore_point::position;
 
 /// List every version of one document.
 #[derive(Clone, Debug, Args)]
@@ -86,7 +86,7 @@ fn text(previous: &str, version: &DocumentVersion) -> String {
         .as_ref()
         .map(|id| format!("  session {id}"))
         .unwrap_or_default();
-    let mut lines = vec![format!("{}  {operation}{session}", position_here(version.at))];
+    let mut lines = vec![format!("{}  {operation}{session}", zoned(&position(version.at)))];
     if version.fields.is_empty() {
         lines.extend(version.document.as_deref().map(printable));
     }

@@ -47,14 +47,11 @@ impl Restore {
     /// The plan, as text.
     pub(super) fn plan_text(&self, plan: &RestorePlanView) -> String {
         let mut facts = Vec::from_iter(warnings(plan).into_iter().map(|text| ("warning", text)));
-        facts.extend([("restore", of(plan)), ("at", restore_point::position_here(plan.at))]);
+        facts.extend([("restore", of(plan)), ("at", restore_point::position(plan.at))]);
         if let At::WallClock(ms) = &self.at.at
             && ms / 1000 != i64::from(plan.at.t)
         {
-            facts.push((
-                "",
-                format!("the last change before {}", restore_point::wall_clock_here(*ms)),
-            ));
+            facts.push(("", format!("the last change before {}", restore_point::wall_clock(*ms))));
         }
         facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
         facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
@@ -165,7 +162,7 @@ impl Restore {
                 format!("; missing or incomplete: {}", few(&names))
             }
         };
-        let instant = restore_point::position_here(done.plan.at);
+        let instant = restore_point::position(done.plan.at);
         let to = self.to(&done.plan.to);
         text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
             + &verdict::closing_lines(done)
