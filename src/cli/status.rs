@@ -6,13 +6,16 @@ use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
+use headwater_cluster::alerts::deployment_of_subject;
+use headwater_model::alert_kind::Scope;
 use headwater_model::readable::some_of;
 use headwater_model::server_version::Support;
 use headwater_model::{DeploymentName, NamespaceFilter};
-use headwater_protocol::admin::{BackupState, Phase, ReplicaSetStatus, Status as StatusView};
+use headwater_protocol::admin::{BackupState, DeploymentView, Phase, ReplicaSetStatus, Status as StatusView};
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
+use crate::cli::complete;
 use crate::output::{Format, bytes, counted, seconds, table_with_minor};
 use crate::restore_point::short_position;
 
@@ -22,6 +25,9 @@ use crate::restore_point::short_position;
     before_help = "Examples:\n  headwater status\n  headwater status --output json | jq '.deployments[].state'\n  headwater status --check --unacknowledged\n"
 )]
 pub struct Status {
+    /// Deployment; alerts about the daemons and the store are always included [default: all]
+    #[arg(add = complete::deployments())]
+    name: Option<DeploymentName>,
     /// Exit with code 11 while an alert is open, for cron jobs and monitoring
     #[arg(long)]
     check: bool,
@@ -33,7 +39,13 @@ pub struct Status {
 impl Status {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let status: StatusView = client.get("/api/v1/status").await?;
+        let mut status: StatusView = client.get("/api/v1/status").await?;
+        if let Some(name) = &self.name {
+            // A misspelled name must not pass --check.
+            let _: DeploymentView = client.get(&format!("/api/v1/deployments/{name}")).await?;
+            keep_only(&mut status, name);
+        }
+
         format.print(&status, text)?;
         if self.check {
             expect_no_alerts(&status, self.unacknowledged)
@@ -41,6 +53,23 @@ impl Status {
             Ok(())
         }
     }
+}
+
+/// Removes what concerns only other deployments.
+fn keep_only(status: &mut StatusView, name: &DeploymentName) {
+    status.deployments.retain(|deployment| deployment.name == *name);
+    status.replica_sets.retain(|set| set.name.deployment() == name);
+    for copy in &mut status.copies {
+        copy.replica_sets.retain(|set| set.name.deployment() == name);
+    }
+
+    let is_of_another = |alert: &AlertView| {
+        alert.kind.scope() == Scope::Deployment && deployment_of_subject(&alert.subject) != name.as_str()
+    };
+    for alert in status.open_alerts.iter().filter(|alert| is_of_another(alert)) {
+        status.alerts.retain(|text| *text != alert.text);
+    }
+    status.open_alerts.retain(|alert| !is_of_another(alert));
 }
 
 fn expect_no_alerts(status: &StatusView, passes_acknowledged: bool) -> Outcome {
@@ -407,5 +436,16 @@ mod tests {
             ..samples::set()
         };
         assert_eq!(phase(&set), "transferring 100 %");
+    }
+
+    #[test]
+    fn the_status_of_one_deployment_has_its_own_alerts_and_those_of_the_cluster() {
+        for (name, sets, alerts) in [("shop", 1, "2 open alerts"), ("blog", 0, "1 open alert")] {
+            let mut status = status(&["no agent", "no leader"], vec![alert("no agent", None)]);
+            keep_only(&mut status, &name.parse().unwrap());
+
+            assert_eq!(status.replica_sets.len(), sets);
+            assert_eq!(expect_no_alerts(&status, false).unwrap_err().message, alerts);
+        }
     }
 }
