@@ -52,6 +52,7 @@ mod uri;
 mod usage_error;
 mod verify;
 mod waiting;
+mod weakening;
 
 use std::ffi::OsString;
 use std::io::Write;

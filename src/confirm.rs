@@ -21,9 +21,14 @@ pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {
     )
 }
 
-/// Like [`typed`], for commands that cost much and lose nothing: scripts go on without `--yes`.
+/// Like [`typed`], for commands that end a protection or cost much: scripts go on without `--yes`.
 pub fn on_terminal(about: &str, name: &str, yes: bool) -> Outcome {
-    typed(about, name, yes || !std::io::stdin().is_terminal())
+    typed(about, name, !will_ask(yes))
+}
+
+/// Whether [`on_terminal`] asks. If not, a command can skip the requests that only its question needs.
+pub fn will_ask(yes: bool) -> bool {
+    !yes && std::io::stdin().is_terminal()
 }
 
 fn decide(

@@ -12,6 +12,7 @@ use headwater_protocol::access::{AuditView, CreateKey, CreatedKey, KeyView};
 use serde_json::json;
 
 use crate::cli::{complete, preview, typed};
+use crate::confirm;
 use crate::keys::NewFile;
 use crate::output::{Format, counted, table};
 
@@ -63,6 +64,9 @@ pub enum Access {
         /// Show whose access would end, without changing anything
         #[arg(long)]
         dry_run: bool,
+        /// Skip the confirmation; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -132,7 +136,9 @@ impl Access {
                 let entries: Vec<AuditView> = client.get("/api/v1/access/log").await?;
                 format.print(&entries, |entries| log(entries))
             }
-            Access::Revoke { name, dry_run: true } => {
+            Access::Revoke {
+                name, dry_run: true, ..
+            } => {
                 let views: Vec<KeyView> = client.get("/api/v1/access/keys").await?;
                 let Some(view) = views.iter().find(|view| view.name == name) else {
                     let failure = CommandError::new(Exit::NotFound, format!("there is no key {name}"));
@@ -140,7 +146,10 @@ impl Access {
                 };
                 preview::print(format, json!({ "key": view }), &revocation(view, &views))
             }
-            Access::Revoke { name, .. } => {
+            Access::Revoke { name, yes, .. } => {
+                let about = format!("The key {name} stops working for good. An agent that uses it stops backing up.");
+                confirm::on_terminal(&about, &name.to_string(), yes)?;
+
                 client.delete(&format!("/api/v1/access/keys/{name}")).await?;
                 format.print(&serde_json::json!({ "revoked": name }), |_| {
                     format!("The key {name} is revoked.")

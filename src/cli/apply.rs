@@ -21,6 +21,7 @@ use headwater_protocol::retention::ScheduleView;
 
 use crate::cli::global::Global;
 use crate::cli::{complete, deployment, schedule, typed, uri};
+use crate::confirm;
 use crate::output::Format;
 use file::{Origin, Part, Wanted};
 use plan::{Current, Entry, Request};
@@ -47,6 +48,9 @@ pub struct Apply {
     /// Keep running, and apply the file again whenever it or a file that it names has changed
     #[arg(long, conflicts_with_all = ["dry_run", "new_source"])]
     watch: bool,
+    /// Skip the confirmation; there is no prompt without a terminal, or with --watch
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Apply {
@@ -74,6 +78,14 @@ impl Apply {
 
         let mut outcome = plan::check(&entries);
         if outcome.is_ok() && !self.dry_run {
+            for entry in entries.iter().filter(|entry| !entry.weakenings.is_empty()) {
+                confirm::on_terminal(
+                    &entry.weakenings.join("\n"),
+                    entry.name.as_str(),
+                    self.yes || self.watch,
+                )?;
+            }
+
             // One source that is down must not leave the other deployments unprotected.
             for entry in &mut entries {
                 let sent = send(client, entry).await;

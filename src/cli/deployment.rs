@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::cli::uri::Source;
 use crate::cli::waiting::Waiting;
-use crate::cli::{complete, deployment_name, losses, preview, status, timeline, trash};
+use crate::cli::{complete, deployment_name, losses, preview, status, timeline, trash, weakening};
 use crate::confirm;
 use crate::output::{Format, pairs, table};
 
@@ -90,6 +90,9 @@ pub enum Deployment {
         /// Remove the filter, and back up every collection
         #[arg(long, conflicts_with_all = ["ns_include", "ns_exclude"])]
         ns_all: bool,
+        /// Skip the confirmation; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
     /// List the deployments
     List,
@@ -104,6 +107,9 @@ pub enum Deployment {
         /// Deployment
         #[arg(add = complete::deployments())]
         name: DeploymentName,
+        /// Skip the confirmation; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Resume a stopped backup
     Restart {
@@ -209,12 +215,27 @@ impl Deployment {
                 new_source,
                 filter,
                 ns_all,
+                yes,
             } => {
                 let filter = filter.given().or(ns_all.then(NamespaceFilter::default));
                 // A variable that is set for all commands must not change the source along with the filter.
                 let uri = (filter.is_none() || source.is_on_command_line() || new_source)
                     .then(|| source.read())
                     .transpose()?;
+
+                if confirm::will_ask(yes) {
+                    let now: DeploymentView = client.get(&one(&name)).await?;
+                    let mut about = Vec::from_iter(new_source.then(|| weakening::of_new_source(&name)));
+                    about.extend(
+                        filter
+                            .as_ref()
+                            .and_then(|filter| weakening::of_filter(&name, &now.filter, filter)),
+                    );
+                    if !about.is_empty() {
+                        confirm::on_terminal(&about.join("\n"), name.as_str(), yes)?;
+                    }
+                }
+
                 // The filter comes first, so that a new source is never read without it.
                 if let Some(filter) = filter {
                     let view: DeploymentView = client.post(&format!("{}/filter", one(&name)), &filter).await?;
@@ -236,7 +257,11 @@ impl Deployment {
                 let name = deployment_name::or_only(client, name).await?;
                 show(&client.get(&one(&name)).await?, format)
             }
-            Deployment::Stop { name } => show(&client.post_empty(&format!("{}/stop", one(&name))).await?, format),
+            Deployment::Stop { name, yes } => {
+                let about = format!("This stops the backup of {name}: new writes are no longer protected.");
+                confirm::on_terminal(&about, name.as_str(), yes)?;
+                show(&client.post_empty(&format!("{}/stop", one(&name))).await?, format)
+            }
             Deployment::Restart { name } => show(&client.post_empty(&format!("{}/restart", one(&name))).await?, format),
             Deployment::Resync {
                 name,

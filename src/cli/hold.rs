@@ -47,7 +47,7 @@ pub enum Hold {
         name: DeploymentName,
         /// Hold number
         number: u64,
-        /// Skip the confirmation
+        /// Skip the confirmation; there is no prompt without a terminal
         #[arg(short, long)]
         yes: bool,
     },
@@ -62,6 +62,9 @@ pub enum Hold {
         /// Remove all patterns, so that every loss counts again
         #[arg(long)]
         none: bool,
+        /// Skip the confirmation; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -100,7 +103,17 @@ impl Hold {
                 confirm::on_terminal(&about, name.as_str(), yes)?;
                 client.remove(&format!("{}/{number}", place(&name))).await?
             }
-            Hold::Expect { name, patterns, .. } => {
+            Hold::Expect {
+                name, patterns, yes, ..
+            } => {
+                if !patterns.is_empty() {
+                    let about = format!(
+                        "A loss in {} will raise no alert and place no hold.",
+                        patterns.join(", ")
+                    );
+                    confirm::on_terminal(&about, name.as_str(), yes)?;
+                }
+
                 let request = ExpectedPurges { patterns };
                 client
                     .post(&format!("/api/v1/deployments/{name}/purges"), &request)

@@ -14,7 +14,8 @@ use headwater_protocol::needs::Request;
 use headwater_protocol::retention::{ScheduleChange, ScheduleView};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::cli::{complete, deployment_name, preview, snapshot};
+use crate::cli::{complete, deployment_name, preview, snapshot, weakening};
+use crate::confirm;
 use crate::output::{Format, counted, pairs, table};
 
 /// Show and change when snapshots are taken and how long they are kept.
@@ -46,6 +47,9 @@ pub enum Schedule {
         /// Show the next snapshots and what would expire, without changing anything
         #[arg(long)]
         dry_run: bool,
+        /// Skip the confirmation; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -192,7 +196,18 @@ impl Schedule {
                 name,
                 change,
                 dry_run: false,
-            } => format.print(&client.post(&place(&name), &change.request()?).await?, text),
+                yes,
+            } => {
+                let request = change.request()?;
+                if confirm::will_ask(yes) {
+                    let now: ScheduleView = client.get(&place(&name)).await?;
+                    let then = request.retention.applied_to(now.retention);
+                    if let Some(about) = weakening::of_retention(&name, now.retention, then) {
+                        confirm::on_terminal(&about, name.as_str(), yes)?;
+                    }
+                }
+                format.print(&client.post(&place(&name), &request).await?, text)
+            }
             Schedule::Set { name, change, .. } => {
                 let now: ScheduleView = client.get(&place(&name)).await?;
                 let then = tried(client, &place(&name), &change.request()?).await?;

@@ -17,7 +17,7 @@ use crate::cli::snapshot::delete::Delete;
 use crate::cli::waiting::{self, Waiting};
 use crate::cli::{complete, deployment_name, snapshot_id};
 use crate::output::{Format, bytes, counted, pairs, table_with_minor, warning};
-use crate::restore_point;
+use crate::{confirm, restore_point};
 
 /// Take, list and delete snapshots.
 #[derive(Debug, Subcommand)]
@@ -90,6 +90,9 @@ pub enum Snapshot {
         /// How long to keep the snapshot from now [default: until its current expiry date]
         #[arg(long, value_name = "DURATION", value_parser = milliseconds)]
         expires: Option<u64>,
+        /// Skip the confirmation; there is no prompt without a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Delete one snapshot, or all that are older than a given age
     Delete(Delete),
@@ -154,8 +157,12 @@ impl Snapshot {
                     .await?;
                 format.print(&view, show_text)
             }
-            Snapshot::Release { name, id, expires } => {
-                let place = place(client, Some(name), id).await?;
+            Snapshot::Release { name, id, expires, yes } => {
+                let id = snapshot_id::full_id(client, &name, id).await?;
+                let about = format!("Snapshot {id} of {name} will expire again, at once if its date has passed.");
+                confirm::on_terminal(&about, name.as_str(), yes)?;
+
+                let place = one(&name, &id);
                 let change = change(Some(false), expires, restore_point::now().timestamp());
                 let view: SnapshotView = client.post(&place, &change).await?;
                 format.print(&view, show_text)

@@ -11,6 +11,7 @@ use headwater_protocol::retention::{ScheduleChange, ScheduleView};
 use serde::Serialize;
 
 use super::file::Wanted;
+use crate::cli::weakening;
 
 /// What the daemons report about an existing deployment.
 pub struct Current {
@@ -67,6 +68,9 @@ pub struct Entry {
     pub warnings: Vec<String>,
     pub errors: Vec<String>,
     pub applied: bool,
+    /// What a terminal asks about first.
+    #[serde(skip)]
+    pub weakenings: Vec<String>,
     /// These hold the password.
     #[serde(skip)]
     pub requests: Vec<Request>,
@@ -141,6 +145,7 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
         notes,
         errors: current.map_or_else(Vec::new, |current| conflicts(wanted, current)),
         applied: false,
+        weakenings: current.map_or_else(Vec::new, |current| weakenings(wanted, current, new_source)),
         requests,
     }
 }
@@ -187,6 +192,17 @@ fn conflicts(wanted: &Wanted, current: &Current) -> Vec<String> {
         ));
     }
     found
+}
+
+fn weakenings(wanted: &Wanted, current: &Current, new_source: bool) -> Vec<String> {
+    let name = &wanted.name;
+    let filter = wanted.filter.as_ref().unwrap_or(&current.deployment.filter);
+    let found = [
+        weakening::of_retention(name, current.schedule.retention, current.preview.retention),
+        weakening::of_filter(name, &current.deployment.filter, filter),
+        new_source.then(|| weakening::of_new_source(name)),
+    ];
+    found.into_iter().flatten().collect()
 }
 
 fn notes(current: &Current, new_source: bool) -> Vec<String> {

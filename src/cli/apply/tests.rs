@@ -184,3 +184,19 @@ fn all_deployments_can_share_anchors() {
     );
     assert!(parse(&exploding).is_err());
 }
+
+#[test]
+fn only_a_shorter_retention_needs_a_question() {
+    let shorter = existing(|view| view.retention.monthly_snapshot_retention_months = 0);
+    assert_eq!(
+        planned("uriEnv: A, retention: {monthly: 0}", &shorter).weakenings,
+        ["This shortens the retention of shop: monthly from 13mo to 0mo."]
+    );
+
+    let longer = existing(|view| view.retention.monthly_snapshot_retention_months = 20);
+    assert!(
+        planned("uriEnv: A, retention: {monthly: 20}", &longer)
+            .weakenings
+            .is_empty()
+    );
+}

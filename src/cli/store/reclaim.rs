@@ -5,6 +5,7 @@ use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 
+use crate::confirm;
 use crate::output::Format;
 
 /// Continue with a store as it is now.
@@ -22,10 +23,18 @@ pub struct Reclaim {
     /// Take the copy even if another cluster still writes to it
     #[arg(long, requires = "copy")]
     force: bool,
+    /// Skip the confirmation; there is no prompt without a terminal
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Reclaim {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        if let Some(copy) = self.copy.as_ref().filter(|_| self.force) {
+            let about = format!("Any other cluster that writes to the copy {copy} will be locked out of it.");
+            confirm::on_terminal(&about, copy, self.yes)?;
+        }
+
         let request = ReclaimRequest {
             copy: self.copy,
             force: self.force,
