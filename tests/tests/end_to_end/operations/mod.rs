@@ -17,6 +17,7 @@ mod recovery_kit;
 mod stopping;
 mod support;
 mod systemd;
+mod terminal;
 mod way_back;
 
 use std::os::unix::fs::PermissionsExt;

@@ -94,5 +94,17 @@ async fn each_way_in_which_a_target_turns_a_client_away_has_its_advice() -> Resu
             "{advice}: {ended:?}"
         );
     }
-    Ok(())
+
+    let wrong_password = login(&guarded, "shop", "reader").replace(":x@", ":y@");
+    let undo = [
+        "undo",
+        "default",
+        "--op",
+        "delete",
+        "--since",
+        "latest",
+        "--to-uri",
+        &wrong_password,
+    ];
+    says(&case.headwater.run(undo).await?, 5, &["the password and authSource"])
 }

@@ -1,0 +1,60 @@
+//! What commands do differently on a terminal: they fit it, show local time, and ask before a protection ends.
+
+use std::process::{Command, Stdio};
+
+use anyhow::{Result, ensure};
+use headwater_tests::{Ended, Headwater};
+
+use crate::setup::case::{Case, fill, says};
+
+/// Runs a command on a terminal of 80 columns in Tokyo, at which nobody answers.
+async fn on_terminal(case: &Case, arguments: &str) -> Result<Ended> {
+    let piped = case.headwater.command(["status"]);
+    let variables = piped.get_envs().filter_map(|(name, value)| Some((name, value?)));
+    let line = format!("stty cols 80; '{}' {arguments}", case.headwater.binary().display());
+
+    let mut script = Command::new("script");
+    script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+    script.envs(variables).env("TZ", "JST-9").stdin(Stdio::null());
+    Headwater::end(script).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_terminal_gets_narrow_tables_local_times_and_questions() -> Result<()> {
+    let case = Case::new().await?;
+    fill(case.source.client(), "orders", 0..10).await?;
+    case.protect().await?;
+    fill(case.source.client(), "orders", 10..20).await?;
+    case.stored().await?;
+
+    for (command, header) in [("status", "REPLICA SET"), ("timeline", "SNAPSHOT"), ("changes", "TIME")] {
+        let shown = on_terminal(&case, command).await?;
+        says(&shown, 0, &[header, "+09:00"])?;
+
+        let mut table = shown
+            .stdout
+            .lines()
+            .skip_while(|line| !line.starts_with(header))
+            .take(2);
+        ensure!(table.all(|line| line.chars().count() <= 80), "{shown:?}");
+        ensure!(!shown.stdout.contains("Z,"), "{shown:?}");
+    }
+    says(&on_terminal(&case, "status | cat").await?, 0, &["LAST SNAPSHOT", "Z,"])?;
+
+    for command in [
+        "schedule set default --monthly 0",
+        "hold expect default shop.logs",
+        "deployment update default --ns-exclude shop.logs",
+        "deployment stop default",
+    ] {
+        says(&on_terminal(&case, command).await?, 130, &["Type default to continue"])?;
+        says(&case.headwater.run(command.split(' ')).await?, 0, &[])?;
+    }
+    for unasked in [
+        "schedule set default --monthly 20",
+        "schedule set default --monthly 1 -y",
+    ] {
+        says(&on_terminal(&case, unasked).await?, 0, &[])?;
+    }
+    Ok(())
+}
