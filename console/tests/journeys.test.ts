@@ -140,7 +140,7 @@ for (const device of ["mouse", "keyboard"] as const) {
     await user.signIn(servers.adminKey);
     await search();
     await user.follow("Undo this incident");
-    await user.type("Connection string", source.uri);
+    await user.sees("Password (optional)");
     await user.next("Review");
     await user.confirm("shop");
     assert.equal((await servers.shell<UndoView>(`${await user.shownCommand()} --dry-run`)).write, 80);

@@ -9,6 +9,7 @@ import { fieldsOf } from "../src/model/document";
 import { formatPoint, withZone } from "../src/model/format";
 import { dailyGrowth, storedSize } from "../src/model/history";
 import { instantText, parseInstant } from "../src/model/instant";
+import { joinLogin, splitLogin } from "../src/model/login";
 import { isLastSound, lostPoints, lostRanges } from "../src/model/losses";
 import { gapsOf } from "../src/model/viewport";
 
@@ -137,4 +138,14 @@ test("urgent alerts lead to their remedy, and an unknown kind leads nowhere", ()
   assert.equal(remedyOf("of_a_newer_daemon"), undefined);
   assert.equal(deploymentOf({ kind: "damage", subject: "shop/rs0" }), "shop");
   assert.equal(deploymentOf({ kind: "of_a_newer_daemon", subject: "node 2" }), undefined);
+});
+
+test("a password is taken as it is typed, and a pasted login stays", () => {
+  const login = { server: "mongodb://db1,db2/?appName=a@b", user: "a:b", password: " p@ss/$&%?ö" };
+  const uri = joinLogin(login);
+  assert.equal(uri, "mongodb://a%3Ab:%20p%40ss%2F%24%26%25%3F%C3%B6@db1,db2/?appName=a@b");
+  assert.deepEqual(splitLogin(uri), login);
+  assert.equal(joinLogin({ server: uri, user: "", password: "" }), uri);
+  assert.equal(joinLogin({ server: "mongodb+srv://a:1%@db", user: "b", password: "" }), "mongodb+srv://b@db");
+  assert.throws(() => joinLogin({ ...login, user: "" }), /Enter the user/);
 });

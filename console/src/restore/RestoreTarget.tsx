@@ -3,6 +3,7 @@ import type { Destination, Rename, RestoreRequest, Topology } from "../../genera
 import { useDeployment } from "../state/deployment";
 import { Form, type FormValues } from "../ui/Form";
 import { Choice, Field, ListField } from "../ui/fields";
+import { ServerFields, uriOf } from "./ServerFields";
 import { TopologyFields, topologyOf } from "./TopologyFields";
 import type { StepProps } from "./Wizard";
 
@@ -27,7 +28,7 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
   function destination(values: FormValues): Destination {
     if (kind === "archive") return kind;
     if (kind === "dbpath") return { dbpath: topologyOf(values, isSharded ? members : []) };
-    if (kind === "uri") return { uri: values.text("uri") };
+    if (kind === "uri") return { uri: uriOf(values) };
     const targets = members.map((member) => [member, values.text(`uri-${member}`)]);
     return { cluster: Object.fromEntries(targets.filter(([, uri]) => uri)) };
   }
@@ -48,12 +49,8 @@ export function RestoreTarget({ request, next, back }: StepProps<RestoreRequest>
         ))}
       </fieldset>
       {kind === "uri" && (
-        <Field
-          label="Connection string"
-          name="uri"
-          required
-          defaultValue={before.uri}
-          placeholder="mongodb://user:password@host/"
+        <ServerFields
+          uri={before.uri ?? ""}
           hint="The daemon connects with it. The user needs the roles restore and readWriteAnyDatabase."
         />
       )}

@@ -8,6 +8,7 @@ import { Form, type FormValues } from "../ui/Form";
 import { Choice, Field } from "../ui/fields";
 import { Instant, UserText } from "../ui/text";
 import { RewindReview } from "./RewindReview";
+import { SourceFields, uriOf } from "./ServerFields";
 import { InstantStep, type StepProps, Wizard } from "./Wizard";
 
 type Props = StepProps<RewindRequest>;
@@ -98,22 +99,8 @@ function What({ request, next, back }: Props) {
 
 function Where({ request, next, back }: Props) {
   return (
-    <Form submit="Next" buttons={back} onSubmit={(values) => next({ uri: values.text("uri") })}>
-      <SourceField uri={request.uri} />
+    <Form submit="Next" buttons={back} onSubmit={(values) => next({ uri: uriOf(values) })}>
+      <SourceFields uri={request.uri} />
     </Form>
-  );
-}
-
-export function SourceField({ uri }: { uri: string }) {
-  const { view } = useDeployment();
-  return (
-    <Field
-      label="Connection string"
-      name="uri"
-      required
-      defaultValue={uri}
-      placeholder={view.uri}
-      hint="The connection string of the source, with a user that has the role readWrite on the database. The daemon connects with it."
-    />
   );
 }

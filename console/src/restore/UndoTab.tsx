@@ -6,7 +6,7 @@ import { ListField, Select } from "../ui/fields";
 import { Facts } from "../ui/layout";
 import { Notice } from "../ui/status";
 import { Instant, UserText } from "../ui/text";
-import { SourceField } from "./RewindTab";
+import { SourceFields, uriOf } from "./ServerFields";
 import { UndoReview } from "./UndoReview";
 import { type StepProps, Wizard } from "./Wizard";
 
@@ -57,18 +57,18 @@ function Chosen({ selection: { since, until, fields, filter } }: { selection: Se
 
 function Where({ request, next }: StepProps<UndoRequest>) {
   const [prefer, setPrefer] = useState<keyof typeof PREFERENCES>(request.prefer ?? "none");
-  function submit({ text, list }: FormValues) {
+  function submit(values: FormValues) {
     next({
-      uri: text("uri"),
+      uri: uriOf(values),
       prefer: prefer === "none" ? null : prefer,
-      counters: list("counters"),
-      keep_fields: list("keep"),
+      counters: values.list("counters"),
+      keep_fields: values.list("keep"),
     });
   }
   return (
     <Form submit="Next" onSubmit={submit}>
       <Chosen selection={request.selection} />
-      <SourceField uri={request.uri} />
+      <SourceFields uri={request.uri} />
       <Select
         label="If a later write changed the same field"
         options={PREFERENCES}

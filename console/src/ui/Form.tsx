@@ -4,8 +4,10 @@ import { Notice } from "./status";
 
 function valuesOf(form: HTMLFormElement) {
   const data = new FormData(form);
-  const text = (name: string) => String(data.get(name) ?? "").trim();
+  const untrimmed = (name: string) => String(data.get(name) ?? "");
+  const text = (name: string) => untrimmed(name).trim();
   return {
+    untrimmed,
     text,
     checked: (name: string) => data.has(name),
     list: (name: string) =>
