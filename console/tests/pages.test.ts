@@ -152,9 +152,13 @@ asAdmin("an archive is downloaded, and another restore is cancelled", async (use
   for (const step of ["What", "Where"]) await user.next(step);
   await user.use("radio", /An archive/);
   await user.next("Review");
-  await user.press("Start restore");
+  await user.page.goBack();
+  assert.ok(await user.find("radio", /An archive/).isChecked());
+  await user.press("Back");
+  await user.sees("Exclude (optional)");
+  for (const step of ["Where", "Review"]) await user.next(step);
   const magicOfMongodump = 0x8199e26d;
-  assert.equal((await downloaded(user, "Download archive")).readUInt32LE(), magicOfMongodump);
+  assert.equal((await downloaded(user, "Start restore")).readUInt32LE(), magicOfMongodump);
   await user.sees("The restore is complete.");
   const { id } = await servers.call<RestoreView>("POST", "deployments/shop/restores", { at: "latest", to: "archive" });
   await user.open(`restores/${id}`);
@@ -284,6 +288,7 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped data
   const [before] = loss.text.match(/(?<=--at )\d{10},\d+/) ?? [];
   await user.open("alerts");
   await user.open("deployments/shop/restore?ns=shop.orders");
+  await user.page.locator("svg .loss").last().waitFor();
   await user.next("What");
   await user.next("Where");
   await user.type("Connection string", shop.target.uri);

@@ -3,6 +3,7 @@ import { service } from "../api/service";
 import { hostsOf } from "../model/commands";
 import { formatBytes, formatCount, formatSpan } from "../model/format";
 import { usePoll } from "../state/requests";
+import { parameter } from "../state/route";
 import { ActionButton, DialogButton } from "../ui/actions";
 import { DOWNLOAD_MAX_BYTES, saveFile } from "../ui/download";
 import { TypeToConfirm } from "../ui/fields";
@@ -64,7 +65,13 @@ function Actions({ restore: { id, state, plan } }: { restore: RestoreView }) {
   return (
     <>
       {plan.to === "archive" && planBytes(plan) <= DOWNLOAD_MAX_BYTES && (
-        <ActionButton label="Download archive" right="restore" primary action={download} />
+        <ActionButton
+          label="Download archive"
+          right="restore"
+          primary
+          startsAtOnce={parameter("download") === "now"}
+          action={download}
+        />
       )}
       <DialogButton label="Cancel restore" right="restore" danger onSubmit={() => service.cancelRestore(id)}>
         <p>A cancelled restore cannot be resumed. {!isStreamed && INCOMPLETE}</p>

@@ -88,7 +88,7 @@ function Review({ request, back }: Props) {
       throw new Error("This daemon would not verify the restore. Upgrade all daemons to 0.5.0.");
     }
     const { id } = await api.restore({ ...request, token });
-    location.assign(`#/restores/${id}`);
+    location.assign(`#/restores/${id}${request.to === "archive" ? "?download=now" : ""}`);
   }
   if (request.to !== "archive" && "dbpath" in request.to)
     return (

@@ -1,14 +1,17 @@
 // What restore, rewind and compare have in common.
 
 import type { ComponentChildren, ComponentType } from "preact";
-import { useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { At } from "../../generated/api";
+import { collect } from "../api/lines";
 import { instantText } from "../model/instant";
 import { useDeployment } from "../state/deployment";
+import { useLoad } from "../state/requests";
 import { parameter } from "../state/route";
 import { InstantPicker } from "../timeline/InstantPicker";
 import { Form } from "../ui/Form";
 import { Card } from "../ui/layout";
+import { useStep } from "./useStep";
 
 export interface StepProps<Request> {
   request: Request;
@@ -27,15 +30,24 @@ interface Props<Request> {
 }
 
 export function Wizard<Request>({ title, about, initial, steps }: Props<Request>) {
-  const [{ index, request }, setState] = useState({ index: 0, request: initial });
-  const list = useRef<HTMLOListElement>(null);
-  function go(to: number, change?: Partial<Request>) {
-    setState({ index: to, request: { ...request, ...change } });
-    list.current?.querySelectorAll("li")[to]?.focus();
+  const [request, setRequest] = useState(initial);
+  const [index, advance] = useStep();
+  function next(change: Partial<Request>) {
+    setRequest({ ...request, ...change });
+    advance();
   }
+
+  // A screen reader announces the new step.
+  const list = useRef<HTMLOListElement>(null);
+  const announced = useRef(index);
+  useLayoutEffect(() => {
+    if (announced.current !== index) list.current?.querySelectorAll("li")[index]?.focus();
+    announced.current = index;
+  }, [index]);
+
   const Step = Object.values(steps)[index];
   const back = index > 0 && (
-    <button type="button" onClick={() => go(index - 1)}>
+    <button type="button" onClick={() => history.back()}>
       Back
     </button>
   );
@@ -48,7 +60,7 @@ export function Wizard<Request>({ title, about, initial, steps }: Props<Request>
           </li>
         ))}
       </ol>
-      {Step && <Step request={request} next={(change) => go(index + 1, change)} back={back} />}
+      {Step && <Step request={request} next={next} back={back} />}
     </Card>
   );
 }
@@ -63,11 +75,13 @@ interface InstantStepProps {
 }
 
 export function InstantStep({ at, linked = "at", onNext, back }: InstantStepProps) {
-  const { pin } = useDeployment();
+  const { api, pin } = useDeployment();
+  // The bursts only help to choose, so the step also works while the search runs, and if it fails.
+  const changes = useLoad((abort) => collect(api.changes({}, abort)));
   const [text, setText] = useState((at === "latest" && parameter(linked)) || instantText(at));
   return (
     <Form submit="Next" buttons={back} onSubmit={() => pin(text).then(onNext)}>
-      <InstantPicker text={text} onText={setText} />
+      <InstantPicker text={text} onText={setText} bursts={changes.data?.burst} />
     </Form>
   );
 }

@@ -107,13 +107,23 @@ export function DialogButton({
   );
 }
 
-/** Acts at once. */
-export function ActionButton({ label, right, primary, action }: ButtonProps & { action: () => unknown }) {
+interface ActionProps extends ButtonProps {
+  action: () => unknown;
+  /** Whether the user has already asked for the action on the page before. */
+  startsAtOnce?: boolean;
+}
+
+/** Acts without a question. */
+export function ActionButton({ label, right, primary, action, startsAtOnce }: ActionProps) {
   const { busy, error, run } = useAction();
+  const button = useRef<HTMLButtonElement>(null);
+  useLayoutEffect(() => {
+    if (startsAtOnce) button.current?.click();
+  }, [startsAtOnce]);
   if (!may(right)) return null;
   return (
     <>
-      <button type="button" class={primary ? "primary" : ""} aria-busy={busy} onClick={() => run(action)}>
+      <button ref={button} type="button" class={primary ? "primary" : ""} aria-busy={busy} onClick={() => run(action)}>
         {label}
       </button>
       <Failure title={label} error={error} onClose={() => run(() => {})} />
