@@ -289,6 +289,7 @@ asAdmin("a loss at the source is shown, with the way to restore the dropped data
   await user.open("alerts");
   await user.open("deployments/shop/restore?ns=shop.orders");
   await user.page.locator("svg .loss").last().waitFor();
+  await user.find("link", "Show the changes").waitFor();
   await user.next("What");
   await user.next("Where");
   await user.type("Connection string", shop.target.uri);

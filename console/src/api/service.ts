@@ -28,6 +28,7 @@ export const service = {
   cluster: () => answerOf(GET("/api/v1/cluster")),
   actors: () => answerOf(GET("/api/v1/cluster/actors")),
   doctor: () => answerOf(GET("/api/v1/doctor")),
+  acceptClock: () => POST("/api/v1/cluster/accept-clock"),
   drainNode: (id: number) => POST("/api/v1/cluster/nodes/{id}/drain", numbered(id)),
   addNode: (id: number) => POST("/api/v1/cluster/nodes/{id}/add", numbered(id)),
   removeNode: (id: number) => DELETE("/api/v1/cluster/nodes/{id}", numbered(id)),

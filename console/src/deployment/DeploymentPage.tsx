@@ -6,6 +6,7 @@ import { CompareTab } from "../browse/CompareTab";
 import { ALERTS_POLL_MS, deploymentOf } from "../model/alerts";
 import { hostsOf } from "../model/commands";
 import { behindText } from "../model/format";
+import { Remedy } from "../pages/Remedy";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
 import { UndoTab } from "../restore/UndoTab";
@@ -100,5 +101,17 @@ function OtherAlerts({ name }: { name: string }) {
   const open = data.filter(
     (alert) => deploymentOf(alert) === name && !alert.state && !alert.ended && alert.acknowledged === null,
   );
-  return <Remarks of={open.map(({ text }) => text)} />;
+  if (open.length === 0) return null;
+
+  const kinds = [...new Set(open.map(({ kind }) => kind))];
+  return (
+    <>
+      <Remarks of={open.map(({ text }) => text)} />
+      <div class="row">
+        {kinds.map((kind) => (
+          <Remedy key={kind} kind={kind} subject={name} />
+        ))}
+      </div>
+    </>
+  );
 }

@@ -6,8 +6,8 @@ export const ALERTS_POLL_MS = 30_000;
 
 type KindFacts = (typeof ALERT_KINDS)[AlertKind];
 
-/** A tab of the alert's deployment, or else a page. */
-type Remedy = { label: string; tab?: string; page?: string };
+/** A tab of the alert's deployment, a page, or the one action that has no page. */
+type Remedy = { label: string; tab?: string; page?: string; acceptsClock?: boolean };
 
 const REMEDIES: Record<KindFacts["remedy"], Remedy | undefined> = {
   in_text: undefined,
@@ -18,6 +18,9 @@ const REMEDIES: Record<KindFacts["remedy"], Remedy | undefined> = {
   trash: { label: "Show the trash", page: "trash" },
   agents: { label: "Show the agents", page: "agents" },
   stores: { label: "Show the stores", page: "stores" },
+  nodes: { label: "Show the cluster", page: "cluster" },
+  keys: { label: "Show the keys", page: "keys" },
+  clock: { label: "Accept the clock", acceptsClock: true },
 };
 
 /** During an upgrade, a newer leader may raise kinds that this release does not know. */

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { AlertView, ChannelTest } from "../../generated/api";
 import { service } from "../api/service";
-import { deploymentOf, remedyOf } from "../model/alerts";
+import { deploymentOf } from "../model/alerts";
 import { spaced } from "../model/format";
 import { usePoll } from "../state/requests";
 import { deploymentLink } from "../state/route";
@@ -11,6 +11,7 @@ import { Card, Screen } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Badge, Loaded, Notice } from "../ui/status";
 import { Detailed, Message, Time, UserText } from "../ui/text";
+import { Remedy } from "./Remedy";
 
 export function AlertsPage() {
   return (
@@ -72,18 +73,6 @@ function Alerts({ title, empty, alerts }: { title: string; empty: string; alerts
         }
       />
     </Card>
-  );
-}
-
-/** A link to the page with the button that does what the alert's command does. */
-function Remedy(alert: Pick<AlertView, "kind" | "subject">) {
-  const name = deploymentOf(alert);
-  const remedy = remedyOf(alert.kind);
-  if (!remedy) return null;
-  return (
-    <a class="button" href={remedy.tab && name ? deploymentLink(name, remedy.tab) : `#/${remedy.page ?? ""}`}>
-      {remedy.label}
-    </a>
   );
 }
 

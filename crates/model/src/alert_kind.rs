@@ -49,6 +49,12 @@ pub enum Remedy {
     Agents,
     /// The store and its copies.
     Stores,
+    /// The daemons, their actors and the support bundle.
+    Nodes,
+    /// The API keys.
+    Keys,
+    /// The choice to accept the leader's clock.
+    Clock,
 }
 
 macro_rules! kinds {
@@ -115,17 +121,17 @@ kinds! {
         "the newest stored oplog entry is too old";
     HeadBehind = "head_behind", Warning, Deployment, InText,
         "the head is too far behind the oplog received";
-    BackupProblem = "backup_problem", Error, Deployment, InText,
+    BackupProblem = "backup_problem", Error, Deployment, Deployment,
         "a backup cannot continue without intervention";
     SnapshotLate = "snapshot_late", Warning, Deployment, Snapshots,
         "no snapshot was completed for twice the interval";
     AgentDown = "agent_down", Error, Deployment, Agents,
         "no agent of a deployment is reporting";
-    NodeDown = "node_down", Error, Cluster, InText,
+    NodeDown = "node_down", Error, Cluster, Nodes,
         "a node of the cluster does not answer";
     Damage = "damage", Critical, Deployment, Checks,
         "stored data is damaged";
-    HistoryDiffers = "history_differs", Critical, Cluster, InText,
+    HistoryDiffers = "history_differs", Critical, Cluster, Stores,
         "the control state, the store or a copy was set back or cloned";
     Stopped = "stopped", Warning, Deployment, Deployment,
         "a user stopped a deployment";
@@ -141,19 +147,19 @@ kinds! {
         "the object locks of a store are not extended";
     CopyBehind = "copy_behind", Warning, Cluster, Stores,
         "a second copy lags, fails or is damaged";
-    CopyEnded = "copy_ended", Warning, Cluster, InText,
+    CopyEnded = "copy_ended", Warning, Cluster, Stores,
         "no daemon has a second copy in its settings any more";
-    KeyFileOutdated = "key_file_outdated", Warning, Cluster, InText,
+    KeyFileOutdated = "key_file_outdated", Warning, Cluster, Keys,
         "a key file of a daemon has an outdated API key";
-    ClockJumped = "clock_jumped", Warning, Cluster, InText,
+    ClockJumped = "clock_jumped", Warning, Cluster, Clock,
         "the leader's clock is far from the time by which backups expire";
     ChannelFailing = "channel_failing", Warning, Cluster, InText,
         "notifications to a channel fail";
-    SpaceLow = "space_low", Warning, Cluster, InText,
+    SpaceLow = "space_low", Warning, Cluster, Stores,
         "a directory of a daemon is nearly full";
-    ActorFailing = "actor_failing", Warning, Cluster, InText,
+    ActorFailing = "actor_failing", Warning, Cluster, Nodes,
         "a job of a daemon keeps failing or hangs";
-    UnknownOption = "unknown_option", Warning, Deployment, InText,
+    UnknownOption = "unknown_option", Warning, Deployment, Checks,
         "the source changed a collection in a way that this release does not know";
     NoLeader = "no_leader", Error, Cluster, InText,
         "a daemon finds no leader";
