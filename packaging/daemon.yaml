@@ -1,4 +1,5 @@
-# Settings of headwater.service. `headwater explain settings` shows all of them, and this tests them:
+# Settings of headwater.service and headwater-quickstart.service.
+# `headwater explain settings` shows all of them, and this tests them:
 #   sudo -u headwater headwater doctor --config /etc/headwater/daemon.yaml
 
 node:

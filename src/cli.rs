@@ -102,7 +102,7 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Try Headwater: back up one deployment with a daemon and an agent in one process
+    /// Back up one deployment with a daemon and an agent in one process
     Quickstart(quickstart::Quickstart),
     /// Run the backup server
     Daemon(daemon::Daemon),

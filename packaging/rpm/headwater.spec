@@ -34,13 +34,13 @@ done
 if [ $1 = 0 ] && [ -d /run/systemd/system ]; then
     systemctl stop 'headwater-drill@*' || :
     systemctl disable headwater-drill@.timer || :
-    systemctl disable --now headwater-agent.service headwater.service || :
+    systemctl disable --now headwater-agent.service headwater.service headwater-quickstart.service || :
 fi
 
 %postun
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || :
-    [ $1 = 0 ] || systemctl try-restart headwater.service headwater-agent.service || :
+    [ $1 = 0 ] || systemctl try-restart headwater.service headwater-agent.service headwater-quickstart.service || :
 fi
 
 %files

@@ -142,7 +142,7 @@ impl Daemon {
 }
 
 /// What `systemctl status` shows.
-fn status_line(node: &Node) -> String {
+pub fn status_line(node: &Node) -> String {
     let cluster = node.daemon.api.cluster.cluster();
     let answering = cluster.nodes.iter().filter(|node| node.answers).count();
     match node.daemon.api.cluster.ready() {

@@ -1,6 +1,8 @@
 //! `headwater quickstart`: daemon and agent in one process, which back up one deployment and print each step.
 
-use std::path::{Path, PathBuf};
+mod setup;
+
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -9,7 +11,7 @@ use headwater_client::client::Access;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
-use headwater_config::keys as settings_keys;
+use headwater_config::Settings;
 use headwater_host::errln;
 use headwater_model::DeploymentName;
 use headwater_protocol::admin::{AddDeployment, DeploymentView, Phase, Range, ReplicaSetStatus, Status, Timeline};
@@ -18,29 +20,31 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cli::global::Global;
-use crate::cli::progress::Progress;
+use crate::cli::progress::{LINE_EVERY, Progress};
+use crate::cli::quickstart::setup::Setup;
 use crate::cli::uri::Source;
 use crate::cli::{agent, daemon, typed};
 use crate::local::{self, Local};
 use crate::logging::{self, LogFormat};
 use crate::output::{Format, bytes};
 use crate::restore_point;
-use crate::{keys, signals};
+use crate::{keys, signals, systemd};
 
 /// Pause between two looks at the state of the backup.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Alerts are hidden for so long after the start.
 const QUIET: Duration = Duration::from_secs(5);
-/// How long the service may take to start.
+/// How long the service may take to start before the user is told why it waits.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
-/// Try it: daemon and agent in one process, protecting one deployment.
+/// Back up one deployment with a daemon and an agent in one process.
 ///
 /// Keys are created automatically and kept in DIR, where other commands of the same user find them. Ctrl-C stops it; the same
 /// command continues the backup.
 #[derive(Debug, Args)]
 #[command(before_help = "Examples:
   headwater quickstart --uri mongodb://localhost:27017
+  headwater quickstart --uri mongodb://root@localhost --store s3://backups/db1 --master-key-file master.keys
   headwater quickstart --uri 'mongodb://backup:PASSWORD@db1,db2/?replicaSet=rs0' --name shop --dir /data/backup\n")]
 pub struct Quickstart {
     #[command(flatten)]
@@ -48,12 +52,8 @@ pub struct Quickstart {
     /// Name for the deployment
     #[arg(long, default_value = "default")]
     name: DeploymentName,
-    /// Directory for backups, state and keys [default: ~/.local/share/headwater]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// Address and port to listen on [default: 127.0.0.1:7480]
-    #[arg(long, value_name = "ADDR")]
-    listen: Option<String>,
+    #[command(flatten)]
+    setup: Setup,
 }
 
 impl Quickstart {
@@ -62,21 +62,7 @@ impl Quickstart {
         logging::start(LogFormat::Text, true);
         crate::unattended::outlive_terminal_and_log();
         let uri = self.source.read()?;
-        let variable = &typed::variable;
-        let dir = self
-            .dir
-            .clone()
-            .or_else(|| variable(&settings_keys::NODE_DIR.variable()).map(PathBuf::from));
-        let dir = dir.unwrap_or_else(|| local::data_dir(variable));
-        let flags = [
-            (settings_keys::NODE_DIR, "--dir", Some(dir.display().to_string())),
-            (settings_keys::NET_LISTEN, "--listen", self.listen.clone()),
-        ];
-        let settings = daemon::settings(flags, None)?;
-        if settings.tls.is_some() {
-            let failure = CommandError::new(Exit::Usage, "a quickstart does not support TLS, but net.tls is set");
-            return Err(failure.help("run `headwater daemon` and `headwater agent` for TLS, or remove net.tls"));
-        }
+        let settings = self.setup.settings()?;
         let dir = settings.dir.clone();
         let keys = keys::of_node(&dir)?;
         let listen = settings.listen;
@@ -91,23 +77,40 @@ impl Quickstart {
         agent_settings.read_rate = settings.agent_read_rate;
         // The daemon needs the other half.
         agent_settings.memory_bytes = crate::node::agent_memory().map(|bytes| bytes / 2);
-        let node = daemon::start(&settings, keys, false).await?;
+
+        // A start may wait long for the store, and the first process of a container ignores signals without a handler.
+        let mut signal = std::pin::pin!(signals::stop_requested());
+        let node = tokio::select! {
+            biased;
+            () = &mut signal => return Ok(()),
+            started = daemon::start(&settings, keys, false) => started?,
+        };
 
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
-            signals::stop_requested().await;
+            signal.await;
             let _ = stop.send(true);
         };
-        let serving = daemon::serve(&node, listen, stop_requested(stopped.clone()));
+        let livez = systemd::livez_urls(listen, false);
+        let until_stopped =
+            systemd::ready_until(stop_requested(stopped.clone()), &livez, || daemon::status_line(&node));
+        let serving = daemon::serve(&node, listen, until_stopped);
         let display = async {
-            ready(&client).await?;
-            leave_pointer(&url, &dir)?;
-            self.show_progress(&client, &uri, &url, &dir, global.output).await
+            while tokio::time::timeout(READY_WITHIN, ready(&client)).await.is_err() {
+                errln!("waiting for the daemon: {}", daemon::status_line(&node));
+            }
+            if let Err(failure) = leave_pointer(&url, &dir) {
+                errln!(
+                    "warning: {}; other commands need --service and --key-file",
+                    failure.message
+                );
+            }
+            self.show_progress(&client, &uri, &url, &settings, global.output).await
         };
         let agent = async {
             // An agent that started before the service listens would only report errors.
             tokio::select! {
-                outcome = ready(&client) => outcome?,
+                () = ready(&client) => {}
                 () = stop_requested(stopped.clone()) => return Ok(()),
             }
             agent::run(agent_settings, stopped.clone()).await
@@ -118,7 +121,15 @@ impl Quickstart {
         ended
     }
 
-    async fn show_progress(&self, client: &Client, uri: &str, url: &str, dir: &Path, format: Format) -> Outcome {
+    async fn show_progress(
+        &self,
+        client: &Client,
+        uri: &str,
+        url: &str,
+        settings: &Settings,
+        format: Format,
+    ) -> Outcome {
+        let dir = &settings.dir;
         let began = Instant::now();
         let mut progress = Progress::start();
         progress.say(&format!(
@@ -129,20 +140,34 @@ impl Quickstart {
             "  service  {url}  (console; key in {})",
             keys::admin_file(dir).display()
         ));
-        progress.say(&format!("  data     {}", dir.display()));
+        progress.say(&format!("  state    {}", dir.display()));
         let deployment = self.protect(client, uri, &progress).await?;
         progress.say(&format!(
             "  source   {} as deployment {}",
             redact::uri(uri),
             deployment.name
         ));
-        let first = self.until_restorable(client, &mut progress).await;
+        for line in setup::backup_lines(settings, &deployment) {
+            progress.say(&line);
+        }
+
+        // Progress that cannot be shown is no reason to end the backup.
+        let (set, range) = loop {
+            match self.until_restorable(client, &mut progress).await {
+                Ok(first) => break first,
+                Err(failure) => progress.say(&format!("  problem: {}", failure.message)),
+            }
+            tokio::time::sleep(LINE_EVERY).await;
+        };
         progress.end();
-        let (set, range) = first?;
         let took = began.elapsed().as_secs();
         errln!(
             "  first restorable point {}, after {took} s",
             restore_point::position(range.to)
+        );
+        errln!(
+            "\nsave the recovery kit, which opens the backup, and keep it away from this machine:\n  {}",
+            self.setup.kit_command(&settings.store, &typed::variable)
         );
         errln!("\nnext, in another terminal:\n{}", next_commands(&self.name));
         errln!("\nCtrl-C stops; the same command continues where it stopped.");
@@ -257,19 +282,11 @@ async fn stop_requested(mut stop: watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-async fn ready(client: &Client) -> Outcome {
-    let asking = async {
-        while !client.is_ready().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    let late = |_| {
-        CommandError::new(
-            Exit::Failed,
-            format!("the service was not ready within {} s", READY_WITHIN.as_secs()),
-        )
-    };
-    tokio::time::timeout(READY_WITHIN, asking).await.map_err(late)
+/// Waits without a limit: a daemon that waits for its store must keep running, to send the alert.
+async fn ready(client: &Client) {
+    while !client.is_ready().await {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 fn leave_pointer(url: &str, dir: &Path) -> Outcome {

@@ -11,7 +11,7 @@ use super::{Build, VERSION, components, source};
 use crate::chores::workspace;
 
 /// Files of `packaging/`, and where they are installed.
-const FILES: [(&str, &str); 12] = [
+const FILES: [(&str, &str); 13] = [
     ("daemon.yaml", "etc/headwater/daemon.yaml"),
     ("agent.env", "etc/headwater/agent.env"),
     ("drill.env", "etc/headwater/drill.env"),
@@ -27,6 +27,10 @@ const FILES: [(&str, &str); 12] = [
     (
         "systemd/headwater-drill@.timer",
         "usr/lib/systemd/system/headwater-drill@.timer",
+    ),
+    (
+        "systemd/headwater-quickstart.service",
+        "usr/lib/systemd/system/headwater-quickstart.service",
     ),
     ("systemd/sysusers.conf", "usr/lib/sysusers.d/headwater.conf"),
     ("helm/headwater", "usr/share/headwater/helm/headwater"),

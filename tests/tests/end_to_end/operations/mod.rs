@@ -14,6 +14,7 @@ mod kubernetes;
 mod manual;
 mod monitoring;
 mod recovery_kit;
+mod standalone;
 mod stopping;
 mod support;
 mod systemd;
@@ -26,7 +27,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use bson::doc;
 use headwater_tests::verification::until_complete;
-use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data};
+use headwater_tests::{Headwater, ReplicaSet, ReplicaSetSpec, TestEnvironment, filler_data, s3};
 
 /// Part of every password in these tests.
 const SECRET: &str = "s3cr3t";
@@ -41,6 +42,16 @@ fn private_file(folder: &Path, name: &str, text: &str) -> Result<String> {
     std::fs::write(&file, text)?;
     std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600))?;
     Ok(file.display().to_string())
+}
+
+/// Writes the file `credentials`, with the key of MinIO.
+fn bucket_credentials(directory: &Path) -> Result<String> {
+    let text = format!(
+        "[default]\naws_access_key_id={}\naws_secret_access_key={}\n",
+        s3::KEY_ID,
+        s3::SECRET
+    );
+    private_file(directory, "credentials", &text)
 }
 
 fn is_private(path: &Path) -> Result<bool> {

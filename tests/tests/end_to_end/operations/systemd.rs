@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use headwater_tests::{Process, TestEnvironment, until};
 use rlimit::Resource;
 
-async fn receive(socket: &UnixDatagram, wanted: &str) -> Result<()> {
+pub async fn receive(socket: &UnixDatagram, wanted: &str) -> Result<()> {
     socket.set_nonblocking(true)?;
     until(wanted, || async {
         let mut message = [0; 1024];

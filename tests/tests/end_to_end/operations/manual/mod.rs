@@ -1,6 +1,7 @@
 //! Runs the commands of the README and the tutorial. The tests add only what the pages leave to the reader: addresses,
 //! oplog positions, confirmations and waiting.
 
+mod one_server;
 mod page;
 mod production;
 mod runbook;
