@@ -9,6 +9,7 @@ mod certificates;
 pub mod conversion;
 mod known;
 mod login;
+mod login_source;
 pub mod lookalikes;
 mod member;
 pub mod message;
@@ -45,6 +46,8 @@ pub struct ConnectionString {
     database: Option<String>,
     /// Whether a login uses it to find its user.
     database_is_of_login: bool,
+    /// The DNS record that decides where a login finds its user.
+    record: Option<login_source::Record>,
 }
 
 /// Checks a connection string without connecting to a server. Returns a remark for each option that is left out, or
@@ -63,6 +66,7 @@ impl ConnectionString {
         // Without `authSource`, a login uses the database in the path.
         let source = options.values.get("authsource");
         let database_is_of_login = has_login && source.is_none_or(|source| Some(source) == pieces.database.as_ref());
+        let record = login_source::settle(&pieces, &mut options);
         let text = write(&pieces, &options);
         // The driver's own message could quote a secret from the string, so it is not passed on.
         if mongodb::options::ConnectionString::parse(&text).is_err() {
@@ -82,6 +86,7 @@ impl ConnectionString {
             hosts: pieces.hosts.iter().map(|host| host.to_lowercase()).collect(),
             database: pieces.database,
             database_is_of_login,
+            record,
         })
     }
 
@@ -123,6 +128,14 @@ impl ConnectionString {
     /// The options for the driver. For `mongodb+srv` it queries the DNS record; it makes no other connection.
     pub async fn options(&self) -> Result<ClientOptions, mongodb::error::Error> {
         let mut options = ClientOptions::parse(&self.text).await?;
+        if let (Some(record), Some(login)) = (&self.record, &mut options.credential) {
+            if self.srv {
+                record.remember(login.source.clone());
+            } else if let Some(source) = record.source().await {
+                login.source = Some(source);
+            }
+        }
+
         if let Some(Tls::Enabled(tls)) = &mut options.tls
             && tls.ca_file_path.is_none()
         {

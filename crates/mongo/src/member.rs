@@ -1,5 +1,7 @@
 //! Connection strings for other hosts than those that a user has named.
 
+use crate::login_source::{DEFAULT_SERVICE, OPTION};
+
 /// Options of a cluster's connection string that must not be used for its members.
 const OF_THE_CLUSTER: [&str; 5] = [
     "replicaset",
@@ -39,6 +41,13 @@ fn with_hosts(uri: &str, hosts: &str, topology_option: String) -> String {
     if scheme.ends_with("+srv") && !has_tls {
         kept.push("tls=true".to_owned());
     }
+    if let Some(name) = authority.strip_prefix(&login).filter(|_| scheme.ends_with("+srv")) {
+        let service = options.split('&').rfind(|option| name_of(option) == "srvservicename");
+        let service = service
+            .and_then(|option| option.split('=').nth(1))
+            .unwrap_or(DEFAULT_SERVICE);
+        kept.push(format!("{OPTION}={service}:{name}"));
+    }
     kept.push(topology_option);
     format!("mongodb://{login}{hosts}/{db}?{}", kept.join("&"))
 }
@@ -68,7 +77,7 @@ mod tests {
             ),
             (
                 "mongodb+srv://u:p@c.example/?retryWrites=true",
-                "mongodb://u:p@a:1,b:2/?retryWrites=true&tls=true&replicaSet=sh0",
+                "mongodb://u:p@a:1,b:2/?retryWrites=true&tls=true&headwaterRecord=mongodb:c.example&replicaSet=sh0",
             ),
         ] {
             assert_eq!(member_uri(uri, "sh0", &hosts), want, "{uri}");

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use percent_encoding::percent_decode_str;
 
 use crate::known::{self, Kind};
+use crate::login_source;
 use crate::pieces::Pieces;
 use crate::reading::Reading;
 
@@ -18,6 +19,8 @@ pub struct Options {
     pub remarks: Vec<String>,
     /// From which member to read.
     pub reading: Reading,
+    /// The value of [`login_source::OPTION`].
+    pub record: Option<String>,
 }
 
 /// Options with secret values, in lower case. If such a value contains an unescaped `&`, the rest of the secret looks
@@ -53,6 +56,7 @@ pub fn choose(pieces: &Pieces<'_>) -> Result<Options, String> {
     let mut options = Options::default();
     let mut given = Given::default();
     given.read(pieces.options, &mut options.remarks)?;
+    options.record = given.record.take();
     for (one, others) in APART {
         let other = others.iter().find(|other| given.values.contains_key(**other));
         if let Some(other) = other.filter(|_| given.values.contains_key(one)) {
@@ -89,6 +93,7 @@ pub fn choose(pieces: &Pieces<'_>) -> Result<Options, String> {
 struct Given {
     values: BTreeMap<String, String>,
     tags: Vec<String>,
+    record: Option<String>,
 }
 
 impl Given {
@@ -98,6 +103,10 @@ impl Given {
         let mut by_former_name = Vec::new();
         for (at, option) in text.split('&').enumerate().filter(|(_, option)| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            if name == login_source::OPTION {
+                self.record = Some(value.to_owned());
+                continue;
+            }
             let today = known::today(name);
             let shown = match (known::find(&today), secret) {
                 (Some((known, _)), _) => known.to_owned(),

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bson::doc;
-use headwater_mongo::ConnectionString;
+use headwater_mongo::{ConnectionString, member_uri};
 use headwater_testkit::{Mongod, MongodSpec};
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
@@ -67,9 +67,27 @@ async fn ask_the_server() {
         .unwrap();
     let pong = tokio::select! {
         () = serve(mongod.port()) => None,
-        pong = ping(mongod.port()) => Some(pong),
+        pong = async { check_sources_of_logins().await; ping(mongod.port()).await } => Some(pong),
     };
     pong.unwrap().unwrap();
+}
+
+/// The record names `admin`, as those of Atlas do.
+async fn check_sources_of_logins() {
+    for (rest, source) in [
+        (
+            "shop.example.test/?authMechanism=MONGODB-OIDC&authMechanismProperties=ENVIRONMENT:k8s",
+            "$external",
+        ),
+        ("ann:x@shop.example.test/shop", "admin"),
+        ("ann:x@shop.example.test/shop?authSource=own", "own"),
+    ] {
+        let cluster = format!("mongodb+srv://{rest}");
+        for uri in [member_uri(&cluster, "sh0", &["db1.example.test".to_owned()]), cluster] {
+            let options = ConnectionString::parse(&uri).unwrap().options().await.unwrap();
+            assert_eq!(options.credential.unwrap().source.as_deref(), Some(source), "{uri}");
+        }
+    }
 }
 
 /// Connects to the server using only its DNS records.
