@@ -33,6 +33,20 @@ pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Resu
     })
 }
 
+/// Explains a failed connection to a member, whose hosts the user has never typed.
+pub(crate) fn member_error(set: &str, error: SourceError) -> SourceError {
+    match error {
+        SourceError::Lost(why) => SourceError::Lost(format!(
+            "{why}; the cluster lists these hosts as its member {set}. The agent must reach every shard and config server, so \
+             a private endpoint or load balancer that leads only to a mongos is not enough"
+        )),
+        SourceError::Login(why) => SourceError::Login(format!(
+            "the cluster's member {set} rejects the login, and each shard needs the user too: {why}"
+        )),
+        other => other,
+    }
+}
+
 /// The members of a cluster, from its config servers and the rows of `config.shards`.
 fn members(config_servers: MemberReport, shards: &[Document]) -> Result<Vec<MemberReport>, StreamError> {
     let mut members = vec![config_servers];

@@ -119,6 +119,9 @@ impl Stream {
         let (source, node, hello) = match self.find_source().await {
             Ok(found) => found,
             Err(error) => {
+                if let Some(member) = &self.order.member {
+                    return Err(sharding::member_error(member, error).into());
+                }
                 let timeout = self.settings.source_timeout;
                 return Err(outsider::explain(error, &*self.connect, &self.order.uri, timeout).await);
             }

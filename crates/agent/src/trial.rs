@@ -57,16 +57,15 @@ async fn inspect_source(
     if hello.router || hello.config_server {
         let report = sharding::read_topology(&source, &order.deployment).await?;
         found.cluster = Some(report.cluster);
-        let stored = report.members.iter().filter_map(|member| {
-            let after = *order.members.get(&member.set)?;
-            Some((
-                headwater_mongo::member_uri(&order.uri, &member.set, &member.hosts),
-                after,
-            ))
-        });
-        let each = stored.map(|(uri, after)| async move {
-            let member = Source::connect(connect, &uri, patience).await?;
-            holds(&member, after).await
+        let stored = report
+            .members
+            .iter()
+            .filter_map(|member| Some((member.clone(), *order.members.get(&member.set)?)));
+        let each = stored.map(|(member, after)| async move {
+            let uri = headwater_mongo::member_uri(&order.uri, &member.set, &member.hosts);
+            let source = Source::connect(connect, &uri, patience).await;
+            let source = source.map_err(|error| sharding::member_error(&member.set, error))?;
+            holds(&source, after).await
         });
         return try_join_all(each).await.map(drop);
     }

@@ -17,6 +17,7 @@ mod oidc;
 mod options;
 mod password;
 mod pieces;
+pub mod provider;
 mod reading;
 pub mod route;
 pub mod shard_identity;

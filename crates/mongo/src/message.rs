@@ -159,14 +159,6 @@ pub(crate) fn of_files(said: &str, file: Option<&Path>) -> String {
     format!("{file} (tlsCertificateKeyFile): {said}")
 }
 
-/// Whether one of these hosts, separated by commas, belongs to MongoDB Atlas. Its users cannot be changed by commands.
-pub fn is_atlas(hosts: &str) -> bool {
-    let hosts = hosts.to_lowercase();
-    hosts
-        .split([',', ':'])
-        .any(|host| host.ends_with(".mongodb.net") || host.ends_with(".mongodbgov.net"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_cluster::{ImageRef, Restore};
 use headwater_model::{Optime, Ts};
-use headwater_mongo::message::is_atlas;
+use headwater_mongo::provider::Provider;
 use headwater_point::naming::{Chosen, Item, Kind};
 use headwater_point::plan::{Plan, Wanted};
 use headwater_point::search::SearchIndex;
@@ -135,7 +135,8 @@ pub(super) async fn view(
 /// The warning for a source on Atlas, which stores search indexes outside the database.
 fn of_atlas(uri: &str) -> Option<String> {
     let warning = "the backup has no search and vector indexes of Atlas; create them again at another target";
-    is_atlas(&redact::hosts(uri)).then(|| warning.to_owned())
+    let provider = Provider::of_hosts(redact::hosts(uri).split(','));
+    (provider == Some(Provider::Atlas)).then(|| warning.to_owned())
 }
 
 /// The warning for an instant that is older than a repair.

@@ -3,6 +3,7 @@
 use headwater_model::limits::OPEN_FILES_CURE;
 use headwater_model::redact::Redactor;
 use headwater_mongo::message;
+use headwater_mongo::provider::SHARED_TIER_ERROR;
 use headwater_protocol::agent::StreamProblem;
 use mongodb::error::{Error, ErrorKind};
 
@@ -161,6 +162,10 @@ impl SourceError {
                 detail: self.to_string(),
                 cure: "correct the deployment's connection string".to_owned(),
             },
+_ if self.is(SHARED_TIER_ERROR) => StreamProblem::Refused {
+detail: "the source is a free or Flex cluster of Atlas, which is not supported: it forbids reading the database admin".to_owned(),
+cure: "move to a dedicated cluster (M10 or larger), or use mongodump".to_owned(),
+},
             _ if self.is(MAJORITY_READS_OFF) => StreamProblem::Refused {
                 detail: "the source does not support majority reads: it was started with \
                          enableMajorityReadConcern: false"

@@ -2,6 +2,7 @@
 
 use bson::Document;
 use headwater_model::{Optime, Ts};
+use headwater_mongo::provider::Provider;
 
 /// The relevant part of a reply to `hello`.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,6 +35,8 @@ pub struct Hello {
     pub clock_ms: Option<i64>,
     /// Identifies the server's process; changes with every restart.
     pub process: Option<String>,
+    /// The service that hosts it.
+    pub provider: Option<Provider>,
 }
 
 impl Hello {
@@ -67,6 +70,7 @@ impl Hello {
             newest: position("opTime"),
             clock_ms: reply.get_datetime("localTime").ok().map(|at| at.timestamp_millis()),
             process: process.map(|id| id.to_hex()),
+            provider: Provider::of_hello(reply),
         }
     }
 }

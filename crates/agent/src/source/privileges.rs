@@ -1,7 +1,7 @@
 //! Checks in advance whether the login has the privileges that a backup needs, and if not, says how to grant them.
 
 use bson::{Document, doc};
-use headwater_mongo::message::is_atlas;
+use headwater_mongo::provider::Provider;
 use headwater_protocol::agent::StreamProblem;
 
 use super::error::SourceError;
@@ -13,10 +13,6 @@ const ROLES: [&str; 2] = ["backup", "clusterMonitor"];
 /// their cluster has a second shard; before 8.0 it may not exist.
 const SHARD_ROLE: &str = "directShardOperations";
 const SHARD_ROLE_SINCE: (u32, u32) = (8, 0);
-/// Atlas takes back what `createUser` and `grantRolesToUser` do.
-const ON_ATLAS: &str = "grant the database user the roles backup and clusterMonitor in Atlas itself, not in mongosh; \
-                        free and Flex clusters restrict reads that a backup needs, and Atlas lists no role for \
-                        reading shards directly";
 
 /// Tries every kind of read that a stream needs. A missing privilege becomes a fault with the command that grants it.
 pub async fn check(node: &Member) -> Result<Option<StreamProblem>, SourceError> {
@@ -61,11 +57,11 @@ async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result
 pub async fn missing(what: &str, node: &Member) -> StreamProblem {
     let status = node.command("admin", doc! { "connectionStatus": 1 }).await;
     let hello = node.hello().await.ok();
-    let is_atlas = hello.as_ref().is_some_and(|hello| is_atlas(&hello.members.join(",")));
+    let provider = hello.as_ref().and_then(|hello| hello.provider);
     // Config servers can become a shard at any time.
     let is_shard = matches!(node.shard().await, Ok(Some(_))) || hello.is_some_and(|hello| hello.config_server);
     let version = node.version().await.unwrap_or_default();
-    problem(what, &status.unwrap_or_default(), &roles(is_shard, &version), is_atlas)
+    problem(what, &status.unwrap_or_default(), &roles(is_shard, &version), provider)
 }
 
 /// The roles that the source must grant.
@@ -75,7 +71,7 @@ fn roles(is_shard: bool, server_version: &str) -> Vec<&'static str> {
 }
 
 /// `status` is the reply to `connectionStatus`.
-fn problem(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> StreamProblem {
+fn problem(what: &str, status: &Document, roles: &[&str], provider: Option<Provider>) -> StreamProblem {
     let users = status
         .get_document("authInfo")
         .and_then(|info| info.get_array("authenticatedUsers"));
@@ -87,12 +83,24 @@ fn problem(what: &str, status: &Document, roles: &[&str], is_atlas: bool) -> Str
     };
     StreamProblem::Refused {
         detail,
-        cure: if is_atlas {
-            ON_ATLAS.to_owned()
-        } else {
-            cure(user, roles)
-        },
+        cure: provider.map_or_else(|| cure(user, roles), |provider| hosted_cure(provider, roles)),
     }
+}
+
+/// A provider rejects or takes back what `createUser` and `grantRolesToUser` do, and offers only some roles.
+fn hosted_cure(provider: Provider, roles: &[&str]) -> String {
+    let name = provider.name();
+    let grant = provider.grant(match provider {
+        Provider::Atlas => "the roles backup and clusterMonitor",
+        Provider::DigitalOcean | Provider::Ionos => "the roles readAnyDatabase and clusterMonitor",
+    });
+    if !roles.contains(&SHARD_ROLE) {
+        return grant;
+    }
+    format!(
+        "from MongoDB 8.0 on, a cluster of {name} with several shards cannot be backed up, since {name} lacks the role \
+         {SHARD_ROLE}: use its own backups. With one shard, {grant}"
+    )
 }
 
 /// The command to paste into mongosh.
@@ -129,7 +137,7 @@ mod tests {
                 "list the collections of database shop",
                 &status,
                 &roles(is_shard, version),
-                false,
+                None,
             );
             let grant = format!(
                 r#"db.getSiblingDB("admin").grantRolesToUser("ann", [{{ role: "backup", db: "admin" }}, {{ role: "clusterMonitor", db: "admin" }}{third}])"#
@@ -145,11 +153,15 @@ mod tests {
     }
 
     #[test]
-    fn a_source_on_atlas_gets_no_command_that_atlas_would_take_back() {
-        for (hosts, has_command) in [("a.x1.MongoDB.net:27017,b:1", false), ("a.mongodb.net.example:1", true)] {
-            let said = problem("read the oplog", &doc! {}, &ROLES, is_atlas(hosts)).to_string();
-            assert_eq!(said.contains("createUser"), has_command, "{said}");
-            assert!(said.contains("clusterMonitor"), "{said}");
+    fn a_hosted_source_is_advised_only_what_its_provider_offers() {
+        for (provider, is_shard, expected) in [
+            (Provider::Atlas, false, "backup and clusterMonitor in Atlas"),
+            (Provider::Ionos, false, "readAnyDatabase and clusterMonitor in IONOS"),
+            (Provider::Atlas, true, "with several shards cannot be backed up"),
+        ] {
+            let said = problem("read the oplog", &doc! {}, &roles(is_shard, "8.0.4"), Some(provider)).to_string();
+            assert!(said.contains(expected) && !said.contains("createUser"), "{said}");
+            assert_eq!(said.contains("shard"), is_shard, "{said}");
         }
     }
 }

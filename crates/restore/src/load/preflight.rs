@@ -47,7 +47,7 @@ pub async fn predict_errors(
         needed.extend(databases.iter().flat_map(|db| rights::for_accounts(db)));
     }
     needed.extend(server_settings::needed_rights(source, chosen).await?);
-    survey.rights.require(needed)?;
+    survey.rights.require(needed, survey.about.provider)?;
 
     let own = Endangered::at(target, &survey, chosen, settings).await?;
     let (search_indexes, of_search) = wanted(&own.indexes, chosen);

@@ -289,6 +289,7 @@ mod tests {
             in_a_set: true,
             config_server: false,
             shard: None,
+            provider: None,
         }
     }
 

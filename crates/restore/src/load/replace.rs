@@ -134,7 +134,9 @@ impl Load<'_> {
     /// Checks that an item can be delivered, before the old one is dropped: the user has the rights, the backup has all its
     /// documents, and the target takes its definition.
     async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        self.survey.rights.require(rights::needed(item, making, true))?;
+        self.survey
+            .rights
+            .require(rights::needed(item, making, true), self.survey.about.provider)?;
         if let Some(uuid) = item.uuid() {
             let mut rows = self.source.rows(uuid, None).await?;
             while !rows.next_batch().await?.is_empty() {}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Bson, Document};
 use headwater_model::Namespace;
+use headwater_mongo::provider::Provider;
 use headwater_point::naming::{BUCKETS, Item, Kind};
 
 use super::create::CreatePlan;
@@ -73,16 +74,20 @@ impl Rights {
     }
 
     /// Fails unless the user has all these rights.
-    pub fn require(&self, needed: impl IntoIterator<Item = (&'static str, Resource)>) -> Result<(), LoadError> {
+    pub fn require(
+        &self,
+        needed: impl IntoIterator<Item = (&'static str, Resource)>,
+        provider: Option<Provider>,
+    ) -> Result<(), LoadError> {
         let mut lacking: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
         for (action, on) in needed.into_iter().filter(|(action, on)| !self.allows(action, on)) {
             let place = match on {
                 Resource::Collection(Namespace { db, coll }) if coll.starts_with(BUCKETS) => {
-                    (format!("the time series of {db}"), advice::buckets(&db))
+                    (format!("the time series of {db}"), advice::buckets(&db, provider))
                 }
-                Resource::Collection(Namespace { db, .. }) => (db.clone(), advice::database(&db)),
-                Resource::Accounts(db) => (format!("the accounts of {db}"), advice::ACCOUNTS.to_owned()),
-                Resource::Server => ("the server".to_owned(), advice::SETTINGS.to_owned()),
+                Resource::Collection(Namespace { db, .. }) => (db.clone(), advice::database(&db, provider)),
+                Resource::Accounts(db) => (format!("the accounts of {db}"), advice::accounts(provider)),
+                Resource::Server => ("the server".to_owned(), advice::settings(provider)),
             };
             lacking.entry(place).or_default().insert(action);
         }

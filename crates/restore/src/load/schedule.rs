@@ -12,7 +12,7 @@ use headwater_point::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 use super::create::{CreatePlan, making};
 use super::prepare::Survey;
-use super::{Cursor, Settings, Stage, is_own};
+use super::{Cursor, Settings, Stage, advice, is_own};
 use crate::load::error::cite;
 
 /// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.
@@ -137,7 +137,7 @@ fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String>
     } else if is_fixed || to.coll.starts_with("system.") {
         return Some("the target cannot rename such a collection".to_owned());
     } else if is_guarded && !survey.rights.may_rename_guarded() {
-        "grant the user the role restore on admin".to_owned()
+        return Some(advice::guarded_rename(survey.about.provider));
     } else {
         let lacking = Vec::from_iter(
             survey

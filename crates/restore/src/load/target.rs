@@ -1,12 +1,13 @@
 //! The connection to the MongoDB that is written to.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use futures::TryStreamExt;
 use headwater_model::{DeploymentName, Namespace};
+use headwater_mongo::provider::Provider;
 use headwater_mongo::{message, shard_identity};
 use headwater_point::definitions;
 use headwater_protocol::redact;
@@ -89,6 +90,8 @@ pub struct Target {
     listener: Listener,
     is_waited_for: bool,
     has_login: bool,
+    /// Set once its hosts or its answers have shown a provider.
+    provider: Arc<OnceLock<Provider>>,
     pub(crate) withholds_messages: bool,
 }
 
@@ -131,6 +134,8 @@ pub struct TargetInfo {
     pub config_server: bool,
     /// The name of the shard that it is; empty if the user may not read the name.
     pub shard: Option<String>,
+    /// The service that hosts it.
+    pub provider: Option<Provider>,
 }
 
 /// A collection or view that exists at a target.
@@ -176,6 +181,7 @@ impl Target {
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
         let has_login = options.credential.is_some();
+        let provider = Provider::of_hosts(options.hosts.iter().map(ToString::to_string));
         let connection = LazyConnection::new(deployment, options)
             .await
             .map_err(|detail| LoadError::Uri { detail })?;
@@ -186,6 +192,7 @@ impl Target {
             listener,
             is_waited_for: true,
             has_login,
+            provider: Arc::new(provider.map(OnceLock::from).unwrap_or_default()),
             withholds_messages: false,
         })
     }
@@ -219,6 +226,10 @@ impl Target {
     /// Asks the target about itself.
     pub async fn about(&self) -> Result<TargetInfo, LoadError> {
         let hello = self.run("admin", &doc! { "hello": 1 }).await?;
+        if let Some(provider) = Provider::of_hello(&hello) {
+            self.provider.get_or_init(|| provider);
+        }
+
         let build = self.run("admin", &doc! { "buildInfo": 1 }).await?;
         let sharded = hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
         let writable = hello.get_bool("isWritablePrimary").unwrap_or(false);
@@ -241,6 +252,7 @@ impl Target {
             fcv,
             hosts: hosts.filter_map(Bson::as_str).map(str::to_owned).collect(),
             writable,
+            provider: self.provider.get().copied(),
             sharded,
             in_a_set: hello.contains_key("setName"),
             config_server: hello.contains_key("configsvr"),
@@ -430,7 +442,11 @@ impl Target {
         match error_code(error) {
             Some(code::UNAUTHORIZED) => LoadError::Unauthorized {
                 what: what.to_owned(),
-                advice: advice::unauthorized(&message::plain(&error.to_string()), self.has_login),
+                advice: advice::unauthorized(
+                    &message::plain(&error.to_string()),
+                    self.has_login,
+                    self.provider.get().copied(),
+                ),
                 detail,
             },
             Some(code::NAMESPACE_EXISTS) => LoadError::Taken { what: what.to_owned() },

@@ -101,11 +101,10 @@ async fn require_ok(stream: &mut TcpStream) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_gets_advice_and_uses_up_only_its_own_share() -> Result<()> {
+async fn a_caller_uses_up_only_its_own_share() -> Result<()> {
     let env = TestEnvironment::new().await?;
     let site = Site::start(&env).await?;
     let outcomes = [
-        the_roles_advised_for_atlas(&site).await.context("roles for Atlas"),
         rejected_requests(&site).await.context("rejected requests"),
         restores(&site).await.context("restores"),
         slow_queries(&site).await.context("slow queries"),
@@ -226,25 +225,4 @@ async fn a_pipe_as_certificate(site: &Site) -> Result<()> {
         ensure!(status != 200 && answer.contains("not a regular file"), "{answer}");
     }
     Ok(())
-}
-
-async fn the_roles_advised_for_atlas(Site { headwater, source }: &Site) -> Result<()> {
-    let admin = source.client().database("admin");
-    admin
-        .run_command(doc! { "createUser": "ann", "pwd": "pw", "roles": [] })
-        .await?;
-    let uri = source.uri().replace("://", "://ann:pw@");
-    let restore = format!("restore own --at latest --yes --ns-include shop.* --ns-rename shop.*=copy.* --to-uri {uri}");
-    // The server enforces no rights, but the restore checks those that it reports.
-    let rejected = headwater.run(restore.split(' ')).await?;
-    let advice = rejected
-        .stderr
-        .split("on Atlas: ")
-        .nth(1)
-        .and_then(|rest| rest.split(')').next());
-    let roles = Vec::from_iter(advice.with_context(|| format!("{rejected:?}"))?.split(" and "));
-    admin
-        .run_command(doc! { "grantRolesToUser": "ann", "roles": roles })
-        .await?;
-    headwater.json(&Vec::from_iter(restore.split(' '))).await.map(drop)
 }
