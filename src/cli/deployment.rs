@@ -9,7 +9,7 @@ use headwater_client::failure::{CommandError, Outcome};
 use headwater_config::quantity::{duration_text, milliseconds};
 use headwater_host::errln;
 use headwater_model::pattern::Pattern;
-use headwater_model::{DeploymentName, NamespaceFilter};
+use headwater_model::{BackupState, DeploymentName, NamespaceFilter};
 use headwater_mongo::{conversion, lookalikes};
 use headwater_protocol::admin::{
     AddDeployment, ChangeSource, DeploymentState, DeploymentView, Phase, ReplicaSetStatus, SourceChanged,
@@ -337,7 +337,8 @@ pub(super) fn awaits_names(view: &DeploymentView) -> bool {
 pub(super) async fn until_reached(client: &Client, mut view: DeploymentView) -> DeploymentView {
     let began = Instant::now();
     let is_open = |view: &DeploymentView| {
-        (view.replica_sets.is_empty() || awaits_names(view))
+        // The first report of a stream tells what the agent may not read.
+        (view.replica_sets.iter().all(|set| set.agent.is_none()) || awaits_names(view))
             && view.unreached.is_none()
             && view.state == DeploymentState::Active
     };
@@ -370,7 +371,13 @@ pub(super) fn left(view: &DeploymentView) -> Option<String> {
 
 fn added(view: &DeploymentView) -> String {
     let DeploymentView { name, uri, .. } = view;
-    let text = match &view.unreached {
+    let troubles = view.replica_sets.iter().flat_map(|set| &set.troubles);
+    let mut refusals = troubles.filter(|trouble| trouble.state == BackupState::SourceRefuses);
+    let text = match view
+        .unreached
+        .as_ref()
+        .or(refusals.next().map(|refusal| &refusal.reason))
+    {
         Some(why) => format!(
             "{name} is added ({uri}), but its source was not reached yet: {why}\nAgents keep trying. If the connection string is \
              wrong: headwater deployment update {name} --uri …"

@@ -226,6 +226,10 @@ impl Quickstart {
             if let Some((set, own)) = first
                 && let Some(range) = self.restorable(client, own).await?
             {
+                let own = status.deployments.iter().filter(|one| one.name == self.name);
+                for warning in own.flat_map(|one| &one.warnings) {
+                    progress.say(&format!("  warning: {warning}"));
+                }
                 return Ok((set.clone(), range));
             }
             // Many alerts pass by themselves while everything starts, and would only frighten the user.

@@ -341,6 +341,7 @@ pub mod samples {
             clocks: None,
             unknown_options: Vec::new(),
             unmatched_patterns: None,
+            unreadable: None,
             store_warning: None,
             removed: false,
             storage: None,

@@ -101,6 +101,9 @@ pub struct Coverage {
     pub missing: u64,
     /// The names of the first of them.
     pub missing_names: Vec<String>,
+    /// Whether the agent was not allowed to read users or roles. Since level 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_accounts: bool,
 }
 
 impl Coverage {
@@ -112,6 +115,7 @@ impl Coverage {
             filter: Coverage::describe(filter),
             missing: (missing_names.len() + missing.count()) as u64,
             missing_names,
+            lacks_accounts: false,
         }
     }
 

@@ -23,6 +23,7 @@ export const ALERT_KINDS = {
   space_low: { scope: "cluster", remedy: "stores" },
   actor_failing: { scope: "cluster", remedy: "nodes" },
   unknown_option: { scope: "deployment", remedy: "checks" },
+  accounts_unreadable: { scope: "deployment", remedy: "in_text" },
   no_leader: { scope: "cluster", remedy: "in_text" },
   test: { scope: "cluster", remedy: "in_text" },
 } as const;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::access::Access;
 use crate::budget::Budget;
 use crate::scan::plan::DocumentCount;
 use crate::scan::stalls::Stalls;
@@ -57,6 +58,8 @@ pub struct StreamContext {
     pub budget: Arc<Budget>,
     /// What is left out; `None` if the deployment never had a filter.
     pub filter: Option<NamespaceFilter>,
+    /// What the login may read.
+    pub access: Access,
 }
 
 /// Why a stream ended.

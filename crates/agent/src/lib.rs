@@ -15,6 +15,7 @@
 //! - [`service_client`]: the calls to the service, over [`http`]. [`source`]: the replica set, through the driver.
 //! - [`budget`], [`slicer`], [`throttle`], [`settings`]: used by several of them.
 
+pub mod access;
 mod balancer;
 pub mod budget;
 mod capacity;

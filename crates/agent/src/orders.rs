@@ -421,6 +421,7 @@ mod tests {
             uri: "mongodb://a".to_owned(),
             after: None,
             members: BTreeMap::new(),
+            filter: Default::default(),
         };
         let (mut trials, reports) = (BTreeMap::new(), AgentReports::default());
         assert_eq!(begun(&mut trials, &reports, vec![order(1)]), [order(1)]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bson::{RawDocumentBuf, rawdoc};
 use futures::FutureExt;
-use headwater_model::limits;
+use headwater_model::{Namespace, limits};
 use headwater_protocol::agent::{FetchRequest, NoopEntry, NoopOrder, PollRequest, ProbeResult};
 use tokio::time::Instant;
 
@@ -48,7 +48,10 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             clock_ms: Some(ctx.host.clock.now_ms()),
             source_ahead_ms: state.source_ahead_ms,
             scan: state.lasting_scan(),
-            fault: state.fault.or_else(|| ctx.status.stalls.first()),
+            fault: state
+                .fault
+                .or_else(|| ctx.access.lack.clone())
+                .or_else(|| ctx.status.stalls.first()),
             written_noop: state.written_noop,
             balancer: state.balancer,
             compared: comparisons.report(),
@@ -56,6 +59,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             members: state.members,
             only_secondary: state.only_secondary,
             filter: ctx.filter.clone(),
+            unreadable: ctx.access.unreadable.clone(),
             sessions: Some(std::mem::take(&mut sessions)),
             source_id: ctx.source_id.clone(),
         };
@@ -224,7 +228,9 @@ async fn ship_all_but_last(
         Err(error) if error.is_unauthorized() => {
             let listing = listing::list_databases(node, vec![db.to_owned()], &ctx.server_version).await?;
             return match listing.collections.get(&request.collection) {
-                Some(found) if found.namespace.is_private_to_servers() => Ok(Some(ClosedSlice::default())),
+                Some(found) if found.namespace.is_private_to_servers() || found.namespace == Namespace::versions() => {
+                    Ok(Some(ClosedSlice::default()))
+                }
                 _ => Err(error.into()),
             };
         }

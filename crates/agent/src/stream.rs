@@ -13,6 +13,7 @@ use headwater_mongo::lookalikes;
 use headwater_protocol::agent::{OpenReply, OpenRequest, PollRequest, ProbeResult, StreamProblem};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
+use crate::access::{self, Access, Demand};
 use crate::budget::Budget;
 use crate::context::{Status, StreamContext, StreamError};
 use crate::orders::{AgentReports, StreamOrder};
@@ -20,7 +21,7 @@ use crate::scan::stalls::Stalls;
 use crate::service_client::Service;
 use crate::settings::AgentSettings;
 use crate::source::oplog::ReadConcern;
-use crate::source::{Connect, Hello, Member, Source, SourceError, outsider, privileges};
+use crate::source::{Connect, Hello, Member, Source, SourceError, outsider};
 use crate::tail::peer_wait::PeerWait;
 use crate::{poll, scan, sharding, tail};
 
@@ -140,9 +141,7 @@ impl Stream {
         }
         self.reports.no_cluster(&self.order);
         let set = self.named(set_of(&node, &hello, &self.order.uri).await?)?;
-        if let Some(fault) = privileges::check(&node).await? {
-            return Err(StreamError::Fault(fault));
-        }
+        access::require_oplog(&node).await?;
         let heard = tokio::time::Instant::now();
         let (request, reply) = self.open(&set, &node).await?;
         let known = self.known.replace((set.clone(), reply.incarnation));
@@ -151,6 +150,15 @@ impl Stream {
         }
         self.reports.set_problem(&self.order, None);
         let level = Level(reply.level);
+        let demand = Demand {
+            filter: reply.filter.clone().unwrap_or_default(),
+            may_leave_out: level.has(Feature::UnreadableAccounts) && self.order.member.is_none(),
+        };
+        let access = Access::of(&node, demand).await?;
+        if let (Some(lack), None) = (&access.lack, &reply.tail) {
+            return Err(StreamError::Fault(lack.clone()));
+        }
+
         let ctx = StreamContext {
             host: self.host.clone(),
             settings: self.settings.clone(),
@@ -167,6 +175,7 @@ impl Stream {
             status: Status::opened(self.stalls.clone(), self.peer_wait.clone(), request.oplog_last, heard),
             budget: self.budget.clone(),
             filter: reply.filter.clone(),
+            access,
         };
         hold(Arc::new(ctx), reply).await
     }
@@ -220,10 +229,11 @@ impl Stream {
     }
 
     async fn open(&mut self, set: &ReplicaSetId, node: &Member) -> Result<(OpenRequest, OpenReply), StreamError> {
+        let compatibility = access::if_allowed(scan::versions::compatibility(node, None).await)?;
         let request = OpenRequest {
             agent: self.settings.agent_id.clone(),
             server_version: node.version().await?,
-            fcv: scan::begin::compatibility(node, None).await?.version,
+            fcv: compatibility.map(|found| found.version).unwrap_or_default(),
             oplog_first: node.oldest().await?,
             oplog_last: node.newest(ReadConcern::Majority).await?,
             members: node.hello().await?.members,
@@ -304,6 +314,7 @@ impl Stream {
             looked: Some(ProbeResult::default()),
             members: Vec::new(),
             only_secondary: None,
+            unreadable: Default::default(),
             filter: None,
             sessions: None,
             source_id: None,
@@ -326,7 +337,8 @@ fn hung(stalled: Stalled) -> StreamError {
 
 /// Runs all parts of the stream that the service asked for at the same time, until one of them ends.
 async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
-    let begun = reply.sync.as_ref().map(|sync| sync.begun.as_ref());
+    let sync = reply.sync.as_ref().filter(|_| ctx.access.lack.is_none());
+    let begun = sync.map(|sync| sync.begun.as_ref());
     let initial_sync = async {
         let ended = match begun {
             Some(None) => unless_stalled(scan::begin::begin(&ctx)).await.map_err(hung)?,
@@ -364,6 +376,7 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
     };
     tokio::select! {
         end = initial_sync => end,
+        end = ctx.access.outdated(&ctx.source) => Err(end),
         end = tailing => end.map(|never| match never {}),
         end = polling => end.map(|never| match never {}),
     }

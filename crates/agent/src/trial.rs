@@ -7,9 +7,10 @@ use futures::future::try_join_all;
 use headwater_model::Optime;
 use headwater_protocol::agent::{SourceTrial, SourceTried, StreamProblem};
 
+use crate::access::{self, Access, Demand};
 use crate::context::StreamError;
 use crate::sharding;
-use crate::source::{Connect, Source, machines, outsider, privileges};
+use crate::source::{Connect, Source, machines, outsider};
 use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
 
@@ -70,7 +71,12 @@ async fn inspect_source(
         return try_join_all(each).await.map(drop);
     }
     found.set = Some(set_of(&node, &hello, &order.uri).await?.clone());
-    if let Some(fault) = privileges::check(&node).await? {
+    access::require_oplog(&node).await?;
+    let demand = Demand {
+        filter: order.filter.clone(),
+        may_leave_out: true,
+    };
+    if let Some(fault) = Access::of(&node, demand).await?.lack {
         return Err(StreamError::Fault(fault));
     }
     found.machines = machines::of_members(&source, &node, &hello).await;

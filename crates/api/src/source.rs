@@ -108,6 +108,7 @@ impl Deployments {
             uri: uri.to_owned(),
             after,
             members,
+            filter: known.filter.clone().unwrap_or_default(),
         };
         Ok((order, sets))
     }

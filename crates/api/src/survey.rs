@@ -81,6 +81,7 @@ impl Survey {
                 .clocks
                 .map(|clocks| (clocks.agent_ahead_seconds, clocks.source_ahead_seconds)),
             unknown_options: status.unknown_options.clone(),
+            reads_accounts: crate::warnings::reads_accounts(status),
         };
         AlertInputs {
             sets: answered
@@ -371,6 +372,7 @@ impl StatusViews {
             clocks: None,
             unknown_options: Vec::new(),
             unmatched_patterns: None,
+            unreadable: None,
             store_warning: None,
             removed: member_of(state, id).is_some_and(|member| member.removed),
             storage: None,
@@ -496,6 +498,10 @@ impl StatusViews {
             }),
             clocks: report.clocks,
             unknown_options: set.live_status.unknown_options(),
+            unreadable: report.unreadable.as_ref().map(|all| {
+                let left_out = all.iter().filter(|name| name.is_optional());
+                left_out.map(ToString::to_string).collect()
+            }),
             store_warning: self.ctx.store_health.rejection(),
             removed: member_of(&state, id).is_some_and(|member| member.removed),
             unmatched_patterns: state.filter_of(id.deployment()).zip(set.live_status.collections()).map(

@@ -2,7 +2,7 @@
 
 use headwater_cluster::State;
 use headwater_cluster::sharding::member_of;
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, Namespace};
 use headwater_protocol::admin::ReplicaSetStatus;
 
 /// The warnings of a deployment.
@@ -31,5 +31,33 @@ pub(crate) fn of_deployment(state: &State, name: &DeploymentName, sets: &[Replic
              update {name} --ns-include …`"
         )
     });
-    unmatched.collect()
+    unmatched.chain(own.iter().copied().filter_map(of_unreadable)).collect()
+}
+
+/// Whether the agent of a replica set may read users and roles; `None` until it has reported.
+pub(crate) fn reads_accounts(set: &ReplicaSetStatus) -> Option<bool> {
+    let mut names = set
+        .unreadable
+        .as_ref()?
+        .iter()
+        .filter_map(|name| Namespace::parse(name));
+    Some(!names.any(|name| name.holds_accounts()))
+}
+
+fn of_unreadable(set: &ReplicaSetStatus) -> Option<String> {
+    let names = Vec::from_iter(
+        set.unreadable
+            .as_ref()?
+            .iter()
+            .filter_map(|name| Namespace::parse(name)),
+    );
+    let what = match names.iter().filter(|name| name.holds_accounts()).count() {
+        _ if names.is_empty() => return None,
+        0 => "the settings of the server",
+        count if count == names.len() => "users and roles",
+        _ => "users, roles and the settings of the server",
+    };
+    Some(format!(
+        "{what} are not backed up, since the agent may not read them; that takes the role backup, if the source offers it"
+    ))
 }

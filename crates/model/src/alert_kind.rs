@@ -161,6 +161,8 @@ kinds! {
         "a job of a daemon keeps failing or hangs";
     UnknownOption = "unknown_option", Warning, Deployment, Checks,
         "the source changed a collection in a way that this release does not know";
+    AccountsUnreadable = "accounts_unreadable", Warning, Deployment, InText,
+        "the agent may no longer read the users and roles that earlier snapshots have";
     NoLeader = "no_leader", Error, Cluster, InText,
         "a daemon finds no leader";
     Test = "test", Info, Cluster, InText,

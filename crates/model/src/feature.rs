@@ -144,6 +144,7 @@ features! {
         KeyFiles: "The control state knows the key files of each node, and the keys that were replaced or revoked.",
         RulesVersion2: "Rules have a version and lists, long ones lie in the store, and chunks follow their files.",
         Rows: "Each row of a search for changes has an id, by which an undo selects it.",
+        UnreadableAccounts: "Accounts and settings that the agent may not read are left out.",
         SkippedCollections: "A restore can bring only accounts and settings.",
     }
 }

@@ -231,6 +231,11 @@ pub const AGENT_OWN_FILES: u64 = 448;
 pub const SERVICE_CALLS_AT_ONCE: usize = 64;
 /// An agent closes a connection to a source that was unused for so long. Tail and poll use theirs far more often.
 pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
+/// How often a stream with a login asks whether its privileges have changed. A comparison outlasts failures for 15 s.
+pub const PRIVILEGES_CHECKED_EVERY_SECONDS: u64 = 10;
+/// A stream that lacks a privilege is opened again after this time, since a higher feature level may demand less. Several oplog
+/// slices of the longest interval fit into it.
+pub const LACKING_STREAM_LASTS_SECONDS: u64 = 300;
 /// Reports in one request: all that an agent with 4096 idle streams has at one tick of its clock.
 pub const POLLS_PER_BATCH: usize = 256;
 /// Polls of all idle streams of an agent, each of which also queries its source…

@@ -9,6 +9,15 @@ const INTERNAL_PREFIX: &str = "__mdb_internal_";
 /// The database of mongot, which serves search and vector indexes.
 const SEARCH_DATABASE: &str = "__mdb_internal_search";
 
+/// The collections with accounts and with the settings of a server.
+const OPTIONAL: [(&str, &str); 5] = [
+    ("admin", "system.users"),
+    ("admin", "system.roles"),
+    ("config", "settings"),
+    ("config", "clusterParameters"),
+    ("config", "queryShapeRepresentativeQueries"),
+];
+
 /// `database.collection`, split at the first dot as the server does; collection names may contain dots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Namespace {
@@ -52,6 +61,26 @@ impl Namespace {
     /// coordinators of a shard, and are never restored. A backup may know their documents from the oplog only.
     pub fn is_private_to_servers(&self) -> bool {
         self.db == "config" && self.coll.starts_with("system.")
+    }
+
+    /// The collections that a backup does without if the agent may not read them: accounts, and the settings of the server.
+    pub fn optional() -> impl Iterator<Item = Namespace> {
+        OPTIONAL.into_iter().map(|(db, coll)| Namespace::new(db, coll))
+    }
+
+    /// Whether it is one of [`Namespace::optional`].
+    pub fn is_optional(&self) -> bool {
+        OPTIONAL.iter().any(|(db, coll)| self.db == *db && self.coll == *coll)
+    }
+
+    /// Whether its documents are users or roles.
+    pub fn holds_accounts(&self) -> bool {
+        self.db == "admin" && self.is_optional()
+    }
+
+    /// The collection with the feature compatibility version.
+    pub fn versions() -> Namespace {
+        Namespace::new("admin", "system.version")
     }
 
     /// Whether its documents define something: views, accounts, settings, routing tables.

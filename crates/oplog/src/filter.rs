@@ -27,11 +27,16 @@ pub fn apply<'a>(filter: &NamespaceFilter, bytes: &'a [u8]) -> Result<Cow<'a, [u
     if filter.is_empty() {
         return Ok(bytes.into());
     }
+    retain(&|name| filter.includes(name), bytes)
+}
+
+/// An entry, or an operation within one, with the documents of the kept collections only.
+pub fn retain<'a>(is_kept: &dyn Fn(&Namespace) -> bool, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, BsonError> {
     let entry = Entry::read(bytes)?;
-    let is_included = || Namespace::parse(&String::from_utf8_lossy(entry.ns)).is_none_or(|name| filter.includes(&name));
+    let is_included = || Namespace::parse(&String::from_utf8_lossy(entry.ns)).is_none_or(|name| is_kept(&name));
     let body = match entry.op {
         Op::Command if entry.command()?.name == b"applyOps" => {
-            let operations = mapped(entry.command()?.value, |one| apply(filter, one.value).map(Some))?;
+            let operations = mapped(entry.command()?.value, |one| retain(is_kept, one.value).map(Some))?;
             let body = mapped(entry.o, |field| Ok(Some(replaced(field, b"applyOps", &operations))))?;
             return mapped(bytes, |field| Ok(Some(replaced(field, b"o", &body)))).map(Cow::Owned);
         }

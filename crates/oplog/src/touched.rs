@@ -6,6 +6,7 @@
 use headwater_model::Namespace;
 
 use crate::entry::{Batch, Entry, Op};
+use crate::filter::omission;
 use crate::key::DocumentKey;
 use crate::raw;
 
@@ -45,6 +46,8 @@ fn of_entry(entry: &[u8], key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Op
 
 fn of_operation(operation: &Entry<'_>, key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
     let with_id = match operation.op {
+        // Accounts leave the backup by such an entry, without a new filter. A read that skipped it would show outdated ones.
+        Op::Noop if omission(operation).is_some() && holds_definitions(operation.ns) => return None,
         Op::Noop | Op::Storage => return Some(()),
         Op::Command | Op::Unknown(_) => return None,
         _ if holds_definitions(operation.ns) => return None,
@@ -99,6 +102,10 @@ mod tests {
             (command(doc! { "abortTransaction": 1 }), vec![every]),
             (write("i", "d.system.views"), vec![every]),
             (write("i", "admin.system.version"), vec![every]),
+            (
+                doc! { "op": "n", "ns": "admin.system.users", "ui": bson::Uuid::from_bytes([7; 16]), "o": { "omitted": true } },
+                vec![every],
+            ),
             (write("d", "config.chunks"), vec![every]),
             (write("new", "d.c"), vec![every]),
         ] {

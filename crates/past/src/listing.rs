@@ -45,7 +45,7 @@ impl Resumable for Listing {
                 && dataset
                     .members
                     .iter()
-                    .any(|member| !member.head().filter().includes(name))
+                    .any(|member| name.is_optional() || !member.head().filter().includes(name))
             {
                 add(bson::rawdoc! { "excluded": name.to_string() }.as_bytes())?;
                 continue;

@@ -414,10 +414,12 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         let filter = self.filter.insert(self.head.filter().clone());
+        let why = match self.head.collection(uuid).map(Collection::namespace) {
+            Some(name) if name.is_optional() => format!("the agent was not allowed to read {name}"),
+            _ => format!("the filter of the backup kept {filter}"),
+        };
         self.out
-            .warn(format!(
-                "some changed documents are not known, since the filter of the backup kept {filter}"
-            ))
+            .warn(format!("some changed documents are not known, since {why}"))
             .await
     }
 

@@ -218,6 +218,9 @@ pub struct ReplicaSetStatus {
     /// The include patterns of the filter that match no collection here; missing while the collections are not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmatched_patterns: Option<Vec<String>>,
+    /// The collections with accounts and settings that are left out, since the agent may not read them; missing until it has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<Vec<String>>,
     /// Why the store frees no space for its owner, although it takes backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_warning: Option<String>,

@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_model::{
-    CollectionUuid, DeploymentName, Incarnation, NamespaceFilter, Optime, ReplicaSetId, SnapshotId, Ts,
+    CollectionUuid, DeploymentName, Incarnation, Namespace, NamespaceFilter, Optime, ReplicaSetId, SnapshotId, Ts,
 };
 use serde::{Deserialize, Serialize};
 
@@ -123,6 +123,9 @@ pub struct SourceTrial {
     pub after: Option<Optime>,
     /// The last stored oplog entry of each replica set of a sharded cluster.
     pub members: BTreeMap<String, Optime>,
+    /// The collections that the login must be able to read.
+    #[serde(default, skip_serializing_if = "NamespaceFilter::is_empty")]
+    pub filter: NamespaceFilter,
 }
 
 /// The result of trying a connection string.
@@ -178,7 +181,7 @@ pub struct OpenRequest {
     pub agent: String,
     /// `buildInfo.version` of the source.
     pub server_version: String,
-    /// The feature compatibility version of the source.
+    /// The feature compatibility version of the source; empty if the user may not read it.
     pub fcv: String,
     /// The oldest entry of the source's oplog.
     pub oplog_first: Optime,
@@ -302,6 +305,9 @@ pub struct SyncEnd {
     /// collections in them, come from an agent that was replaced, and may have been read after `stop`.
     #[serde(default)]
     pub small_slices: u32,
+    /// Accounts and settings that were not scanned, since the agent may not read them. From feature level 5 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<CollectionUuid>,
 }
 
 /// The request was carried out, and the result is durable.
@@ -362,6 +368,9 @@ pub struct PollRequest {
     /// The address of the secondary, if the agent reads only that server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_secondary: Option<String>,
+    /// The server's own collections that the agent may not read, and does without.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreadable: BTreeSet<Namespace>,
     /// The filter with which the stream was opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<NamespaceFilter>,

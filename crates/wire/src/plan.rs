@@ -89,7 +89,7 @@ pub fn plan(
     }
     if catalog.excluded.contains(&collection) {
         return Err(Code::BadValue.because(format!(
-            "the filter of the backup left {collection} out at this point in time"
+            "the filter of the backup left {collection} out at this point in time, or the agent was not allowed to read it"
         )));
     }
     Ok(Plan {

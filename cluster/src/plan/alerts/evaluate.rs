@@ -97,6 +97,8 @@ pub struct ReplicaSetHealth {
     pub clocks: Option<(i64, Option<i64>)>,
     /// The fields of `collMod` that its head ignored lately.
     pub unknown_options: Vec<String>,
+    /// Whether its agent may read users and roles; `None` until that has reported.
+    pub reads_accounts: Option<bool>,
 }
 
 /// A directory that a node writes to, with the space of its file system.
@@ -178,6 +180,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
                     .or_else(|| clock_set_back(state, set, now_ms));
                 found.extend(wrong_clock);
                 found.extend(sight.unknown_options.iter().map(|name| unknown_option(set, name)));
+                found.extend(accounts_unreadable(state, set, sight));
             }
             found.extend(snapshot_late(
                 state,
@@ -250,6 +253,22 @@ pub fn damage(state: &State, set: &ReplicaSetId) -> Option<Problem> {
         set.deployment()
     );
     Some(Problem::new(BackupState::Damaged, since_ms, reason))
+}
+
+/// A backup that never had the accounts only shows a warning.
+fn accounts_unreadable(state: &State, set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Problem> {
+    if sight.reads_accounts? {
+        return None;
+    }
+
+    let mut images = state
+        .snapshots_of(set)
+        .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+    let text = "the agent may no longer read users and roles, so later points in time lack them: give its user the role backup \
+                again, or acknowledge this alert if that is intended";
+    images
+        .any(|image| !image.coverage.lacks_accounts)
+        .then(|| Problem::of(AlertKind::AccountsUnreadable, set.to_string(), text))
 }
 
 fn unknown_option(set: &ReplicaSetId, name: &str) -> Problem {

@@ -71,6 +71,7 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
         AlertKind::AgentDown,
         AlertKind::ClocksDiffer,
         AlertKind::UnknownOption,
+        AlertKind::AccountsUnreadable,
     ];
     if !by_sight.contains(&alert.kind) {
         return true;
@@ -87,6 +88,9 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
     let is_known = state.sets_of(name).next().is_some();
     is_stopped
         || match set {
+            Some(set) if alert.kind == AlertKind::AccountsUnreadable => {
+                inputs.sets.get(set).is_some_and(|sight| sight.reads_accounts.is_some())
+            }
             Some(set) => inputs.sets.contains_key(set),
             None => is_known || inputs.unreached.contains_key(name),
         }

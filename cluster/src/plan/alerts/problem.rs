@@ -140,6 +140,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::SpaceLow
         | AlertKind::ActorFailing
         | AlertKind::UnknownOption
+        | AlertKind::AccountsUnreadable
         | AlertKind::NoLeader
         | AlertKind::Test
         | AlertKind::Other(_) => None,

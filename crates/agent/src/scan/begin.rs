@@ -9,47 +9,12 @@ use headwater_model::{Optime, Ts};
 use headwater_protocol::agent::{CollectionMeta, SyncBeginHeader};
 use headwater_protocol::frame::{self, FrameKind};
 
+use super::versions::{BARRIER_MS, compatibility};
 use super::{catalog, listing};
 use crate::context::{StreamContext, StreamError};
 use crate::source::hello::optime;
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
-
-/// A read that waits for a cluster time can be blocked by a prepared document, so it stops after this time.
-const BARRIER_MS: i64 = 10_000;
-
-/// The feature compatibility version.
-pub struct Compatibility {
-    /// The version in force.
-    pub version: String,
-    /// Whether it is being changed at this moment.
-    pub changing: bool,
-}
-
-/// Reads the feature compatibility version. The read sees everything up to `after`.
-pub async fn compatibility(node: &Member, after: Option<Ts>) -> Result<Compatibility, SourceError> {
-    let find = |after: Option<Ts>| {
-        let mut concern = doc! { "level": "majority" };
-        if let Some(ts) = after {
-            concern.insert("afterClusterTime", bson::Timestamp::from(ts));
-        }
-        doc! {
-            "find": "system.version", "filter": { "_id": "featureCompatibilityVersion" }, "limit": 1,
-            "singleBatch": true, "readConcern": concern, "maxTimeMS": BARRIER_MS,
-        }
-    };
-    let batch = match node.single_batch("admin", find(after)).await {
-        Err(error) if error.is_time_limit() && after.is_some() => node.single_batch("admin", find(None)).await?,
-        other => other?,
-    };
-    let document = batch.first().and_then(Bson::as_document);
-    let document = document.ok_or_else(|| SourceError::answer("there is no featureCompatibilityVersion"))?;
-    let version = document.get_str("version").map_err(SourceError::answer)?.to_owned();
-    Ok(Compatibility {
-        version,
-        changing: document.contains_key("targetVersion"),
-    })
-}
 
 /// The start of the oldest undecided transaction that already has entries in the oplog.
 async fn oldest_open_transaction(node: &Member, after: Ts) -> Result<Option<Optime>, SourceError> {
@@ -100,6 +65,12 @@ pub async fn begin(ctx: &StreamContext) -> Result<(), StreamError> {
                     continue;
                 }
                 Err(error) if error.is_dropped() => continue,
+                Err(error)
+                    if error.is_unauthorized()
+                        && ctx
+                            .filter
+                            .as_ref()
+                            .is_some_and(|filter| !filter.includes(&found.namespace)) => {}
                 Err(error) => return Err(error.into()),
             }
         }

@@ -43,6 +43,27 @@ impl FoundCollection {
         self.namespace.coll == "system.views"
     }
 
+    /// Whether the server defines it, and the backup can do without reading it.
+    pub fn is_defined_by_server(&self) -> bool {
+        let name = &self.namespace;
+        self.holds_views() || name.is_optional() || name.is_private_to_servers() || *name == Namespace::versions()
+    }
+
+    /// The indexes that servers give such a collection. Few roles may list them.
+    fn standard_indexes(&self) -> Vec<RawDocumentBuf> {
+        let on_id = (!self.is_clustered()).then(|| rawdoc! { "v": 2, "key": { "_id": 1 }, "name": "_id_" });
+        let on_name = match self.namespace.coll.as_str() {
+            "system.users" => {
+                Some(rawdoc! { "v": 2, "key": { "user": 1, "db": 1 }, "name": "user_1_db_1", "unique": true })
+            }
+            "system.roles" => {
+                Some(rawdoc! { "v": 2, "key": { "role": 1, "db": 1 }, "name": "role_1_db_1", "unique": true })
+            }
+            _ => None,
+        };
+        on_id.into_iter().chain(on_name).collect()
+    }
+
     /// Whether it can be scanned in ranges of `_id`. Not if its order is data, or if its `_id`s are sorted by other rules.
     pub fn may_split(&self) -> bool {
         let collation = matches!(self.options.get("collation"), Ok(Some(_)));
@@ -205,6 +226,9 @@ pub async fn indexes(
         match node.stored_batches(&found.namespace.db, command, server_version).await {
             Ok(batches) => return finished(batches).await.map(Some),
             Err(error) if error.is_dropped() => return Ok(None),
+            Err(error) if error.is_unauthorized() && found.is_defined_by_server() => {
+                return Ok(Some(found.standard_indexes()));
+            }
             Err(error) if with_builds && error.is_unknown_option() => {}
             Err(error) => return Err(error),
         }

@@ -21,6 +21,7 @@ pub mod read;
 pub mod remarks;
 mod small;
 pub(crate) mod stalls;
+pub mod versions;
 pub mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,11 +70,16 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
     let (node, _) = ctx.source.level(ctx.status.floor(), None).await?;
     require_dropped(ctx, &node, &dropped).await?;
     let stop = node.newest(ReadConcern::Majority).await?;
+    let left_out = listing
+        .collections
+        .values()
+        .filter(|found| ctx.access.leaves_out(&found.namespace));
     let end = SyncEnd {
         incarnation: ctx.incarnation,
         stop,
         dropped: dropped.into_iter().collect(),
         small_slices: small.slices,
+        left_out: left_out.map(|found| found.uuid).collect(),
     };
     tracing::info!(set = %ctx.set, stop = %end.stop, dropped = end.dropped.len(), "the scan is complete");
     // The head must reach the stop, which may be a no-op.
@@ -135,9 +141,17 @@ async fn plan(
             dropped.insert(*uuid);
             continue;
         };
-        let views = found
-            .holds_views()
-            .then(|| listing.views.get(&found.namespace.db).cloned().unwrap_or_default());
+        if ctx.access.leaves_out(&found.namespace) {
+            continue;
+        }
+        let rebuilt = if found.holds_views() {
+            Some(listing.views.get(&found.namespace.db).cloned().unwrap_or_default())
+        } else if ctx.access.unreadable.contains(&found.namespace) {
+            // Of the unreadable collections, only that of the versions is not left out.
+            Some(versions::rebuild(node, listing).await?)
+        } else {
+            None
+        };
         let size = method::size(node, found).await;
         estimate(ctx, size);
         let parts: Vec<(Part, StartGate)> = match left {
@@ -153,7 +167,7 @@ async fn plan(
             db: found.namespace.db.clone(),
             name: found.namespace.to_string(),
             tokens: !found.is_clustered() || numbers(&ctx.server_version) >= (6, 0),
-            views: views.clone(),
+            rebuilt: rebuilt.clone(),
             turn,
             document_bytes: size.average_bytes(),
             as_leaves: ctx.sends_leaves && !found.is_capped(),

@@ -35,8 +35,8 @@ pub struct Job {
     pub name: String,
     /// Whether the server returns resume tokens for it.
     pub tokens: bool,
-    /// The documents themselves, for `system.views`, which the agent may not read.
-    pub views: Option<Vec<RawDocumentBuf>>,
+    /// The documents themselves, for a collection of views or versions that the agent may not read.
+    pub rebuilt: Option<Vec<RawDocumentBuf>>,
     /// When the part may start.
     pub turn: StartGate,
     /// The average size of its documents; 0 if it is not known.

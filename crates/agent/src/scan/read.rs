@@ -79,9 +79,9 @@ async fn attempts(
     let piece_bytes = ctx.settings.slice_bytes.div_ceil(PIECES_PER_SLICE);
     let mut reader = Reader::new(job, piece_bytes, out);
     reader.has_start_at = numbers(&ctx.server_version) >= START_AT_SINCE;
-    if let Some(views) = reader.job.views.take() {
-        for view in views {
-            reader.send(Piece::of([view]), false).await;
+    if let Some(rebuilt) = reader.job.rebuilt.take() {
+        for document in rebuilt {
+            reader.send(Piece::of([document]), false).await;
         }
         reader.finish().await;
         return Ok(Outcome::Complete);

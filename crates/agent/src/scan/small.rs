@@ -91,7 +91,7 @@ pub async fn run(
         .filter(|uuid| !started.contains(uuid) && !sent.collections.contains(uuid));
     let candidates: Vec<&FoundCollection> = left
         .filter_map(|uuid| listing.collections.get(uuid))
-        .filter(|found| !found.is_capped() && !found.holds_views())
+        .filter(|found| !found.is_capped() && !found.holds_views() && !ctx.access.unreadable.contains(&found.namespace))
         .collect();
     if !ctx.sends_leaves || candidates.len() < ctx.settings.many_collections {
         return Ok(sent);

@@ -167,6 +167,7 @@ impl Model {
             settings: Arc::new(settings),
             host,
             filter: None,
+            access: Default::default(),
             source_id: None,
         });
         let begun = SyncBegun {

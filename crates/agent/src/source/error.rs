@@ -175,7 +175,8 @@ cure: "move to a dedicated cluster (M10 or larger), or use mongodump".to_owned()
             _ if self.is_unauthorized() => StreamProblem::Refused {
                 detail: self.to_string(),
                 cure: "grant the user of the deployment's connection string the roles backup and clusterMonitor, and \
-                       on shards of MongoDB 8.0 and later directShardOperations as well"
+                       on shards of MongoDB 8.0 and later directShardOperations as well. For a replica set, \
+                       readAnyDatabase can replace backup"
                     .to_owned(),
             },
             _ => StreamProblem::Unreachable {

@@ -115,8 +115,12 @@ impl Member {
 
     /// The databases that belong in a backup.
     pub async fn databases(&self) -> Result<Vec<String>, SourceError> {
+        // By default a server silently omits the databases on which the user has no privilege.
         let reply = self
-            .command("admin", doc! { "listDatabases": 1, "nameOnly": true })
+            .command(
+                "admin",
+                doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false },
+            )
             .await?;
         let databases = reply.get_array("databases").map_err(SourceError::answer)?;
         let names = databases
@@ -175,8 +179,17 @@ impl Member {
 
     /// The shard that the server reports to belong to; `None` for a plain replica set.
     pub async fn shard(&self) -> Result<Option<String>, SourceError> {
-        let reply = self.command("admin", shard_identity::command()).await?;
-        Ok(shard_identity::name(&reply).filter(|shard| shard != CONFIG_SHARD))
+        let name = match self.command("admin", shard_identity::command()).await {
+            Err(error) if error.is_unauthorized() => {
+                let state = self
+                    .command("admin", doc! { "shardingState": 1 })
+                    .await
+                    .unwrap_or_default();
+                state.get_str("shardName").ok().map(str::to_owned)
+            }
+            reply => shard_identity::name(&reply?),
+        };
+        Ok(name.filter(|shard| shard != CONFIG_SHARD))
     }
 }
 

@@ -1,4 +1,6 @@
-//! Checks in advance whether the login has the privileges that a backup needs, and if not, says how to grant them.
+//! The privileges of the login, and how to grant those that it lacks.
+
+use std::collections::BTreeSet;
 
 use bson::{Document, doc};
 use headwater_mongo::provider::Provider;
@@ -7,50 +9,22 @@ use headwater_protocol::agent::StreamProblem;
 use super::error::SourceError;
 use super::member::{Member, numbers};
 
-/// The built-in roles that every source needs.
+/// The built-in roles with which everything is backed up.
 const ROLES: [&str; 2] = ["backup", "clusterMonitor"];
 /// The role for reading a shard without a mongos. Shards of MongoDB 8.0 and later refuse that without it, as soon as
 /// their cluster has a second shard; before 8.0 it may not exist.
 const SHARD_ROLE: &str = "directShardOperations";
 const SHARD_ROLE_SINCE: (u32, u32) = (8, 0);
 
-/// Tries every kind of read that a stream needs. A missing privilege becomes a fault with the command that grants it.
-pub async fn check(node: &Member) -> Result<Option<StreamProblem>, SourceError> {
-    let one = |name: &str| doc! { "find": name, "limit": 1, "singleBatch": true, "projection": { "_id": 1 } };
-    let trials: [(&str, &str, Document); 6] = [
-        ("read the oplog", "local", one("oplog.rs")),
-        ("list databases", "admin", doc! { "listDatabases": 1, "nameOnly": true }),
-        (
-            "list collections",
-            "admin",
-            doc! { "listCollections": 1, "nameOnly": true },
-        ),
-        ("read config.transactions", "config", one("transactions")),
-        ("read admin.system.version", "admin", one("system.version")),
-        ("read users and roles", "admin", one("system.users")),
-    ];
-    for (what, db, command) in trials {
-        if let Some(fault) = tried(node, what, db, command).await? {
-            return Ok(Some(fault));
-        }
-    }
-    // A shard refuses what concerns databases of users, but none of the commands above.
-    let databases = node.databases().await?;
-    match databases.iter().find(|db| !matches!(db.as_str(), "admin" | "config")) {
-        Some(db) => {
-            let what = format!("list the collections of database {db}");
-            tried(node, &what, db, doc! { "listCollections": 1, "nameOnly": true }).await
-        }
-        None => Ok(None),
-    }
-}
-
-async fn tried(node: &Member, what: &str, db: &str, command: Document) -> Result<Option<StreamProblem>, SourceError> {
-    match node.command(db, command).await {
-        Ok(_) => Ok(None),
-        Err(error) if error.is_unauthorized() => Ok(Some(missing(what, node).await)),
-        Err(error) => Err(error),
-    }
+/// The privileges of the login, each as text, since servers list them in any order. `None` without a login.
+pub async fn of_login(node: &Member) -> Result<Option<BTreeSet<String>>, SourceError> {
+    let status = node
+        .command("admin", doc! { "connectionStatus": 1, "showPrivileges": true })
+        .await?;
+    let list = |name: &str| status.get_document("authInfo").ok()?.get_array(name).ok();
+    let has_user = list("authenticatedUsers").is_some_and(|users| !users.is_empty());
+    let privileges = list("authenticatedUserPrivileges").into_iter().flatten();
+    Ok(has_user.then(|| privileges.map(ToString::to_string).collect()))
 }
 
 /// The fault for a missing privilege. What cannot be asked without it is left out of the text.
@@ -61,7 +35,7 @@ pub async fn missing(what: &str, node: &Member) -> StreamProblem {
     // Config servers can become a shard at any time.
     let is_shard = matches!(node.shard().await, Ok(Some(_))) || hello.is_some_and(|hello| hello.config_server);
     let version = node.version().await.unwrap_or_default();
-    problem(what, &status.unwrap_or_default(), &roles(is_shard, &version), provider)
+    problem(what, &status.unwrap_or_default(), is_shard, &version, provider)
 }
 
 /// The roles that the source must grant.
@@ -71,7 +45,8 @@ fn roles(is_shard: bool, server_version: &str) -> Vec<&'static str> {
 }
 
 /// `status` is the reply to `connectionStatus`.
-fn problem(what: &str, status: &Document, roles: &[&str], provider: Option<Provider>) -> StreamProblem {
+fn problem(what: &str, status: &Document, is_shard: bool, version: &str, provider: Option<Provider>) -> StreamProblem {
+    let roles = &roles(is_shard, version);
     let users = status
         .get_document("authInfo")
         .and_then(|info| info.get_array("authenticatedUsers"));
@@ -83,15 +58,18 @@ fn problem(what: &str, status: &Document, roles: &[&str], provider: Option<Provi
     };
     StreamProblem::Refused {
         detail,
-        cure: provider.map_or_else(|| cure(user, roles), |provider| hosted_cure(provider, roles)),
+        cure: provider.map_or_else(|| cure(user, roles), |provider| hosted_cure(provider, is_shard, roles)),
     }
 }
 
 /// A provider rejects or takes back what `createUser` and `grantRolesToUser` do, and offers only some roles.
-fn hosted_cure(provider: Provider, roles: &[&str]) -> String {
+fn hosted_cure(provider: Provider, is_shard: bool, roles: &[&str]) -> String {
     let name = provider.name();
     let grant = provider.grant(match provider {
         Provider::Atlas => "the roles backup and clusterMonitor",
+        _ if is_shard => {
+            return format!("a sharded cluster needs the role backup, which {name} lacks: use its own backups");
+        }
         Provider::DigitalOcean | Provider::Ionos => "the roles readAnyDatabase and clusterMonitor",
     });
     if !roles.contains(&SHARD_ROLE) {
@@ -136,7 +114,8 @@ mod tests {
             let refused = problem(
                 "list the collections of database shop",
                 &status,
-                &roles(is_shard, version),
+                is_shard,
+                version,
                 None,
             );
             let grant = format!(
@@ -157,9 +136,10 @@ mod tests {
         for (provider, is_shard, expected) in [
             (Provider::Atlas, false, "backup and clusterMonitor in Atlas"),
             (Provider::Ionos, false, "readAnyDatabase and clusterMonitor in IONOS"),
+            (Provider::Ionos, true, "the role backup, which IONOS lacks"),
             (Provider::Atlas, true, "with several shards cannot be backed up"),
         ] {
-            let said = problem("read the oplog", &doc! {}, &roles(is_shard, "8.0.4"), Some(provider)).to_string();
+            let said = problem("read the oplog", &doc! {}, is_shard, "8.0.4", Some(provider)).to_string();
             assert!(said.contains(expected) && !said.contains("createUser"), "{said}");
             assert_eq!(said.contains("shard"), is_shard, "{said}");
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bson::RawDocument;
 use headwater_host::Backoff;
-use headwater_model::{Optime, limits};
+use headwater_model::{Namespace, Optime, limits};
 use headwater_oplog::entry::Entry;
 use headwater_oplog::filter;
 use headwater_oplog::raw::BsonError;
@@ -280,11 +280,19 @@ impl Reader<'_> {
 
     /// The entry as it is stored.
     fn filtered<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonError> {
-        let Some(wanted) = &self.ctx.filter else {
-            return Ok(entry.into());
+        let StreamContext {
+            filter: wanted, access, ..
+        } = self.ctx;
+        let is_kept =
+            |name: &Namespace| !access.leaves_out(name) && wanted.as_ref().is_none_or(|wanted| wanted.includes(name));
+        let mut entry = match wanted {
+            _ if !access.unreadable.is_empty() => filter::retain(&is_kept, entry)?,
+            Some(wanted) => filter::apply(wanted, entry)?,
+            None => entry.into(),
         };
-        let mut entry = filter::apply(wanted, entry)?;
-        if !self.has_announced {
+        if let Some(wanted) = wanted
+            && !self.has_announced
+        {
             (entry, self.has_announced) = (filter::announce(wanted, &entry)?.into(), true);
         }
         Ok(entry)

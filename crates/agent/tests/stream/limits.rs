@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
+use headwater_agent::access::{Access, Demand};
+use headwater_agent::source::Source;
 use headwater_agent::source::driver::Driver;
-use headwater_agent::source::{Source, privileges};
 use headwater_host::Host;
 use headwater_protocol::agent::StreamProblem;
 use mongodb::Client;
@@ -101,11 +102,11 @@ async fn a_source_that_shows_only_its_own_databases_is_refused_before_anything_i
         .unwrap();
     let (node, _) = source.reader().await.unwrap();
     fill(&client, doc! {}, 1).await;
-    assert_eq!(privileges::check(&node).await.unwrap(), None);
+    assert_eq!(Access::of(&node, Demand::default()).await.unwrap().lack, None);
     // As a shard of MongoDB 8.0 answers to a user without the role `directShardOperations`.
     let refusal = doc! { "failCommands": ["listCollections"], "namespace": "shop", "errorCode": 13 };
     refuse(&client, "alwaysOn", refusal).await;
-    let fault = privileges::check(&node).await.unwrap();
+    let fault = Access::of(&node, Demand::default()).await.unwrap().lack;
     assert!(
         matches!(&fault, Some(StreamProblem::Refused { detail, .. }) if detail.contains("the collections of database shop")),
         "{fault:?}"

@@ -285,6 +285,7 @@ impl ReplicaSetContext {
             fault: request.fault,
             shard: self.live_status.last_report().shard,
             only_secondary: request.only_secondary,
+            unreadable: streams.then_some(request.unreadable),
         });
         if reopen {
             return Ok(PollReply {

@@ -1,7 +1,7 @@
 //! The live status of a replica set, in memory only: what its actors publish for status pages and for the agent.
 //! Losing it costs a repeated request, never data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub struct AgentReport {
     pub shard: Option<String>,
     /// The address of the secondary, if the agent reads only that server.
     pub only_secondary: Option<String>,
+    /// The server's own collections that the agent may not read; `None` until a stream has reported.
+    pub unreadable: Option<BTreeSet<Namespace>>,
 }
 
 /// How far the majority may lag behind the primary before this is reported, in seconds: an idle primary writes an entry
@@ -53,6 +55,16 @@ const GAP_LASTS: Duration = Duration::from_secs(5);
 const STREAMS_WITHIN: Duration = Duration::from_secs(5);
 
 impl AgentReport {
+    /// Whether the agent has reported that it may not read a collection.
+    pub fn is_unreadable(&self, name: &Namespace) -> bool {
+        self.unreadable.as_ref().is_some_and(|all| all.contains(name))
+    }
+
+    /// Whether the backup must have a collection that its filter includes. Accounts and settings count once they are known to be readable.
+    pub fn is_expected(&self, name: &Namespace) -> bool {
+        !name.is_optional() || self.unreadable.as_ref().is_some_and(|all| !all.contains(name))
+    }
+
     /// Whether an agent reads the source without a fault.
     pub fn is_streamed(&self) -> bool {
         self.fault.is_none() && self.received.is_some_and(|heard| heard.elapsed() < STREAMS_WITHIN)
@@ -138,6 +150,7 @@ impl LiveStatus {
         if report.source_last.is_none() && report.source_newest.is_none() {
             (report.source_last, report.source_newest) = (known.source_last, known.source_newest);
             report.source_heard = known.source_heard;
+            report.unreadable.clone_from(&known.unreadable);
         }
         report.gap_since = report.unconfirmed_since().and(known.gap_since.or(report.source_heard));
 

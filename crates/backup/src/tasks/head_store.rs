@@ -20,6 +20,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest, reference};
 use crate::replica_set::head_requests::WrittenImage;
+use crate::replica_set::live_status::AgentReport;
 
 /// How far a capped collection of a source before 5.0 may exceed its limits before an image trims it.
 const CAPPED_SLACK_PERCENT: u64 = 50;
@@ -284,8 +285,7 @@ impl HeadStore {
         let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
         let mut described = reference(name, &image);
         if state.has(Feature::SnapshotCoverage) {
-            let missing = self.head.uncopied(self.head.filter()).map(Collection::namespace);
-            described.coverage = Coverage::new(self.head.filter(), missing);
+            described.coverage = coverage(&self.head, &self.set.live_status.last_report());
         }
         Ok(WrittenImage {
             image: described,
@@ -345,6 +345,17 @@ impl HeadStore {
             )),
             false => Ok(()),
         }
+    }
+}
+
+/// What an image of the head lacks. Accounts and settings that the agent may not read do not make it incomplete.
+fn coverage(head: &Head, report: &AgentReport) -> Coverage {
+    let uncopied = || head.uncopied(head.filter()).map(Collection::namespace);
+    Coverage {
+        lacks_accounts: uncopied()
+            .chain(report.unreadable.iter().flatten())
+            .any(|name| name.holds_accounts()),
+        ..Coverage::new(head.filter(), uncopied().filter(|name| report.is_expected(name)))
     }
 }
 

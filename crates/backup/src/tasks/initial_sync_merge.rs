@@ -151,7 +151,8 @@ impl InitialSyncMerge {
             runs.entry(group.collection).or_default().extend(run);
         }
         runs.extend(self.small_collections().await?);
-        let unscanned = self.unscanned(&runs);
+        let mut unscanned = self.unscanned(&runs);
+        unscanned.extend(self.sync.ended().await?.into_iter().flat_map(|end| end.left_out));
         let mut merging: Running<(Arc<CollectionMeta>, Built)> = FuturesUnordered::new();
         for meta in self.metas.values() {
             let (meta, builder) = (meta.clone(), self.builder.clone());
@@ -302,6 +303,7 @@ mod tests {
                 stop: at(9),
                 dropped: Vec::new(),
                 small_slices,
+                left_out: Vec::new(),
             })
             .await
             .unwrap();

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::holds::matcher;
-use crate::replica_set::live_status::Uncovered;
+use crate::replica_set::live_status::{AgentReport, Uncovered};
 use crate::tasks::clock_watch::ClockWatch;
 use crate::tasks::head_losses::HeadLosses;
 
@@ -82,10 +82,10 @@ impl SourceWatch {
             head.take_coverage_change();
             self.losses.begin_again(head);
         }
-        let filter = state.filter_of(self.set.id.deployment());
-        self.set
-            .live_status
-            .set_uncovered(filter.and_then(|filter| uncovered(head, filter, self.is_shard)));
+        let everything = NamespaceFilter::default();
+        let filter = state.filter_of(self.set.id.deployment()).unwrap_or(&everything);
+        let live = &self.set.live_status;
+        live.set_uncovered(uncovered(head, filter, &live.last_report(), self.is_shard));
         self.publish_names(head);
     }
 
@@ -183,9 +183,14 @@ impl Drop for SourceWatch {
 }
 
 /// What the head lacks although the user expects it, for the status.
-fn uncovered(head: &Head, filter: &NamespaceFilter, is_shard: bool) -> Option<Uncovered> {
-    if let count @ 1.. = head.uncopied(filter).count() {
-        let named = some_of(head.uncopied(filter).map(Collection::namespace), count);
+fn uncovered(head: &Head, filter: &NamespaceFilter, report: &AgentReport, is_shard: bool) -> Option<Uncovered> {
+    let missing = || {
+        head.uncopied(filter)
+            .map(Collection::namespace)
+            .filter(|name| report.is_expected(name))
+    };
+    if let count @ 1.. = missing().count() {
+        let named = some_of(missing(), count);
         return Some(Uncovered::Missing(format!(
             "these collections have entered the backup, and are missing until they are copied: {named}"
         )));

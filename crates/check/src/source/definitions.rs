@@ -40,6 +40,9 @@ pub(super) async fn compare(
     let answer = answer.ok_or_else(|| WorkError::Retry("a collection was dropped while it was listed".to_owned()))?;
     let listed = answer.documents.iter().map(|meta| bson::deserialize_from_slice(meta));
     let mut found = differences(known, listed.collect::<Result<_, _>>().map_err(malformed)?);
+    // The agent only assumes the indexes of what it may not read.
+    let report = sides.set.live_status.last_report();
+    found.retain(|_, one| !report.is_unreadable(&one.namespace));
     if !found.is_empty() {
         sides.reach(answer.until).await?;
         found.retain(|uuid, _| !sides.repair.was_redefined(*uuid));

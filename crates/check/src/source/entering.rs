@@ -1,4 +1,4 @@
-//! Copies the collections that have entered the backup, by a rename or by another filter.
+//! Copies the collections that have entered the backup, by a rename, another filter or a new privilege.
 //!
 //! One page is in memory at a time; the head stores the others like any changes. A copy counts only once it is whole, so after
 //! a failover it begins again.
@@ -23,7 +23,13 @@ use super::{FAILURE_PAUSE, FAILURES};
 /// Copies every collection that the head lacks. Returns whether there were any.
 pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, WorkError> {
     let sides = Sides::open(set, reach).await?;
-    let uncopied = |head: &Head, _: &Repair| Vec::from_iter(head.uncopied(head.filter()).map(Collection::uuid));
+    let report = set.live_status.last_report();
+    let uncopied = move |head: &Head, _: &Repair| {
+        let expected = head
+            .uncopied(head.filter())
+            .filter(|one| report.is_expected(one.namespace()));
+        Vec::from_iter(expected.map(Collection::uuid))
+    };
     let all = sides.head(uncopied).await?;
     // A transaction that was prepared before a collection entered is stored without its changes there, so the pages must have those.
     sides.await_prepared().await?;

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::live_status::AgentReport;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
 use headwater_cluster::scrub;
 use headwater_head::{Collection, Head, HeadError};
@@ -97,7 +98,12 @@ impl Run {
         let mut is_complete = false;
         while !is_complete && comparer.progress.counts.bytes < budget {
             let position = comparer.position.clone();
-            match comparer.sides.head(move |head, _| open(head, position)).await?? {
+            let report = self.set.live_status.last_report();
+            match comparer
+                .sides
+                .head(move |head, _| open(head, position, &report))
+                .await??
+            {
                 Some(ranges) => is_complete = self.compare_ranges(&mut comparer, ranges).await?,
                 None => is_complete = true,
             }
@@ -194,10 +200,11 @@ fn is_readable(collection: &Collection) -> bool {
 }
 
 /// Opens the first collection at or after a position; `None` if there is none. Views are compared with the definitions.
-fn open(head: &Head, position: Comparison) -> Result<Option<Ranges>, HeadError> {
+fn open(head: &Head, position: Comparison, report: &AgentReport) -> Result<Option<Ranges>, HeadError> {
     let mut left = head
         .collections()
-        .filter(|collection| Some(collection.uuid()) >= position.collection);
+        .filter(|collection| Some(collection.uuid()) >= position.collection)
+        .filter(|collection| !report.is_unreadable(collection.namespace()));
     let Some(next) = left.find(|collection| is_readable(collection) && !has_views(collection)) else {
         return Ok(None);
     };

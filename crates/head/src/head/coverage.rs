@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, NamespaceFilter};
+use headwater_model::{CollectionUuid, Namespace, NamespaceFilter};
 use headwater_oplog::effect::Effect;
 use headwater_oplog::entry::Entry;
 use headwater_oplog::filter::announced;
@@ -75,9 +75,9 @@ impl Head {
     /// The collections that a backup with this filter should have, and that the head lacks.
     pub fn uncopied<'a>(&'a self, filter: &'a NamespaceFilter) -> impl Iterator<Item = &'a Collection> {
         // The buffers of a resharding in `config` are never restored.
-        let partial = self
-            .collections()
-            .filter(|one| one.is_partial && one.namespace.is_backed_up() && one.namespace.db != "config");
+        let is_restored = |name: &Namespace| name.is_backed_up() && (name.db != "config" || name.is_optional());
+        let candidates = self.had_partial.then(|| self.collections()).into_iter().flatten();
+        let partial = candidates.filter(move |one| one.is_partial && is_restored(one.namespace()));
         partial.filter(|one| filter.includes(one.namespace()))
     }
 

@@ -22,6 +22,8 @@ pub const QUERY_SHAPES: &str = "queryShapeRepresentativeQueries";
 /// Why a collection is missing although the filter of the backup includes it.
 pub const UNCOPIED: &str =
     "it had entered the backup, but was not copied yet at that time; choose a later point in time";
+/// Why accounts or settings are missing.
+const UNREAD: &str = "the backup lacks them at this point in time, since the agent was not allowed to read them";
 /// How the remark about the filter of a backup begins; the filter follows.
 pub const FILTERED: &str = "the filter of the backup kept";
 /// How many existing names an error message lists.
@@ -164,7 +166,7 @@ impl Chosen {
     pub fn skip_collections(&mut self) {
         let is_collection = |item: &Item| matches!(item.kind, Kind::Collection | Kind::TimeSeries | Kind::View(_));
         self.items.retain(|item| !is_collection(item));
-        self.left_out.clear();
+        self.left_out.retain(|line| line.ends_with(UNREAD));
         self.search_indexes.clear();
         self.selection.skips_collections = true;
     }
@@ -197,7 +199,7 @@ pub fn choose(
         .map(|(_, item)| item)
         .collect();
     must_match(selection, &offered.keys().collect::<Vec<_>>())?;
-    let settings: Vec<_> = offered.extract_if(.., |_, item| item.kind == Kind::Settings).collect();
+    let mut settings: Vec<_> = offered.extract_if(.., |_, item| item.kind == Kind::Settings).collect();
 
     let unfinished = offered.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
     let unfinished = unfinished.filter(|(name, _)| selection.includes(name)).count();
@@ -250,6 +252,24 @@ pub fn choose(
             "the temporary collections of a restore into the source are left out: {ASIDE}* ({unfinished})"
         ));
     }
+
+    // Users without their roles, or query settings without their shapes, would look complete and behave differently.
+    let mut report_unread = |what: &str, is_requested: bool| {
+        let lines = if is_requested { &mut left_out } else { &mut remarks };
+        lines.push(format!("{what}: {UNREAD}"));
+    };
+    if accounts.iter().any(Item::is_partial) {
+        report_unread("users and roles", selection.accounts != Accounts::None);
+        accounts.clear();
+    }
+    if settings.iter().any(|(_, item)| item.is_partial()) {
+        report_unread(
+            "the settings of the server",
+            settings.iter().any(|(name, _)| selection.includes_settings(name)),
+        );
+        settings.clear();
+    }
+
     let mut withheld = Vec::new();
     for (name, item) in settings.into_iter().filter(|(name, _)| name.coll != QUERY_SHAPES) {
         if selection.includes_settings(&name) {

@@ -252,7 +252,10 @@ impl SyncStore {
                 return Ok(ended.clone());
             }
             let open = state.parts.iter().find(|((collection, _), p)| {
-                !p.done && *collection != SMALL_COLLECTIONS && !end.dropped.contains(collection)
+                !p.done
+                    && *collection != SMALL_COLLECTIONS
+                    && !end.dropped.contains(collection)
+                    && !end.left_out.contains(collection)
             });
             let detail = match (&state.begun, open) {
                 (None, _) => Some("the initial sync has not begun; open the stream again".to_owned()),

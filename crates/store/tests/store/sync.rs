@@ -69,6 +69,7 @@ fn planned(plan: &str, part: u32, number: u32, last: bool) -> Frame {
 fn end() -> SyncEnd {
     SyncEnd {
         small_slices: 0,
+        left_out: Vec::new(),
         incarnation: INCARNATION,
         stop: at(9),
         dropped: Vec::new(),

@@ -24,6 +24,7 @@ async fn after_transfer() -> Arc<ReplicaSetContext> {
         stop: at(5),
         dropped: Vec::new(),
         small_slices: 0,
+        left_out: Vec::new(),
     };
     set.sync_end(end).await.unwrap();
     set

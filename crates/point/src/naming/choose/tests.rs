@@ -280,3 +280,28 @@ fn state_collections_follow_the_definition_of_their_owner_and_a_partial_one_is_a
     assert_eq!(pairs(&including("d.e*").unwrap()), ["d.events"]);
     assert!(matches!(including("d.counters"), Err(NamingError::StateAlone { .. })));
 }
+
+#[test]
+fn accounts_or_settings_of_which_a_part_was_not_read_are_left_out_and_named() {
+    let names = [
+        "admin.system.users",
+        "admin.system.roles",
+        "config.settings",
+        "config.clusterParameters",
+        "d.c",
+    ];
+    let mut backup = Vec::from(names.map(|name| collection(name, doc! {})));
+    backup[1].is_partial = true;
+    backup[2].is_partial = true;
+    let lines = ["users and roles", "the settings of the server"].map(|what| format!("{what}: {UNREAD}"));
+
+    let plain = choose(backup.clone(), Vec::new(), &Selection::new(&[], &[], false).unwrap()).unwrap();
+    assert_eq!(plain.remarks, lines);
+    assert!(plain.left_out.is_empty() && !plain.not_requested.accounts);
+
+    let selection = Selection::new(&[], &[], true).unwrap().with_settings(true);
+    let mut requested = choose(backup, Vec::new(), &selection).unwrap();
+    assert_eq!(pairs(&requested), ["d.c"]);
+    requested.skip_collections();
+    assert_eq!(requested.left_out, lines);
+}
