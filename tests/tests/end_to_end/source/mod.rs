@@ -1,6 +1,7 @@
 //! A source changes, fails or loses data while it is backed up.
 
 mod changes;
+mod hosted;
 mod losses;
 mod members;
 mod memory;
