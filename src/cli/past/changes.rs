@@ -302,6 +302,20 @@ mod tests {
     }
 
     #[test]
+    fn many_left_rows_are_counted() {
+        let at = position(7);
+        let left = vec![json!({ "row": "y", "summary": "1 insert" }); 40];
+        let incident = json!({
+            "id": "x", "summary": "", "reason": "", "state": "open", "undone_by": [], "before": at, "first": at,
+            "last": at, "parts": [], "selection": { "incident": "x" }, "left": left,
+        });
+
+        let shown = paragraphs(&shop(), &[serde_json::from_value(incident).unwrap()]).concat();
+        assert_eq!(shown.matches("row y").count(), 8, "{shown}");
+        assert!(shown.contains("32 more"), "{shown}");
+    }
+
+    #[test]
     fn a_partly_undone_incident_does_not_get_the_command_that_has_failed() {
         let at = position(7);
         let incident = json!({

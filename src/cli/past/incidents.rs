@@ -15,6 +15,8 @@ use crate::output::pairs;
 const COLLECTIONS_NAMED: usize = 6;
 /// So many additions and small changes get a line.
 const LESSER_SHOWN: usize = 5;
+/// So many rows that an incident leaves get a line, and the others are counted.
+const LEFT_SHOWN: usize = 8;
 
 /// How the table marks the changes of an incident.
 pub(super) fn label(number: usize, incident: &Incident) -> String {
@@ -95,8 +97,13 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
         }
     }
 
-    for left in &incident.left {
+    for left in incident.left.iter().take(LEFT_SHOWN) {
         lines.push(("  left", format!("row {}: {}", left.row, printable(&left.summary))));
+    }
+    if incident.left.len() > LEFT_SHOWN {
+        let more = incident.left.len() - LEFT_SHOWN;
+        let rest = format!("{more} more, which --all marks as left; raise --limit if it omits rows");
+        lines.push(("  left", rest));
     }
     if !incident.left.is_empty() {
         let hint = "add --row ID for each that belongs to the mistake, and --except-row ID for each other";
