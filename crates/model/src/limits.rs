@@ -402,6 +402,10 @@ pub const UNDONE_RUNS_MAX: usize = 8;
 pub const INCIDENT_RULES_MAX: usize = 200;
 /// Rows that one selection names, and that one incident leaves. Each change is compared with all of them.
 pub const SELECTED_ROWS_MAX: usize = 500;
+/// Incidents of one search whose documents are read, to follow their references. Each needs the data of its own point in time.
+pub const INCIDENTS_READ_MAX: usize = 4;
+/// Changed documents that are read for all of them. The ids of one take up to 1 KiB of memory.
+pub const INCIDENT_DOCUMENTS_MAX: usize = 20_000;
 /// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
 pub const CHANGE_SHAPES_MAX: usize = 1000;
 /// Rows that a request sorts in memory before it writes them to scratch storage. An undo has five such sorts.
