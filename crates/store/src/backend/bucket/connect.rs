@@ -7,15 +7,15 @@ use headwater_model::store_uri::{
     AzureStore, ChecksumKind, Conditions, GoogleStore, S3Store, ServerSideEncryption, StoreUri,
 };
 use jiff::Timestamp;
+use object_store::RetryConfig;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::HttpConnector;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
-use object_store::{ObjectStore, RetryConfig};
 
 use super::client::{Connector, is_plain};
 use super::environment::{settings, variable};
-use super::{BucketObjects, S3Bucket, credentials};
+use super::{BucketObjects, S3Bucket, Service, credentials};
 use crate::backend::open::Access;
 use crate::backend::probe;
 use crate::layout;
@@ -23,6 +23,9 @@ use crate::objects::{Objects, StoreError};
 
 /// The environment variables that other programs take a proxy from.
 const PROXIES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
+
+/// The end of the names of Amazon's directory buckets, which reject a listing that starts after a name.
+const OF_DIRECTORY_BUCKET: &str = "--x-s3";
 
 /// An open bucket.
 pub struct OpenedBucket {
@@ -37,7 +40,13 @@ pub async fn amazon(place: &S3Store, access: Access, host: &Host) -> Result<Open
     let bucket = S3Bucket::connect(place, host).await?;
     let opened = match place.as_of {
         Some(at) => opened_as_of(bucket, at, access, host).await,
-        None => opened(host, access, &place.prefix, place.conditions, || Ok(bucket.store)).await,
+        None => {
+            let objects = BucketObjects {
+                takes_offsets: !place.bucket.ends_with(OF_DIRECTORY_BUCKET),
+                ..BucketObjects::new(bucket.store, bucket.prefix)
+            };
+            opened(objects, access, place.conditions, host).await
+        }
     };
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
 }
@@ -70,9 +79,7 @@ async fn opened_as_of(
     }
     let objects = BucketObjects {
         past: Some(bucket.objects_at(at).await?),
-        store: Arc::new(bucket.store),
-        prefix: bucket.prefix,
-        looks_first: false,
+        ..BucketObjects::new(bucket.store, bucket.prefix)
     };
     Ok(OpenedBucket {
         objects: Arc::new(objects),
@@ -90,34 +97,31 @@ fn with_slash(prefix: &str) -> String {
 /// Opens a bucket of Google Cloud Storage in the same way.
 pub async fn google(place: &GoogleStore, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let (wanted, blocking) = (place.clone(), host.blocking.clone());
-    let client = move || google_client(&wanted, blocking);
-    let opened = opened(host, access, &place.prefix, place.conditions, client).await;
+    real::use_ring();
+    let client = host.blocking(move || google_client(&wanted, blocking)).await?;
+
+    let objects = BucketObjects::new(client, with_slash(&place.prefix));
+    let opened = opened(objects, access, place.conditions, host).await;
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
 }
 
 /// Opens a container of Azure Blob Storage in the same way.
 pub async fn azure(place: &AzureStore, access: Access, host: &Host) -> Result<OpenedBucket, StoreError> {
     let (wanted, blocking) = (place.clone(), host.blocking.clone());
-    let client = move || azure_client(&wanted, blocking);
-    let opened = opened(host, access, &place.prefix, place.conditions, client).await;
+    real::use_ring();
+    let client = host.blocking(move || azure_client(&wanted, blocking)).await?;
+
+    let objects = BucketObjects::new(client, with_slash(&place.prefix));
+    let opened = opened(objects, access, place.conditions, host).await;
     opened.map_err(|e| name_proxy(e, place.proxy.as_deref(), |name| std::env::var(name).ok()))
 }
 
-async fn opened<C: ObjectStore>(
-    host: &Host,
+async fn opened(
+    objects: BucketObjects,
     access: Access,
-    prefix: &str,
     conditions: Conditions,
-    client: impl FnOnce() -> Result<C, StoreError> + Send + 'static,
+    host: &Host,
 ) -> Result<OpenedBucket, StoreError> {
-    real::use_ring();
-    let store = host.blocking(client).await?;
-    let objects = BucketObjects {
-        store: Arc::new(store),
-        prefix: with_slash(prefix),
-        looks_first: false,
-        past: None,
-    };
     let probed = match access {
         Access::Write => probe::conditions(&objects, host).await,
         // One request shows whether the address and the key are right.
@@ -290,7 +294,7 @@ fn amazon_client(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<S3Bucke
     })
 }
 
-fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<impl ObjectStore + use<>, StoreError> {
+fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<impl Service + use<>, StoreError> {
     let shown = format!("gs://{}", place.bucket);
     let failed = |detail: String| StoreError::refused(&shown, detail);
     let mut builder = GoogleCloudStorageBuilder::new();
@@ -321,7 +325,7 @@ fn google_client(place: &GoogleStore, blocking: Arc<dyn Blocking>) -> Result<imp
     builder.build().map_err(|e| failed(e.to_string()))
 }
 
-fn azure_client(place: &AzureStore, blocking: Arc<dyn Blocking>) -> Result<impl ObjectStore + use<>, StoreError> {
+fn azure_client(place: &AzureStore, blocking: Arc<dyn Blocking>) -> Result<impl Service + use<>, StoreError> {
     let shown = format!("az://{}", place.container);
     let failed = |detail: String| StoreError::refused(&shown, detail);
     let mut builder = settings("AZURE_")

@@ -1,51 +1,74 @@
 //! The listings of a bucket. The layout of the store chooses among them.
 
 use async_trait::async_trait;
-use futures::TryStreamExt;
+use object_store::Error;
+use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{Error, ObjectStore};
 
-use super::BucketObjects;
 use super::failure::failure;
+use super::{BucketObjects, pages};
 use crate::layout::listing::{self, Level, Lister};
 use crate::objects::{ObjectMeta, Part, StoreError};
 
 #[async_trait]
 impl Lister for BucketObjects {
     async fn all_levels(&self, prefix: &str, start: Option<&str>) -> Result<Vec<ObjectMeta>, StoreError> {
-        // The crate lists whole directories, so the answer may have further objects.
+        // The whole directory is listed, so the answer may have further objects.
         let directory = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
-        let offset = start.and_then(name_before).filter(|name| name.as_str() > directory);
-        let directory = self.location(directory)?;
-        let found = match offset {
-            Some(offset) => self.store.list_with_offset(Some(&directory), &self.location(&offset)?),
-            None => self.store.list(Some(&directory)),
+        let offset = start
+            .and_then(name_before)
+            .filter(|name| self.takes_offsets && name.as_str() > directory);
+        let first = PaginatedListOptions {
+            offset: offset.map(|name| format!("{}{name}", self.prefix)),
+            ..PaginatedListOptions::default()
         };
 
         let part = start.map_or(Part::All, Part::After);
-        let is_wanted = |object: &ObjectMeta| object.key.starts_with(prefix) && part.admits(&object.key);
-        let wanted = found.try_filter_map(|meta| std::future::ready(Ok(self.object(&meta).filter(is_wanted))));
-        let mut listed: Vec<_> = wanted
-            .try_collect()
-            .await
-            .map_err(|error| listing_failure(prefix, &error))?;
-        listed.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(listed)
+        let is_wanted = |key: &str| key.starts_with(prefix) && part.admits(key);
+        Ok(self.all_pages(directory, first, &is_wanted).await?.objects)
     }
 
     async fn one_level(&self, directory: &str) -> Result<Level, StoreError> {
-        let found = self.store.list_with_delimiter(Some(&self.location(directory)?)).await;
-        let found = found.map_err(|error| listing_failure(directory, &error))?;
-
-        let below = found.common_prefixes.iter().filter_map(|path| self.key_of(path));
-        Ok(Level {
-            objects: found.objects.iter().filter_map(|meta| self.object(meta)).collect(),
-            below: below.map(|key| format!("{key}/")).collect(),
-        })
+        let first = PaginatedListOptions {
+            delimiter: Some("/".into()),
+            ..PaginatedListOptions::default()
+        };
+        self.all_pages(directory, first, &|_: &str| true).await
     }
 }
 
 impl BucketObjects {
+    /// Lists a directory to its end, or fails.
+    async fn all_pages(
+        &self,
+        directory: &str,
+        first: PaginatedListOptions,
+        is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<Level, StoreError> {
+        let prefix = Some(format!("{}{directory}", self.prefix)).filter(|prefix| !prefix.is_empty());
+        let mut objects: Vec<ObjectMeta> = Vec::new();
+        let mut below: Vec<String> = Vec::new();
+
+        let mut next = Some(first);
+        while let Some(asked) = next {
+            let page = self.store.list_paginated(prefix.as_deref(), asked.clone()).await;
+            let page = page.map_err(|error| listing_failure(directory, &error))?;
+            next = pages::next(asked, &page).map_err(|cut| StoreError::unavailable(directory, cut))?;
+
+            let listed = page.result.objects.iter().filter_map(|meta| self.object(meta));
+            objects.extend(listed.filter(|object| is_wanted(&object.key)));
+            let directories = page.result.common_prefixes.iter().filter_map(|path| self.key_of(path));
+            below.extend(directories.map(|key| format!("{key}/")));
+        }
+
+        // A page that starts at a name may repeat it.
+        objects.sort_by(|a, b| a.key.cmp(&b.key));
+        objects.dedup_by(|a, b| a.key == b.key);
+        below.sort();
+        below.dedup();
+        Ok(Level { objects, below })
+    }
+
     pub(super) async fn list_prefix(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         let Some(past) = &self.past else {
             return listing::list(self, prefix, part).await;
@@ -59,10 +82,6 @@ impl BucketObjects {
         Ok(wanted
             .map(|(key, &(_, size))| ObjectMeta { key: key.clone(), size })
             .collect())
-    }
-
-    fn location(&self, name: &str) -> Result<Path, StoreError> {
-        Path::parse(format!("{}{name}", self.prefix)).map_err(|e| StoreError::refused(name, e))
     }
 
     fn key_of<'a>(&self, path: &'a Path) -> Option<&'a str> {

@@ -13,6 +13,7 @@ mod environment;
 mod failure;
 mod listing;
 mod locks;
+mod pages;
 mod retries;
 mod s3;
 mod versions;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use object_store::list::PaginatedListStore;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, WriteMultipart};
 
@@ -42,11 +44,18 @@ const CONFLICTS: usize = 5;
 const PART_BYTES: usize = 16 << 20;
 const PARTS_AT_ONCE: usize = 4;
 
+/// The library's client of a service.
+trait Service: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> Service for T {}
+
 /// A bucket, or a prefix of it.
 pub struct BucketObjects {
-    store: Arc<dyn ObjectStore>,
+    store: Arc<dyn Service>,
     /// Empty, or with a `/` at its end.
     prefix: String,
+    /// Whether a listing can start after a name.
+    takes_offsets: bool,
     /// Whether `put_new` checks for the object and then writes, for a service without conditions: safe only with a
     /// single daemon.
     looks_first: bool,
@@ -55,6 +64,16 @@ pub struct BucketObjects {
 }
 
 impl BucketObjects {
+    fn new(store: impl Service, prefix: String) -> BucketObjects {
+        BucketObjects {
+            store: Arc::new(store),
+            prefix,
+            takes_offsets: true,
+            looks_first: false,
+            past: None,
+        }
+    }
+
     fn path(&self, key: &str) -> Result<Path, StoreError> {
         check_key(key)?;
         Path::parse(format!("{}{key}", self.prefix)).map_err(|e| StoreError::refused(key, e))

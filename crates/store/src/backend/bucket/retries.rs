@@ -14,6 +14,7 @@ use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 
 use super::client::is_of_certificate;
+use super::pages::Truncated;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// A service that is back is used again within this time.
@@ -72,12 +73,17 @@ impl Retrying {
     async fn attempt(&self, request: HttpRequest) -> (Result<HttpResponse, HttpError>, bool) {
         // S3 reports the failure to join the parts of an upload in the body of a success.
         let may_hide_error = request.method() == Method::POST;
+        let uri = request.uri().clone();
         let answered = async {
             let (head, body) = self.0.execute(request).await?.into_parts();
             Ok::<(_, Bytes), HttpError>((head, body.bytes().await?))
         };
         match answered.await {
-            Ok((head, body)) => {
+            Ok((mut head, body)) => {
+                if let Some(mark) = Truncated::of(uri.query().unwrap_or_default(), &body) {
+                    head.extensions.insert(mark);
+                }
+
                 let may_be_error = may_hide_error || !head.status.is_success();
                 let may_pass = may_be_error && is_transient(head.status, &String::from_utf8_lossy(&body));
                 (Ok(HttpResponse::from_parts(head, body.into())), may_pass)

@@ -19,7 +19,7 @@ use headwater_store::oplog_store::{MergeSettings, OplogStore, SliceError};
 use headwater_store::pack::{PackSettings, PackStore};
 use headwater_store::sealed::{DataKey, SealedObjects, Secret};
 use headwater_testkit::conformance;
-use service::Service;
+use service::{Paging, Service};
 
 async fn opened(uri: &str, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
     let places = StoreUris::one(uri.parse().unwrap());
@@ -329,5 +329,36 @@ async fn a_container_that_is_not_there_is_named_as_the_reason() {
     for uri in [azure, amazon] {
         let refused = opened(&uri, &host).await.map(drop).unwrap_err();
         assert!(refused.to_string().contains("the bucket does not exist"), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_that_is_cut_off_is_continued_or_fails() {
+    if own_environment::ran("a_listing_that_is_cut_off_is_continued_or_fails", None).await {
+        return;
+    }
+    let host = Host::real().unwrap();
+    let service = Service::start(&host, "127.0.0.1").await;
+    let objects = with_key(&service, &host).await;
+    for n in 0..8 {
+        for key in [format!("d{n}-file"), format!("d{n}/a"), format!("d{n}/b")] {
+            objects.put(&key, "x".into()).await.unwrap();
+        }
+    }
+
+    for (part, count) in [(Part::All, 24), (Part::After("d1/a"), 19), (Part::Live, 24)] {
+        service.page_by(Paging::Token);
+        let complete = objects.list_part("", part).await.unwrap();
+        assert_eq!(complete.len(), count);
+
+        service.page_by(Paging::Cut);
+        assert_eq!(objects.list_part("", part).await.unwrap(), complete);
+
+        for paging in [Paging::CutFromStart, Paging::CutUnordered] {
+            service.page_by(paging);
+            let error = objects.list_part("", part).await.unwrap_err();
+            assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
+            assert!(error.to_string().contains("cuts a listing off"), "{error}");
+        }
     }
 }

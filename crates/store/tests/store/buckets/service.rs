@@ -13,6 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 pub const BUCKET: &str = "backups";
 /// The page size of Amazon.
 const PAGE: usize = 1000;
+/// The size of a page that is cut off.
+const CUT_PAGE: usize = 3;
 
 /// One request.
 #[derive(Clone, Debug)]
@@ -25,8 +27,23 @@ pub struct Request {
     pub as_proxy: bool,
 }
 
+/// How the service ends a page of a listing that has more names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Paging {
+    /// With a token, as Amazon does.
+    #[default]
+    Token,
+    /// With `IsTruncated` alone, as DigitalOcean describes for Spaces.
+    Cut,
+    /// The same, and it ignores `start-after`.
+    CutFromStart,
+    /// The same, and it lists the last names first.
+    CutUnordered,
+}
+
 #[derive(Default)]
 struct State {
+    paging: Paging,
     objects: BTreeMap<String, Vec<u8>>,
     /// The names that a versioned bucket would keep as delete markers, and how many of them listings have passed.
     deleted: BTreeSet<String>,
@@ -78,6 +95,10 @@ impl Service {
     /// From now on refuses every other key.
     pub fn accept_only(&self, key_id: &str) {
         self.state().key_id = Some(key_id.to_owned());
+    }
+
+    pub fn page_by(&self, paging: Paging) {
+        self.state().paging = paging;
     }
 
     /// The requests since the last call.
@@ -230,7 +251,7 @@ fn listing(state: &mut State, query: &str) -> String {
     };
     let prefix = option("prefix").unwrap_or_default();
     let after = option("continuation-token")
-        .or(option("start-after"))
+        .or(option("start-after").filter(|_| state.paging != Paging::CutFromStart))
         .unwrap_or_default();
     let is_asked = |key: &String| key.starts_with(&prefix) && *key > after;
     let directory_of = |key: &String| {
@@ -239,28 +260,30 @@ fn listing(state: &mut State, query: &str) -> String {
     };
     let is_listed = |key: &&String| is_asked(key) && directory_of(key).is_none();
     state.deleted_passed += state.deleted.iter().filter(is_listed).count();
-    let directories: BTreeSet<_> = state
-        .objects
-        .keys()
-        .filter(|key| is_asked(key))
-        .filter_map(directory_of)
-        .collect();
-    let directories = directories
-        .iter()
-        .map(|name| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"));
-    let mut found = state.objects.iter().filter(|(key, _)| is_listed(key));
-    let page: Vec<_> = found.by_ref().take(PAGE).collect();
-    let contents = page.iter().map(|(key, object)| {
-        let size = object.len();
-        format!(
-            "<Contents><Key>{key}</Key><LastModified>2026-12-18T12:00:00.000Z</LastModified><ETag>\"e\"</ETag><Size>{size}</Size></Contents>"
-        )
-    });
-    let contents: String = contents.chain(directories).collect();
-    let next = match (found.next(), page.last()) {
-        (Some(_), Some((key, _))) => format!("<NextContinuationToken>{key}</NextContinuationToken>"),
-        _ => String::new(),
+
+    let asked = state.objects.keys().filter(|key| is_asked(key));
+    let mut names = Vec::from_iter(asked.map(|key| directory_of(key).unwrap_or_else(|| key.clone())));
+    names.dedup();
+    if state.paging == Paging::CutUnordered {
+        names.reverse();
+    }
+
+    let most = if state.paging == Paging::Token { PAGE } else { CUT_PAGE };
+    let is_truncated = names.len() > most;
+    names.truncate(most);
+    let mut next = format!("<IsTruncated>{is_truncated}</IsTruncated>");
+    if is_truncated && state.paging == Paging::Token {
+        next += &format!("<NextContinuationToken>{}</NextContinuationToken>", names[most - 1]);
+    }
+
+    names.sort_by_key(|name| name.ends_with('/'));
+    let element = |name: &String| match state.objects.get(name).map(Vec::len) {
+        Some(size) => format!(
+            "<Contents><Key>{name}</Key><LastModified>2026-12-18T12:00:00.000Z</LastModified><ETag>\"e\"</ETag><Size>{size}</Size></Contents>"
+        ),
+        None => format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"),
     };
+    let contents: String = names.iter().map(element).collect();
     format!("<ListBucketResult>{contents}{next}</ListBucketResult>")
 }
 
