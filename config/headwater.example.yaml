@@ -55,6 +55,7 @@ checks:
   readRate: 64MiB                     # maximum bytes per second that checks read
   restoreTestInterval: 1d             # interval between automatic replay checks; 0s disables them
   sourceInterval: 1d                  # interval between automatic comparisons with the source, which cover all data within a week; 0s disables them
+  storeInterval: 2h                   # interval between probes of every store and copy
 
 alerts:
   webhook: ""                         # URL that receives the start and end of every alert as JSON; empty for none

@@ -20,6 +20,7 @@ use headwater_host::real::{
 use headwater_host::{FlushLimit, Host, Kv};
 use headwater_model::limits::memory::AGENT_PART_OF_MACHINE;
 use headwater_model::{KeyRole, StoreUri};
+use headwater_node::probed_store::ProbedStore;
 use headwater_node::settings::{Measure, Tuning};
 use headwater_protocol::internal::ClusterKey;
 use headwater_service::PeerEndpoint;
@@ -71,11 +72,14 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
     let trusted = calls.cloned().map_or_else(|| ca_certificates::watch(None, &host), Ok);
     let trusted = trusted.map_err(|failure| anyhow::anyhow!(failure.one_line()))?;
     let channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
+    let mut probed_stores = ProbedStore::primaries(&opened);
+    for copy in &settings.copies {
+        probed_stores.push(ProbedStore::copy(copy.name.clone(), &copy.uri));
+    }
     let machine = ThisMachine {
         settings: settings.clone(),
         host: host.clone(),
-        stores: opened.stores.clone(),
-        without_conditions: opened.without_conditions.clone(),
+        stores: probed_stores.clone(),
     };
     let tls = tls.map(|(acceptor, _)| acceptor);
     let env = Environment {
@@ -97,6 +101,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         directories: directories(settings),
         ballast_directory: Some(settings.dir.clone()),
         memory_bytes: memory_limit().or_else(machine_memory),
+        probed_stores,
         machine: Some(Arc::new(machine)),
         channels,
         keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),

@@ -189,6 +189,11 @@ pub const CHECKS_SOURCE_INTERVAL: Key = Key {
     path: "checks.sourceInterval",
     meaning: "interval between automatic comparisons with the source, which cover all data within a week; 0s disables them",
 };
+/// How often the stores are probed.
+pub const CHECKS_STORE_INTERVAL: Key = Key {
+    path: "checks.storeInterval",
+    meaning: "interval between probes of every store and copy",
+};
 /// The service that accepts alerts as JSON.
 pub const ALERTS_WEBHOOK: Key = Key {
     path: "alerts.webhook",
@@ -302,7 +307,7 @@ pub const AGENT_READ_RATE: Key = Key {
     meaning: "maximum bytes per second that an agent reads in initial syncs, such as 50MB; 0 for no limit",
 };
 /// All of them, in the order of the example file.
-pub const KEYS: [Key; 50] = [
+pub const KEYS: [Key; 51] = [
     NODE_DIR,
     NET_LISTEN,
     NET_ADVERTISE,
@@ -335,6 +340,7 @@ pub const KEYS: [Key; 50] = [
     CHECKS_READ_RATE,
     CHECKS_RESTORE_TEST_INTERVAL,
     CHECKS_SOURCE_INTERVAL,
+    CHECKS_STORE_INTERVAL,
     ALERTS_WEBHOOK,
     ALERTS_WEBHOOK_HEADER,
     ALERTS_WEBHOOK_PROXY,

@@ -81,6 +81,8 @@ pub struct Settings {
     pub verification_interval_seconds: u64,
     /// Seconds between comparisons with the source; 0 for none.
     pub comparison_interval_seconds: u64,
+    /// Seconds between probes of every store and copy.
+    pub probe_interval_seconds: u64,
     /// How people are notified of alerts.
     pub channels: Channels,
     /// Age of the newest oplog entry that raises an alert, in seconds.
@@ -253,6 +255,12 @@ impl Settings {
             check_bytes_per_second: lookup.get(keys::CHECKS_READ_RATE, 64 << 20, |text| Ok(size(text)? as u64))?,
             verification_interval_seconds: seconds(&lookup, keys::CHECKS_RESTORE_TEST_INTERVAL, 86_400, "0s")?,
             comparison_interval_seconds: seconds(&lookup, keys::CHECKS_SOURCE_INTERVAL, 86_400, "0s")?,
+            probe_interval_seconds: seconds(
+                &lookup,
+                keys::CHECKS_STORE_INTERVAL,
+                limits::STORE_PROBE_INTERVAL_S,
+                "1s",
+            )?,
             channels: channels::channels(&lookup)?,
             alert_oplog_behind_seconds: seconds(&lookup, keys::ALERTS_OPLOG_LAG, 300, "1m")?,
             alert_agent_down_seconds: seconds(&lookup, keys::ALERTS_AGENT_DOWN, 120, "10s")?,

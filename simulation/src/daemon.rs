@@ -91,7 +91,7 @@ impl Run {
                 stores: vec![(settings.store.clone(), objects.clone())],
                 objects,
                 backing_sets: Vec::new(),
-                without_conditions: Vec::new(),
+                accepted_faults: Vec::new(),
             },
             places: StoreUris::one(settings.store.clone()),
             network: Arc::new(wire.clone()),

@@ -16,8 +16,8 @@ use headwater_config::{MasterKeySource, Settings};
 use headwater_host::Host;
 use headwater_model::{DeploymentName, StoreUri, WrappedKey};
 use headwater_node::machine::Machine;
+use headwater_node::probed_store::ProbedStore;
 use headwater_protocol::diagnosis::{Diagnosis, MachineMarks, NodeReport};
-use headwater_store::objects::Objects;
 
 /// The machine that this process runs on.
 pub struct ThisMachine {
@@ -25,10 +25,8 @@ pub struct ThisMachine {
     pub settings: Settings,
     /// Clock, entropy and blocking work.
     pub host: Host,
-    /// The stores that the daemon has open.
-    pub stores: Vec<(StoreUri, Arc<dyn Objects>)>,
-    /// Those of them that do not honour conditional writes.
-    pub without_conditions: Vec<StoreUri>,
+    /// The stores and second copies of the daemon, if it runs.
+    pub stores: Vec<Arc<ProbedStore>>,
 }
 
 impl fmt::Debug for ThisMachine {
@@ -41,20 +39,11 @@ impl fmt::Debug for ThisMachine {
 impl Machine for ThisMachine {
     async fn diagnose(&self, subject: &str, data_keys: &[(DeploymentName, WrappedKey)]) -> Vec<Diagnosis> {
         let mut stores = Vec::new();
-        for (uri, objects) in &self.stores {
-            stores.push(storage::of_open_store(subject, uri, objects.as_ref(), &self.host));
+        for store in &self.stores {
+            stores.push(storage::of_open_store(subject, store, &self.host));
         }
         let master_keys = keys::of_master_keys(subject, &self.settings, data_keys, &self.host);
-        // Before a start, the copies are tested with the other stores.
-        let copies = self.settings.copies.iter().filter(|_| !self.stores.is_empty());
-        let copies = copies.map(|copy| storage::of_copy(subject, copy, &self.host));
-        let (mut found, copies, master_keys) = tokio::join!(join_all(stores), join_all(copies), master_keys);
-        found.extend(copies);
-        found.extend(
-            self.without_conditions
-                .iter()
-                .map(|uri| storage::without_conditions(subject, uri)),
-        );
+        let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
         found.extend(master_keys);
         found.push(of_channels(subject, &self.settings));
         let (subject, settings, now_ms) = (subject.to_owned(), self.settings.clone(), self.host.clock.now_ms());
@@ -114,7 +103,6 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
         settings,
         host,
         stores: Vec::new(),
-        without_conditions: Vec::new(),
     };
     found.extend(machine.diagnose(HERE, &[]).await);
     found

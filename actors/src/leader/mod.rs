@@ -8,6 +8,7 @@ mod copier;
 mod feature_level;
 pub mod lock_keeper;
 pub(crate) mod scheduler;
+mod store_prober;
 pub(crate) mod supervisor;
 mod time_keeper;
 pub(crate) mod trash_keeper;

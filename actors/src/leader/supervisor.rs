@@ -11,6 +11,7 @@ use crate::leader::alert_monitor::AlertMonitor;
 use crate::leader::catalog_writer::CatalogWriter;
 use crate::leader::feature_level::FeatureLevel;
 use crate::leader::lock_keeper::LockKeeper;
+use crate::leader::store_prober::StoreProber;
 use crate::leader::time_keeper::TimeKeeper;
 use crate::leader::trash_keeper::TrashKeeper;
 use crate::node::{Node, Upcall};
@@ -50,6 +51,9 @@ impl Supervised for LeaderSupervisor {
         ];
         if LockKeeper::is_needed(ctx) {
             children.push(slot.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
+        }
+        for store in &ctx.tuning.probed_stores {
+            children.push(slot.supervise_timer::<StoreProber>(Lane::Data(1), (ctx.clone(), store.clone())));
         }
         for target in Copier::needed(ctx) {
             children.push(slot.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));

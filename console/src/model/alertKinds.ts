@@ -15,6 +15,7 @@ export const ALERT_KINDS = {
   clocks_differ: { scope: "deployment", remedy: "in_text" },
   trash: { scope: "deployment", remedy: "trash" },
   lock_expiring: { scope: "cluster", remedy: "stores" },
+  store_unsafe: { scope: "cluster", remedy: "in_text" },
   copy_behind: { scope: "cluster", remedy: "stores" },
   copy_ended: { scope: "cluster", remedy: "stores" },
   key_file_outdated: { scope: "cluster", remedy: "keys" },

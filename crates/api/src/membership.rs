@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use headwater_cluster::{Command, Control, NodeId, Program, Response, placement};
 use headwater_node::error::not_found;
+use headwater_node::probed_store::unshareable;
 use headwater_node::submit::submit;
 use headwater_peers::rpc;
 use headwater_peers::rpc::{JoinReply, PeerRequest};
@@ -23,8 +24,8 @@ impl Cluster {
         address: String,
         program: &[u8],
     ) -> Result<JoinReply, RequestError> {
-        if let Some(reason) = &self.ctx.tuning.unshareable {
-            return Err(RequestError::new(RequestErrorKind::Conflict, reason.clone()));
+        if let Some(reason) = unshareable(&self.ctx.tuning.probed_stores) {
+            return Err(RequestError::new(RequestErrorKind::Conflict, reason));
         }
         let control = &self.ctx.control;
         let program: Program = serde_json::from_slice(program).unwrap_or(Program::FIRST);

@@ -18,6 +18,7 @@ use headwater_host::{Host, Kv, Serve};
 use headwater_model::KeyRole;
 use headwater_node::context::NodeContext;
 use headwater_node::copies::CopyTarget;
+use headwater_node::probed_store::unshareable;
 use headwater_node::settings::{LossLimits, Tuning};
 use headwater_peers::join::{JoinError, JoinOptions, NodeIdentity, claim_separate_stores, join};
 use headwater_protocol::internal::STRANGERS;
@@ -214,14 +215,8 @@ async fn enrol(
         && settings.join.first() == Some(address)
         && is_new
         && ownership::owner(objects).await.map_err(JoinError::Store)?.is_none();
-    tuning.unshareable = env.stores.without_conditions.first().map(|store| {
-        format!(
-            "{store} does not honour conditional writes, so two daemons could overwrite each other's oplog there: run \
-             a single daemon, or move the backups to another service with `headwater store move`"
-        )
-    });
     let ask = if begins { Vec::new() } else { tuning.seeds.clone() };
-    if let Some(reason) = tuning.unshareable.clone().filter(|_| is_new && !ask.is_empty()) {
+    if let Some(reason) = unshareable(&tuning.probed_stores).filter(|_| is_new && !ask.is_empty()) {
         return Err(StartError::Rejected(reason));
     }
     let addresses = env.network.addresses();
@@ -260,6 +255,7 @@ fn tuned(settings: &Settings) -> Tuning {
         check_bytes_per_second: settings.check_bytes_per_second,
         verification_interval_s: settings.verification_interval_seconds,
         comparison_interval_s: settings.comparison_interval_seconds,
+        probe_interval: Duration::from_secs(settings.probe_interval_seconds),
         loss: LossLimits {
             percent: settings.alert_loss_percent,
             within_s: u32::try_from(settings.alert_loss_within_seconds).unwrap_or(u32::MAX),

@@ -17,6 +17,7 @@ use headwater_cluster::sharding::member_of;
 use headwater_cluster::{ReplicaSet, State, history};
 use headwater_model::{BackupState, DeploymentName, Incarnation, ReplicaSetId, server_version};
 use headwater_node::error::not_found;
+use headwater_node::probed_store;
 use headwater_peers::rpc::PeerRequest;
 use headwater_peers::sharding;
 use headwater_point::plan::ContiguousRange;
@@ -91,6 +92,7 @@ impl Survey {
             nodes: views.peers.health(),
             directories: views.peers.directories(),
             failing: views.peers.failing(),
+            stores: probed_store::safeties(&views.ctx),
             leader_now_ms: Some(views.peers.leader_now_ms()),
         }
     }

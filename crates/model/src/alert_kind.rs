@@ -145,6 +145,8 @@ kinds! {
         "a deletion is pending in the trash";
     LockExpiring = "lock_expiring", Warning, Cluster, Stores,
         "the object locks of a store are not extended";
+    StoreUnsafe = "store_unsafe", Error, Cluster, InText,
+        "a store or a second copy has failed its probe";
     CopyBehind = "copy_behind", Warning, Cluster, Stores,
         "a second copy lags, fails or is damaged";
     CopyEnded = "copy_ended", Warning, Cluster, Stores,

@@ -312,6 +312,8 @@ pub const SUPPORT_LOG_LINE_MAX_BYTES: usize = 2000;
 pub const SUPPORT_LOG_FILE_MAX_BYTES: u64 = 4 << 20;
 /// Seconds that `doctor` waits for a store: twice what the driver of MongoDB needs to name an unreachable server.
 pub const DOCTOR_STORE_S: u64 = 20;
+/// Seconds between two regular probes of a store. Three stores and four copies then cost $0.03 a month at Amazon.
+pub const STORE_PROBE_INTERVAL_S: u64 = 2 * 3600;
 /// Seconds that `doctor` waits for a node, which tests its links first and then its stores and master keys.
 pub const DOCTOR_NODE_S: u64 = 50;
 /// `doctor` warns of clocks that differ by so many seconds: more than a slow answer explains.

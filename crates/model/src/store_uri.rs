@@ -172,6 +172,16 @@ pub enum Conditions {
 }
 
 impl StoreUri {
+    /// What to do if the store fails its probe. Only a bucket has the choice.
+    pub fn conditions(&self) -> Conditions {
+        match self {
+            StoreUri::S3(bucket) => bucket.conditions,
+            StoreUri::Google(bucket) => bucket.conditions,
+            StoreUri::Azure(container) => container.conditions,
+            StoreUri::File(_) | StoreUri::Mongodb(_) => Conditions::Required,
+        }
+    }
+
     /// The time as of which the store is read, if it is not the present.
     pub fn as_of(&self) -> Option<jiff::Timestamp> {
         match self {

@@ -19,6 +19,7 @@ use crate::channels::Channels;
 use crate::copies::CopyTarget;
 use crate::machine::Machine;
 use crate::metrics::Metrics;
+use crate::probed_store::ProbedStore;
 
 /// The settings that an operator chooses and the children need.
 #[derive(Clone, Debug)]
@@ -53,8 +54,10 @@ pub struct Tuning {
     pub backing_sets: Vec<BackingSet>,
     /// The addresses of the store, and of the oplog's if that is another one, without credentials.
     pub store_uris: (String, Option<String>),
-    /// Why the store cannot be shared with another daemon, if it cannot.
-    pub unshareable: Option<String>,
+    /// The stores and second copies, with the verdicts of their probes.
+    pub probed_stores: Vec<Arc<ProbedStore>>,
+    /// The time between two regular probes of each.
+    pub probe_interval: Duration,
     /// When slices of stored oplog are merged.
     pub merge: MergeSettings,
     /// Seconds that deletions wait in the trash; `None` leaves the cluster's delay as it is.
@@ -154,7 +157,8 @@ impl Default for Tuning {
             metrics: Metrics::default(),
             channels: Channels::default(),
             store_uris: (String::new(), None),
-            unshareable: None,
+            probed_stores: Vec::new(),
+            probe_interval: Duration::from_secs(limits::STORE_PROBE_INTERVAL_S),
             keyring: Keyring::default(),
             encrypt: false,
             program: Program::OWN,

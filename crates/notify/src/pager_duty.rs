@@ -186,6 +186,7 @@ mod tests {
             ("clocks_differ", "warning"),
             ("trash", "warning"),
             ("lock_expiring", "warning"),
+            ("store_unsafe", "error"),
             ("copy_behind", "warning"),
             ("copy_ended", "warning"),
             ("key_file_outdated", "warning"),

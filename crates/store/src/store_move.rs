@@ -94,6 +94,11 @@ pub enum MoveError {
 
 type Outcome<T = ()> = Result<T, MoveError>;
 
+/// Whether a store has nothing but what an interrupted probe has left, or could not delete.
+fn is_unused(listed: &[ObjectMeta]) -> bool {
+    listed.iter().all(|object| layout::is_probe(&object.key))
+}
+
 fn conflict(message: String, help: Option<&'static str>) -> MoveError {
     MoveError::Rejected(RequestErrorKind::Conflict, message, help)
 }
@@ -221,7 +226,7 @@ impl Move {
                 Some(claimed) if self.goes_on && claimed == self.cluster => {}
                 Some(claimed) if self.expired && claimed == self.cluster => return Err(self.is_there(&uri.to_string())),
                 Some(claimed) => return Err(conflict(format!("{uri} belongs to cluster {claimed}"), None)),
-                None if objects.list_part("", Part::Live).await?.is_empty() => {}
+                None if is_unused(&objects.list_part("", Part::Live).await?) => {}
                 None => return Err(conflict(format!("{uri} is not empty"), Some("choose an empty store"))),
             }
         }

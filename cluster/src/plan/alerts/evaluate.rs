@@ -7,6 +7,7 @@ use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
+use super::stores::{self, StoreSafety};
 use super::{clock_jump, key_files};
 use crate::plan::history;
 use crate::plan::placement::NodeHealth;
@@ -125,6 +126,8 @@ pub struct AlertInputs {
     pub directories: BTreeMap<NodeId, Vec<Directory>>,
     /// The auxiliary actors of each node that keep failing, with the last error of each.
     pub failing: BTreeMap<NodeId, BTreeMap<String, String>>,
+    /// The stores and second copies, each with the subject of its alert.
+    pub stores: Vec<(String, StoreSafety)>,
     /// The time on the leader's clock, by which the progress of copies is recorded.
     pub leader_now_ms: Option<i64>,
 }
@@ -156,6 +159,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             .iter()
             .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, inputs.leader_now_ms.unwrap_or(now_ms))),
     );
+    found.extend(inputs.stores.iter().filter_map(stores::problem));
     found.extend(channel_failing(state, now_ms));
     found.extend(history::problems(state));
     found.extend(clock_jump::problem(state, inputs.leader_now_ms.unwrap_or(now_ms)));

@@ -9,7 +9,9 @@ mod evaluate;
 mod key_files;
 mod plan;
 mod problem;
+mod stores;
 
 pub use evaluate::{AlertInputs, Directory, ReplicaSetHealth, Thresholds, actor_failing, damage, evaluate, stopped};
 pub use plan::plan;
 pub use problem::{Problem, is_all_well, open_problems, state_of};
+pub use stores::StoreSafety;

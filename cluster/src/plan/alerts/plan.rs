@@ -6,6 +6,7 @@ use headwater_model::{Feature, limits};
 
 use super::evaluate::AlertInputs;
 use super::problem::Problem;
+use super::stores;
 use crate::command::Command;
 use crate::records::alerts::{Alert, AlertKind};
 use crate::records::copies::StoreCopy;
@@ -38,6 +39,7 @@ pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i
     let open = state.alerts.iter().filter(|(_, alert)| alert.ended_ms.is_none());
     let is_over = |alert: &Alert| match alert.kind {
         AlertKind::CopyEnded => is_end_of_copy_known(state, alert, now_ms),
+        AlertKind::StoreUnsafe => stores::is_seen(&inputs.stores, alert),
         _ => is_seen(state, inputs, alert),
     };
     for (id, _) in open.filter(|(id, alert)| !now.contains_key(id.as_str()) && is_over(alert)) {
@@ -101,7 +103,7 @@ mod tests {
     use headwater_model::BackupState;
 
     use super::super::evaluate::tests::{NOW_MS, seeing, set, state};
-    use super::super::{Thresholds, evaluate};
+    use super::super::{StoreSafety, Thresholds, evaluate};
     use super::*;
     use crate::apply::apply;
     use crate::records::nodes::NodeId;
@@ -120,6 +122,28 @@ mod tests {
             }
         }
         commands.len()
+    }
+
+    #[test]
+    fn the_alert_of_a_store_outlasts_a_leader_without_a_verdict() {
+        let mut state = state();
+        let broken = || Some(StoreSafety::Unsafe("it lags".to_owned()));
+        let steps = [
+            (broken(), true),
+            (Some(StoreSafety::Unknown), true),
+            (Some(StoreSafety::Safe), false),
+            (broken(), true),
+            (None, false),
+        ];
+        for ((safety, is_open), now_ms) in steps.into_iter().zip(NOW_MS..) {
+            let inputs = AlertInputs {
+                stores: Vec::from_iter(safety.map(|safety| ("copy vault".to_owned(), safety))),
+                ..AlertInputs::default()
+            };
+            round(&mut state, &inputs, now_ms);
+            let alert = state.alerts.get("store_unsafe:copy vault").unwrap();
+            assert_eq!(alert.ended_ms.is_none(), is_open, "{inputs:?}");
+        }
     }
 
     #[test]

@@ -132,6 +132,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::ClocksDiffer
         | AlertKind::Trash
         | AlertKind::LockExpiring
+        | AlertKind::StoreUnsafe
         | AlertKind::CopyBehind
         | AlertKind::CopyEnded
         | AlertKind::KeyFileOutdated

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use headwater_host::Host;
 use headwater_model::StoreUri;
+use headwater_model::store_uri::Conditions;
 
 use super::bucket;
 use super::directory::DirectoryObjects;
 use super::mongodb::{self, BackingSet};
+use super::probe::{self, Fault};
 use super::read_only::ReadOnly;
 use crate::layout::{self, StoreSelector};
 use crate::objects::{Objects, StoreError};
@@ -60,8 +62,10 @@ impl StoreUris {
 pub enum Access {
     /// It needs the rights to read and to list. Opening the store creates, tests and removes nothing.
     Read,
-    /// It needs the right to write, too.
+    /// It needs the right to write, too. Opening the store probes it.
     Write,
+    /// Like `Write`, for a caller that only wants to run the probe itself.
+    Probe,
 }
 
 /// The open stores, and one store that combines them.
@@ -72,9 +76,9 @@ pub struct OpenedStores {
     pub stores: Vec<(StoreUri, Arc<dyn Objects>)>,
     /// The MongoDB replica sets among the stores: none of them may become a source.
     pub backing_sets: Vec<BackingSet>,
-    /// The stores that failed the test of conditional writes, and are used as `conditions=warn` allows. They are safe for
+    /// The stores that failed the probe, and are used as `conditions=warn` allows. They are safe for
     /// a single daemon only.
-    pub without_conditions: Vec<StoreUri>,
+    pub accepted_faults: Vec<(StoreUri, Fault)>,
 }
 
 impl OpenedStores {
@@ -128,7 +132,7 @@ pub fn open<'a>(
             objects,
             stores,
             backing_sets: findings.backing_sets,
-            without_conditions: findings.without_conditions,
+            accepted_faults: findings.accepted_faults,
         })
     })
 }
@@ -137,7 +141,7 @@ pub fn open<'a>(
 #[derive(Default)]
 struct Findings {
     backing_sets: Vec<BackingSet>,
-    without_conditions: Vec<StoreUri>,
+    accepted_faults: Vec<(StoreUri, Fault)>,
 }
 
 async fn open_one(
@@ -147,8 +151,8 @@ async fn open_one(
     findings: &mut Findings,
 ) -> Result<Arc<dyn Objects>, StoreError> {
     let mut of_bucket = |opened: bucket::OpenedBucket| {
-        if opened.lacks_conditions {
-            findings.without_conditions.push(uri.clone());
+        if let Some(fault) = opened.fault {
+            findings.accepted_faults.push((uri.clone(), fault));
         }
         opened.objects
     };
@@ -156,7 +160,7 @@ async fn open_one(
     let objects: Arc<dyn Objects> = match uri {
         StoreUri::File(folder) => Arc::new(match access {
             Access::Read => DirectoryObjects::open_to_read(folder, blocking).await?,
-            Access::Write => DirectoryObjects::open_with_reserve(folder, blocking).await?,
+            Access::Write | Access::Probe => DirectoryObjects::open_with_reserve(folder, blocking).await?,
         }),
         StoreUri::S3(place) => of_bucket(bucket::amazon(place, access, host).await?),
         StoreUri::Google(place) => of_bucket(bucket::google(place, access, host).await?),
@@ -167,8 +171,18 @@ async fn open_one(
             objects
         }
     };
+
+    if access == Access::Write && matches!(uri, StoreUri::File(_) | StoreUri::Mongodb(_)) {
+        match probe::admit(objects.as_ref(), Conditions::Required, host).await {
+            Ok(_) => {}
+            Err(error @ StoreError::Refused { .. }) => return Err(error),
+            // Opening has shown that the settings are right, and a daemon can restore from a store that takes no writes.
+            Err(error) => tracing::warn!(%error, "the store is not tested"),
+        }
+    }
+
     Ok(match access {
         Access::Read => Arc::new(ReadOnly(objects)),
-        Access::Write => objects,
+        Access::Write | Access::Probe => objects,
     })
 }

@@ -1,10 +1,11 @@
-//! Checks the condition that all stores need: of several writers of one name, exactly one wins.
+//! Tests whether a store keeps the promises of [`Objects`]: at the start, for `doctor`, and regularly.
 //!
-//! Some services ignore `If-None-Match`, and some honour it unless two writers come at the same time. Both would let
-//! two daemons extend one oplog, so both are tested before anything important is written.
+//! Some services ignore `If-None-Match`, some honour it unless two writers come at the same time, and Ceph 16 stops honouring
+//! it once a bucket has versioning. Each would let two daemons extend one oplog.
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use headwater_host::Host;
+use headwater_model::store_uri::Conditions;
 
 use crate::layout;
 use crate::objects::{Objects, Put, StoreError, unless_immutable};
@@ -13,67 +14,201 @@ const ROUNDS: usize = 3;
 /// Only a few, because some services allow one write per second and name, and make the other writers retry.
 const WRITERS: u8 = 3;
 
-/// Fails with [`StoreError::Refused`] if the service ignores conditions, and with the service's own error if nothing
-/// can be written to it.
-pub async fn conditions(objects: &dyn Objects, host: &Host) -> Result<(), StoreError> {
-    let run = host.entropy.number();
-    for round in 0..ROUNDS {
-        let key = layout::probe(run, round);
-        let raced = race(objects, &key).await;
-        clean(objects, &key).await;
-        raced?;
-    }
-    let key = layout::probe(run, "again");
-    let seen = overwrite(objects, &key).await;
-    clean(objects, &key).await;
-    seen
+/// How much a probe may write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// It creates, replaces and deletes objects, and lets several writers race for a name.
+    Full,
+    /// It tries to create one lasting object again. A sound store rejects that, so a locked bucket gains no version.
+    Light,
 }
 
-/// Deletes a test object. If retention rules forbid that for a time, the only harm is that space is not freed.
-async fn clean(objects: &dyn Objects, key: &str) {
-    if let Err(error) = objects.delete(key).await {
-        tracing::warn!(%error, "the store does not allow deleting objects, so the space of old snapshots is not freed");
+/// A promise that a store does not keep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Fault {
+    /// It carries out a write whose condition does not hold.
+    #[error("the service ignores conditional writes (If-None-Match), so two daemons could destroy each other's oplog")]
+    IgnoresConditions,
+    /// It rejects every write that has a condition.
+    #[error("the service does not support conditional writes, which keep two daemons from extending one oplog")]
+    RejectsConditions,
+    /// A read lags behind a write.
+    #[error("the service returned an old object after it was overwritten")]
+    StaleRead,
+    /// A listing lags behind a write.
+    #[error("the service does not list an object that it has stored")]
+    Unlisted,
+}
+
+impl Fault {
+    /// What the user can do.
+    pub fn fix(self) -> &'static str {
+        match self {
+            Fault::IgnoresConditions => {
+                "use a service that supports them (on Ceph, suspend the bucket's versioning), or, with a single daemon \
+                 only, add conditions=warn to the bucket's URI"
+            }
+            Fault::RejectsConditions => {
+                "use another service, or, with a single daemon only, add conditions=warn to the bucket's URI"
+            }
+            Fault::StaleRead | Fault::Unlisted => "set it to strong consistency, or use another service",
+        }
     }
 }
 
-/// Claims are overwritten, so a later read must not return the old object.
-async fn overwrite(objects: &dyn Objects, key: &str) -> Result<(), StoreError> {
-    objects.put(key, "first".into()).await?;
-    // A store that rejects the request has broken no promise.
-    if unless_immutable(objects.put(key, "second".into()).await)?.is_none() {
-        return Ok(());
+/// What a probe has found in a store that it could write and read.
+#[derive(Clone, Debug, Default)]
+pub struct Verdict {
+    /// The first broken promise.
+    pub fault: Option<Fault>,
+    /// Why it could not list, or else why it could not delete. Neither keeps a daemon from starting.
+    pub hindrance: Option<StoreError>,
+}
+
+/// Probes a store. Fails with the store's own error if it cannot be written or read.
+pub fn run<'a>(objects: &'a dyn Objects, depth: Depth, host: &'a Host) -> BoxFuture<'a, Result<Verdict, StoreError>> {
+    Box::pin(async move {
+        let mut probe = Probe {
+            objects,
+            verdict: Verdict::default(),
+        };
+        match depth {
+            Depth::Full => probe.full(host.entropy.number()).await?,
+            Depth::Light => probe.light().await?,
+        }
+        Ok(probe.verdict)
+    })
+}
+
+/// Probes a store that is opened for writing. Rejects one with a fault, unless `conditions` accepts that, and then returns it.
+pub(super) async fn admit(
+    objects: &dyn Objects,
+    conditions: Conditions,
+    host: &Host,
+) -> Result<Option<Fault>, StoreError> {
+    let verdict = match run(objects, Depth::Full, host).await {
+        // A daemon must start on a full store, since only a daemon can groom it.
+        Err(error @ StoreError::Full(_)) => {
+            tracing::warn!(%error, "the store is not tested");
+            return Ok(None);
+        }
+        probed => probed?,
+    };
+    if let Some(error) = &verdict.hindrance {
+        tracing::warn!(%error, "a test object could not be listed or deleted");
     }
-    if objects.get(key).await? == "second" {
+
+    if let Some(fault) = verdict.fault {
+        if conditions == Conditions::Required {
+            return Err(StoreError::refused(layout::PROBES, format!("{fault}: {}", fault.fix())));
+        }
+        tracing::warn!("{fault}; continuing anyway, as conditions=warn allows");
+    }
+    Ok(verdict.fault)
+}
+
+struct Probe<'a> {
+    objects: &'a dyn Objects,
+    verdict: Verdict,
+}
+
+impl Probe<'_> {
+    async fn full(&mut self, run: u64) -> Result<(), StoreError> {
+        for round in 0..ROUNDS {
+            let key = layout::probe(run, round);
+            let raced = has_one_winner(self.objects, &key).await;
+            self.delete(&key).await;
+            self.judge_conditions(raced)?;
+        }
+
+        let key = layout::probe(run, "again");
+        let replaced = self.replace(&key).await;
+        self.delete(&key).await;
+        replaced
+    }
+
+    async fn light(&mut self) -> Result<(), StoreError> {
+        let key = layout::probe(0, "lasting");
+        match self.objects.size(&key).await {
+            Ok(_) => {}
+            Err(StoreError::NotFound(_)) => self.objects.put(&key, "first".into()).await?,
+            Err(error) => return Err(error),
+        }
+
+        let late = rejects_late_writer(self.objects, &key).await;
+        self.judge_conditions(late)?;
+        self.list(&key).await;
         Ok(())
-    } else {
-        Err(StoreError::refused(
-            key,
-            "the service returned an old object after it was overwritten: set it to strong consistency, or use another service",
-        ))
+    }
+
+    fn record(&mut self, fault: Fault) {
+        self.verdict.fault.get_or_insert(fault);
+    }
+
+    fn judge_conditions(&mut self, have_held: Result<bool, StoreError>) -> Result<(), StoreError> {
+        match have_held {
+            Ok(true) => {}
+            Ok(false) => self.record(Fault::IgnoresConditions),
+            Err(StoreError::Unavailable { detail, .. }) if is_not_implemented(&detail) => {
+                self.record(Fault::RejectsConditions);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Claims are overwritten, so a later read must not return the old object.
+    async fn replace(&mut self, key: &str) -> Result<(), StoreError> {
+        self.objects.put(key, "first".into()).await?;
+        self.list(key).await;
+
+        // A store that rejects the request has broken no promise.
+        let is_replaced = unless_immutable(self.objects.put(key, "second".into()).await)?.is_some();
+        if is_replaced && self.objects.get(key).await? != "second" {
+            self.record(Fault::StaleRead);
+        }
+        Ok(())
+    }
+
+    async fn list(&mut self, key: &str) {
+        match self.objects.list(key).await {
+            Ok(listed) if listed.is_empty() => self.record(Fault::Unlisted),
+            Ok(_) => {}
+            Err(error) => self.verdict.hindrance = Some(error),
+        }
+    }
+
+    async fn delete(&mut self, key: &str) {
+        if let Err(error) = self.objects.delete(key).await {
+            self.verdict.hindrance.get_or_insert(error);
+        }
     }
 }
 
-async fn race(objects: &dyn Objects, key: &str) -> Result<(), StoreError> {
+fn is_not_implemented(detail: &str) -> bool {
+    detail.contains("NotImplemented") || detail.contains("501 Not Implemented")
+}
+
+async fn rejects_late_writer(objects: &dyn Objects, key: &str) -> Result<bool, StoreError> {
+    Ok(objects.put_new(key, vec![WRITERS; 16].into()).await? == Put::Exists)
+}
+
+async fn has_one_winner(objects: &dyn Objects, key: &str) -> Result<bool, StoreError> {
     let writers = (0..WRITERS).map(|n| objects.put_new(key, vec![n; 16].into()));
     let outcomes = join_all(writers).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let winners: Vec<u8> = (0..WRITERS)
         .filter(|n| outcomes[usize::from(*n)] == Put::Created)
         .collect();
-    let late = objects.put_new(key, vec![WRITERS; 16].into()).await?;
+    let is_late_rejected = rejects_late_writer(objects, key).await?;
+
     let stays = objects.get(key).await?;
     // There may be no winner: its answer was lost, and the repeated request found its own object. That is no fault.
-    let one = match winners.as_slice() {
-        [] => true,
+    let is_of_winner = match winners.as_slice() {
+        [] => stays.first() != Some(&WRITERS),
         [winner] => stays == vec![*winner; 16],
         _ => false,
     };
-    if one && late == Put::Exists && stays.first() != Some(&WRITERS) {
-        return Ok(());
-    }
-    let detail = "the service ignores conditional writes (If-None-Match): several writers created the same new object, \
-                  and more than one succeeded. Two daemons could destroy each other's oplog there. Use a service that \
-                  supports them, or, with a single daemon only, add conditions=warn to the store's URI";
-    Err(StoreError::refused(key, detail))
+    Ok(is_of_winner && is_late_rejected)
 }
 
 #[cfg(test)]
@@ -141,8 +276,10 @@ mod tests {
     #[tokio::test]
     async fn a_service_that_ignores_conditions_is_found_out_and_nothing_stays() {
         let (host, memory) = (Host::real().unwrap(), MemoryObjects::new());
-        conditions(&memory, &host).await.unwrap();
-        let refused = conditions(&Careless(memory.clone()), &host).await.unwrap_err();
+        admit(&memory, Conditions::Required, &host).await.unwrap();
+        let refused = admit(&Careless(memory.clone()), Conditions::Required, &host)
+            .await
+            .unwrap_err();
         assert!(matches!(refused, StoreError::Refused { .. }), "{refused}");
         assert!(memory.contents().is_empty());
     }

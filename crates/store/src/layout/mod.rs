@@ -33,16 +33,22 @@ pub const MARKERS: &str = "markers/";
 pub(crate) const KNOCK: &str = "knock";
 /// What a temporary store has in place of the [`prefix`] of a replica set.
 pub const SCRATCH: &str = "scratch/";
-const PROBES: &str = "probe/";
+/// The directory of the objects that test the store.
+pub(crate) const PROBES: &str = "probe/";
 const LEFT: &str = "left-";
 
 fn number(digits: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// An object that tests the store, and is deleted at once.
+/// An object that tests the store.
 pub fn probe(run: u64, step: impl Display) -> String {
     format!("{PROBES}{run:016x}-{step}")
+}
+
+/// Whether an object only tests the store. A store with nothing else counts as empty.
+pub(crate) fn is_probe(key: &str) -> bool {
+    key.starts_with(PROBES)
 }
 
 /// The record that says where a part, `oplog` or `sync`, was moved.
@@ -66,14 +72,14 @@ pub(crate) fn is_revision_of(key: &str, object: &str) -> bool {
 
 /// Whether an object describes the store itself and is no part of a backup.
 pub(crate) fn describes_store(key: &str) -> bool {
-    is_revision_of(CLAIM, key) || key.starts_with(LEFT)
+    is_revision_of(CLAIM, key) || key.starts_with(LEFT) || is_probe(key)
 }
 
 /// Whether an object is one of the few small records that a daemon needs to start, to restore and to delete.
 pub(crate) fn is_bookkeeping(key: &str) -> bool {
     if !key.starts_with(REPLICA_SETS) {
         // A probe stands for the backups.
-        return !key.starts_with(PROBES);
+        return !is_probe(key);
     }
 
     is_of_part(key, fences::NAME)

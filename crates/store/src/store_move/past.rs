@@ -11,7 +11,7 @@ use headwater_host::Host;
 use headwater_model::StoreUri;
 use headwater_protocol::error::RequestErrorKind;
 
-use super::{MoveError, Outcome, conflict, with_progress};
+use super::{MoveError, Outcome, conflict, is_unused, with_progress};
 use crate::backend::open::{Access, StoreUris, open};
 use crate::migration::CopyPlan;
 use crate::objects::{Objects, StoreError};
@@ -48,7 +48,7 @@ impl PastCopy {
         let to = open(&StoreUris::one(target.clone()), Access::Write, host)
             .await?
             .objects;
-        if ownership::owner(to.as_ref()).await?.as_ref() != Some(&begun) && !to.list("").await?.is_empty() {
+        if ownership::owner(to.as_ref()).await?.as_ref() != Some(&begun) && !is_unused(&to.list("").await?) {
             return Err(conflict(
                 format!("{target} is not empty"),
                 Some("choose an empty store"),

@@ -66,7 +66,7 @@ impl World {
                 objects,
                 stores,
                 backing_sets: Vec::new(),
-                without_conditions: Vec::new(),
+                accepted_faults: Vec::new(),
             },
         }
     }

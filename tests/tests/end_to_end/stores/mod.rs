@@ -4,6 +4,7 @@ mod backends;
 mod conformance;
 mod directories;
 mod health;
+mod promises;
 mod requests;
 mod restricted;
 mod rights;

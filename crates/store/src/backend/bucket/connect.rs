@@ -17,7 +17,7 @@ use super::client::{Connector, is_plain};
 use super::environment::{settings, variable};
 use super::{BucketObjects, S3Bucket, Service, credentials};
 use crate::backend::open::Access;
-use crate::backend::probe;
+use crate::backend::probe::{self, Fault};
 use crate::layout;
 use crate::objects::{Objects, StoreError};
 
@@ -31,8 +31,8 @@ const OF_DIRECTORY_BUCKET: &str = "--x-s3";
 pub struct OpenedBucket {
     /// Its objects.
     pub objects: Arc<dyn Objects>,
-    /// Whether it failed the test of conditional writes.
-    pub lacks_conditions: bool,
+    /// What the probe has found, and `conditions=warn` accepts.
+    pub fault: Option<Fault>,
 }
 
 /// Opens a bucket of a service with the S3 API. For writing, it checks that the bucket is writable and honours conditions.
@@ -66,7 +66,7 @@ async fn opened_as_of(
     access: Access,
     host: &Host,
 ) -> Result<OpenedBucket, StoreError> {
-    if access == Access::Write {
+    if access != Access::Read {
         let detail = "a store with asOf is read-only: `headwater store copy` creates a writable store from it";
         return Err(StoreError::refused(&bucket.shown, detail));
     }
@@ -83,7 +83,7 @@ async fn opened_as_of(
     };
     Ok(OpenedBucket {
         objects: Arc::new(objects),
-        lacks_conditions: false,
+        fault: None,
     })
 }
 
@@ -122,56 +122,19 @@ async fn opened(
     conditions: Conditions,
     host: &Host,
 ) -> Result<OpenedBucket, StoreError> {
-    let probed = match access {
-        Access::Write => probe::conditions(&objects, host).await,
+    let fault = match access {
+        Access::Write => probe::admit(&objects, conditions, host).await?,
         // One request shows whether the address and the key are right.
-        Access::Read => match objects.get(layout::CLAIM).await {
-            Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
+        Access::Read | Access::Probe => match objects.get(layout::CLAIM).await {
+            Ok(_) | Err(StoreError::NotFound(_)) => None,
             Err(error) => return Err(error),
         },
     };
-    let probed = match probed {
-        // A daemon must start on a full store, since only a daemon can groom it.
-        Err(error @ StoreError::Full(_)) => {
-            tracing::warn!(%error, "the store is not tested");
-            Ok(())
-        }
-        probed => probed,
-    };
-    let lacks_conditions = probed.is_err();
-    let objects = match (probed, conditions) {
-        (Err(StoreError::Refused { key, detail }), Conditions::Warn) => {
-            tracing::warn!(
-                key,
-                detail,
-                "the store failed its check; continuing anyway, as conditions=warn allows"
-            );
-            objects
-        }
-        (Err(StoreError::Unavailable { key, detail }), Conditions::Warn) if is_unknown(&detail) => {
-            tracing::warn!(
-                key,
-                detail,
-                "the service rejects conditional writes; continuing without them, as conditions=warn allows"
-            );
-            BucketObjects {
-                looks_first: true,
-                ..objects
-            }
-        }
-        (Err(StoreError::Unavailable { key, detail }), Conditions::Required) if is_unknown(&detail) => {
-            let cure = "the service does not support conditional writes, which keep two daemons from extending one \
-                        oplog: use another, or, with a single daemon only, add conditions=warn to the store's URI";
-            return Err(StoreError::refused(&key, format!("{cure} ({detail})")));
-        }
-        (probed, _) => {
-            probed?;
-            objects
-        }
-    };
+
+    let looks_first = fault == Some(Fault::RejectsConditions);
     Ok(OpenedBucket {
-        objects: Arc::new(objects),
-        lacks_conditions,
+        objects: Arc::new(BucketObjects { looks_first, ..objects }),
+        fault,
     })
 }
 
@@ -189,11 +152,6 @@ fn name_proxy(error: StoreError, proxy: Option<&str>, variable: impl Fn(&str) ->
         },
         (error, _) => error,
     }
-}
-
-/// Whether a service reports that it does not implement a request.
-fn is_unknown(detail: &str) -> bool {
-    detail.contains("NotImplemented") || detail.contains("501 Not Implemented")
 }
 
 /// The library repeats nothing: [`super::retries`] does.

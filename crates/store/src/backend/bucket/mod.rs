@@ -3,8 +3,7 @@
 //!
 //! The promises of [`Objects`] hold because the service acknowledges only what is durable, because reads and listings
 //! see every acknowledged write, and because a condition (`If-None-Match: *`; Google's `x-goog-if-generation-match: 0`)
-//! lets one of several writers win. Some services do not honour the condition, so [`super::probe`] tests it when a
-//! store is opened.
+//! lets one of several writers win. Some services do not honour the condition, so [`super::probe`] tests it.
 
 mod client;
 mod connect;

@@ -11,6 +11,7 @@ use crate::fixture::{INCARNATION, at, chain, replica_set, slice};
 use headwater_host::Host;
 use headwater_model::{Epoch, StoreUri};
 use headwater_store::backend::open::{Access, StoreUris, open};
+use headwater_store::backend::probe::{self, Depth, Fault};
 use headwater_store::blocks::Blocks;
 use headwater_store::catalog::{self, CatalogName};
 use headwater_store::markers::{self, Marker};
@@ -360,5 +361,40 @@ async fn a_listing_that_is_cut_off_is_continued_or_fails() {
             assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
             assert!(error.to_string().contains("cuts a listing off"), "{error}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_regular_probe_takes_four_requests_and_adds_no_versions() {
+    if own_environment::ran("the_regular_probe_takes_four_requests_and_adds_no_versions", None).await {
+        return;
+    }
+    let host = Host::real().unwrap();
+    let service = Service::start(&host, "127.0.0.1").await;
+    let objects = with_key(&service, &host).await;
+    probe::run(&*objects, Depth::Light, &host).await.unwrap();
+    let versions = service.versions();
+    service.take_requests();
+
+    let verdict = probe::run(&*objects, Depth::Light, &host).await.unwrap();
+    assert!(verdict.fault.is_none() && verdict.hindrance.is_none(), "{verdict:?}");
+    assert_eq!(service.versions(), versions);
+    let kinds = Vec::from_iter(service.take_requests().into_iter().map(|request| request.kind));
+    assert_eq!(kinds, ["HEAD", "PUT", "HEAD", "LIST"]);
+}
+
+#[tokio::test]
+async fn every_probe_finds_listings_that_lag() {
+    if own_environment::ran("every_probe_finds_listings_that_lag", None).await {
+        return;
+    }
+    let host = Host::real().unwrap();
+    let service = Service::start(&host, "127.0.0.1").await;
+    let objects = with_key(&service, &host).await;
+
+    service.list_nothing();
+    for depth in [Depth::Light, Depth::Full] {
+        let verdict = probe::run(&*objects, depth, &host).await.unwrap();
+        assert_eq!(verdict.fault, Some(Fault::Unlisted));
     }
 }

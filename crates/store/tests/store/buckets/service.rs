@@ -44,6 +44,9 @@ pub enum Paging {
 #[derive(Default)]
 struct State {
     paging: Paging,
+    /// How many versions and delete markers a locked bucket would keep.
+    versions: usize,
+    lists_nothing: bool,
     objects: BTreeMap<String, Vec<u8>>,
     /// The names that a versioned bucket would keep as delete markers, and how many of them listings have passed.
     deleted: BTreeSet<String>,
@@ -95,6 +98,15 @@ impl Service {
     /// From now on refuses every other key.
     pub fn accept_only(&self, key_id: &str) {
         self.state().key_id = Some(key_id.to_owned());
+    }
+
+    pub fn versions(&self) -> usize {
+        self.state().versions
+    }
+
+    /// From now on its listings lag behind all writes.
+    pub fn list_nothing(&self) {
+        self.state().lists_nothing = true;
     }
 
     pub fn page_by(&self, paging: Paging) {
@@ -187,10 +199,12 @@ impl Service {
                 fault("412 Precondition Failed", method, "PreconditionFailed")
             }
             "PUT" => {
+                state.versions += 1;
                 state.objects.insert(key.to_owned(), body);
                 whole("200 OK", method, b"")
             }
             "DELETE" => {
+                state.versions += 1;
                 state.objects.remove(key);
                 state.deleted.insert(key.to_owned());
                 whole("204 No Content", method, b"")
@@ -261,7 +275,7 @@ fn listing(state: &mut State, query: &str) -> String {
     let is_listed = |key: &&String| is_asked(key) && directory_of(key).is_none();
     state.deleted_passed += state.deleted.iter().filter(is_listed).count();
 
-    let asked = state.objects.keys().filter(|key| is_asked(key));
+    let asked = state.objects.keys().filter(|key| is_asked(key) && !state.lists_nothing);
     let mut names = Vec::from_iter(asked.map(|key| directory_of(key).unwrap_or_else(|| key.clone())));
     names.dedup();
     if state.paging == Paging::CutUnordered {

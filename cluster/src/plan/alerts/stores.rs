@@ -1,0 +1,28 @@
+//! The alerts about stores that have failed their probe.
+
+use super::problem::Problem;
+use crate::records::alerts::{Alert, AlertKind};
+
+/// What the last probe has shown of a store or a second copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreSafety {
+    /// This node has no verdict that counts.
+    Unknown,
+    /// It keeps its promises, or the user accepts that it does not.
+    Safe,
+    /// It breaks one; with the cause and the fix.
+    Unsafe(String),
+}
+
+pub(super) fn problem((subject, safety): &(String, StoreSafety)) -> Option<Problem> {
+    let StoreSafety::Unsafe(reason) = safety else {
+        return None;
+    };
+    let text = format!("{reason}. After the fix, `headwater doctor` tests it again and ends this alert");
+    Some(Problem::of(AlertKind::StoreUnsafe, subject.clone(), &text))
+}
+
+/// Whether the store of an alert has a verdict, or is no longer in the settings.
+pub(super) fn is_seen(stores: &[(String, StoreSafety)], alert: &Alert) -> bool {
+    !stores.contains(&(alert.subject.clone(), StoreSafety::Unknown))
+}
