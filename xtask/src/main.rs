@@ -353,7 +353,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 21] = [
+const BENCH_PARTS: [&str; 22] = [
     "sync",
     "limited",
     "large",
@@ -368,6 +368,7 @@ const BENCH_PARTS: [&str; 21] = [
     "dbpath",
     "distant",
     "own",
+    "compression",
     "requests",
     "oplog",
     "aged",

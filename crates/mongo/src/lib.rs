@@ -6,6 +6,7 @@
 
 mod authorities;
 mod certificates;
+mod compression;
 pub mod conversion;
 mod known;
 mod login;
@@ -40,6 +41,7 @@ pub struct ConnectionString {
     text: String,
     remarks: Vec<String>,
     reading: Reading,
+    chooses_compression: bool,
     srv: bool,
     hosts: Vec<String>,
     replica_set: Option<String>,
@@ -83,6 +85,7 @@ impl ConnectionString {
             replica_set: options.values.get("replicaset").cloned(),
             remarks: options.remarks,
             reading: options.reading,
+            chooses_compression: options.chooses_compression,
             srv: pieces.srv,
             hosts: pieces.hosts.iter().map(|host| host.to_lowercase()).collect(),
             database: pieces.database,
@@ -114,6 +117,13 @@ impl ConnectionString {
     /// The replica set that it asks for.
     pub fn replica_set(&self) -> Option<&str> {
         self.replica_set.as_deref()
+    }
+
+    /// Offers compression to servers on other machines, unless the string has the option `compressors`.
+    pub async fn compress_if_remote(&self, options: &mut ClientOptions) {
+        if !self.chooses_compression {
+            options.compressors = compression::by_default(options).await;
+        }
     }
 
     /// The files with certificates that it names.

@@ -19,6 +19,8 @@ pub struct Options {
     pub remarks: Vec<String>,
     /// From which member to read.
     pub reading: Reading,
+    /// Whether it names a supported compressor, or turns compression off.
+    pub chooses_compression: bool,
     /// The value of [`login_source::OPTION`].
     pub record: Option<String>,
 }
@@ -179,6 +181,10 @@ impl Options {
             Kind::Reading => return Ok(()),
             Kind::Unused(_) if value.eq_ignore_ascii_case("false") => return Ok(()),
             Kind::Unused(reason) => Err(reason.to_owned()),
+            Kind::Compressors if matches!(value.to_lowercase().as_str(), "disabled" | "none") => {
+                self.chooses_compression = true;
+                return Ok(());
+            }
             Kind::Compressors => self.compressors(value),
             Kind::Text if name == "w" && value.parse::<i64>().is_ok_and(|w| !(0..=50).contains(&w)) => {
                 // A replica set has at most fifty members.
@@ -199,6 +205,7 @@ impl Options {
     fn compressors(&mut self, value: &str) -> Result<String, String> {
         let asked = value.split(',').map(|name| name.trim().to_lowercase());
         let (known, unknown): (Vec<_>, Vec<_>) = asked.partition(|name| COMPRESSORS.contains(&name.as_str()));
+        self.chooses_compression = !known.is_empty();
         match (known.is_empty(), unknown.is_empty()) {
             (true, _) => Err("supported compressors are zstd, zlib and snappy".to_owned()),
             (false, true) => Ok(known.join(",")),

@@ -62,6 +62,7 @@ impl Connect for Driver {
         options.connect_timeout = Some(CONNECT_WITHIN);
         options.max_pool_size = Some(CONNECTIONS);
         options.max_idle_time.get_or_insert(IDLE_FOR);
+        parsed.compress_if_remote(&mut options).await;
         let create = |options| std::future::ready(headwater_mongo::client(options)).boxed();
         let Connection { client, pinned } = route::connect(&options, &create).await.map_err(|error| match error {
             ConnectError::Unusable(message) => SourceError::Uri(redactor.clean(&message)),

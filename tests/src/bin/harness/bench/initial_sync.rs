@@ -14,7 +14,7 @@ use headwater_tests::{Headwater, Process, ReplicaSet, TestEnvironment, corpus, u
 use super::report::{gb, memory, now, row, spread, timed, until_restorable};
 
 /// Dump and sync alternate so often, because the speed of a virtual machine changes by a fifth from one minute to the next.
-const ROUNDS: usize = 3;
+pub const ROUNDS: usize = 3;
 
 /// What is compared, with its unit and the aim for its ratio.
 const FIGURES: [(&str, &str, f64); 4] = [
@@ -74,7 +74,8 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
     Ok(headwater)
 }
 
-fn remove(headwater: Headwater) -> Result<()> {
+/// Stops daemon and agent, and deletes their files.
+pub fn remove(headwater: Headwater) -> Result<()> {
     let folder = headwater.folder().to_owned();
     drop(headwater);
     Ok(std::fs::remove_dir_all(folder)?)
@@ -134,15 +135,18 @@ async fn mongodump(env: &TestEnvironment, source: &ReplicaSet) -> Result<Cost> {
 
 /// Starts daemon and agent, and adds the deployment `bench`. Returns the first restorable point, and what it took to reach it.
 pub async fn sync(headwater: &mut Headwater, source: &ReplicaSet) -> Result<(Ts, Cost)> {
+    sync_by(headwater, source, &source.uri()).await
+}
+
+/// The same with another connection string of the source.
+pub async fn sync_by(headwater: &mut Headwater, source: &ReplicaSet, uri: &str) -> Result<(Ts, Cost)> {
     headwater.start_daemon().await?;
     headwater.start_agent().await?;
     // Agents run before a deployment is added, and wait for orders.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     let (store, mut peak) = (headwater.node_folder().join("store"), 0);
     let (served, began) = (usage::server_seconds(source)?, now());
-    headwater
-        .json(&["deployment", "add", "bench", "--uri", &source.uri()])
-        .await?;
+    headwater.json(&["deployment", "add", "bench", "--uri", uri]).await?;
     let first = tokio::select! {
         first = until_restorable(headwater) => first?,
         never = usage::watch_peak(&store, &mut peak) => match never {},

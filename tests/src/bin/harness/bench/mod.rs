@@ -3,6 +3,7 @@
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
 mod aged;
+mod compression;
 mod data_directory;
 mod distant;
 mod generated_agent;
@@ -73,6 +74,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
     for part in only {
         match part.as_str() {
             "aged" => aged::measure(scale).await?,
+            "compression" => compression_alone(scale).await?,
             "own" => own_data().await?,
             "distant" => distant::measure(scale).await?,
             "requests" => requests::measure(scale).await?,
@@ -96,6 +98,12 @@ async fn own_data() -> Result<()> {
     data_directory::measure(&env, &source, &mut headwater, None).await
 }
 
+/// The part of `sync` that compares the compressors.
+async fn compression_alone(scale: f64) -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    compression::measure(&env, &filled(&env, scale).await?).await
+}
+
 /// A server with generated data.
 async fn filled(env: &TestEnvironment, scale: f64) -> Result<ReplicaSet> {
     let spec = ReplicaSetSpec::single()
@@ -115,6 +123,9 @@ async fn main_path(scale: f64, wanted: impl Fn(&str) -> bool) -> Result<()> {
         row("**source**", "limited to a quarter of the time".to_owned());
         initial_sync::measure_limited(&env, &source).await?;
         row("**source**", "not limited".to_owned());
+    }
+    if wanted("sync") {
+        compression::measure(&env, &source).await?;
     }
     let mut headwater = if wanted("sync") || wanted("limited") {
         initial_sync::measure(&env, &source).await?
