@@ -16,6 +16,12 @@
 {{- end }}
 {{- $seen := dict }}
 {{- range $member, $set := $restore.members }}
+{{- /* A Job decides the zone of a new zonal volume, so those of one replica set avoid each other. A spread constraint for zones
+would turn off that for hosts on nodes without a zone. The name of a replica set need not be a valid label. */}}
+{{- $ofSet := dict "headwater/replica-set" (print $name "/" $member | sha256sum | trunc 16) }}
+{{- $term := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" (dict "matchLabels" $ofSet) }}
+{{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
+{{- $values := merge (deepCopy $values) (dict "podLabels" $ofSet "affinity" (dict "podAntiAffinity" $apart)) }}
 {{- range $claim := $set.claims }}
 {{- if hasKey $seen $claim }}{{ fail (print "restore.members names the claim " $claim " twice") }}{{ end }}
 {{- $_ := set $seen $claim true }}
@@ -23,7 +29,8 @@
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-restore-{{ list $claim $.Values $.Chart.Version | toJson | sha256sum | trunc 8 }}
+  {{- /* No other value may rename a Job: the new one would start on a claim that is in use by then. */}}
+  name: {{ $name }}-restore-{{ list $claim $restore | toJson | sha256sum | trunc 8 }}
   {{- include "headwater.metadata" (list $ (include "headwater.labels" (list $ "restore")) (dict "headwater/claim" $claim)) }}
 spec:
   backoffLimit: 6

@@ -74,6 +74,48 @@ async fn jobs_restore_a_sharded_cluster_although_one_is_killed() -> Result<()> {
     Ok(())
 }
 
+/// The Jobs for the values `restore`, and for other values as `--set-string` takes them.
+async fn rendered_jobs(restore: &Value, others: &str) -> Result<Vec<Value>> {
+    let mut helm = std::process::Command::new(xtask::tools::program("helm")?);
+    helm.args(["template", "prod", "-s", "templates/restore.yaml"])
+        .arg(workspace().join("packaging/helm/headwater"));
+    let restore = format!("--set-json=restore={restore}");
+    let others = format!("--set-string=store.uri=s3://backups/prod,{others}");
+
+    let text = output_of(helm, &[restore.as_str(), others.as_str()]).await?;
+    text.split("\n---\n")
+        .map(|job| Ok(serde_saphyr::from_str(job)?))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_spread_each_set_over_zones_and_are_named_by_the_restore_alone() -> Result<()> {
+    let members = json!({
+        "cfg": { "hosts": ["a:1", "b:1"], "claims": ["a", "b"] },
+        "sh0": { "hosts": ["c:1"], "claims": ["c"] },
+    });
+    let mut restore = json!({ "deployment": "shop", "at": "1795343591,42", "sharded": true, "members": members });
+    let jobs = rendered_jobs(&restore, "image.tag=1").await?;
+
+    let apart = &jobs[0]["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
+    let term = &apart["preferredDuringSchedulingIgnoredDuringExecution"][0]["podAffinityTerm"];
+    assert_eq!(term["topologyKey"], "topology.kubernetes.io/zone");
+    let selector = term["labelSelector"]["matchLabels"]
+        .as_object()
+        .context("no selector")?;
+    let is_avoided = |job: &Value| {
+        let labels = &job["spec"]["template"]["metadata"]["labels"];
+        selector.iter().all(|(key, value)| labels[key] == *value)
+    };
+    assert_eq!(Vec::from_iter(jobs.iter().map(is_avoided)), [true, true, false]);
+
+    let name = |jobs: &[Value]| jobs[0]["metadata"]["name"].clone();
+    assert_eq!(name(&rendered_jobs(&restore, "image.tag=2").await?), name(&jobs));
+    restore["at"] = json!("1795343591,43");
+    assert_ne!(name(&rendered_jobs(&restore, "image.tag=1").await?), name(&jobs));
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_of_a_job_fails_on_a_volume_that_an_empty_server_has_used() -> Result<()> {
     let env = TestEnvironment::new().await?;
@@ -85,18 +127,7 @@ async fn the_command_of_a_job_fails_on_a_volume_that_an_empty_server_has_used() 
 
     let members = json!({ "rs0": { "hosts": ["localhost:27017"], "claims": ["data-0"] } });
     let restore = json!({ "deployment": "shop", "at": "1795343591,42", "directory": "data", "members": members });
-    let mut helm = std::process::Command::new(xtask::tools::program("helm")?);
-    helm.args(["template", "prod"])
-        .arg(workspace().join("packaging/helm/headwater"));
-    let values = [
-        "--set-json",
-        &format!("restore={restore}"),
-        "--set",
-        "store.uri=s3://backups/prod",
-        "-s",
-        "templates/restore.yaml",
-    ];
-    let job: Value = serde_saphyr::from_str(&output_of(helm, &values).await?)?;
+    let job = rendered_jobs(&restore, "image.tag=1").await?.remove(0);
 
     let arguments = job["spec"]["template"]["spec"]["containers"][0]["args"].to_string();
     let arguments: Vec<String> = serde_json::from_str(&arguments.replace("/mnt/restored", &volume.to_string_lossy()))?;
