@@ -50,3 +50,18 @@ jobs:
       - run: RUSTC_WORKSPACE_WRAPPER="$PWD/.ci/optimise" cargo xtask test --matrix ${{ matrix.part }}
         env:
           CARGO_INCREMENTAL: "0"
+
+  # An advisory can appear on any day, so it does not fail the gate of an unrelated change.
+  deny:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: rust:bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          packages: python3-pip zstd
+      - run: cargo xtask deny

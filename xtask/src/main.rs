@@ -7,6 +7,7 @@ mod chores;
 mod console;
 mod demo;
 mod fixtures;
+mod gate;
 mod lint;
 mod matrix;
 mod named;
@@ -269,7 +270,7 @@ fn main() -> Result<()> {
         Chore::Test { tier, no_run: true, .. } => test::prepare(&tier),
         Chore::Test { tier, .. } => test::run(&tier),
         Chore::Lint { checks } => lint::run(&checks),
-        Chore::Verify => chores::program("bash", &[".ci/run"]).run(),
+        Chore::Verify => gate::run(),
         Chore::Deny { checks } => lint::deny(&checks),
         Chore::Sim { seeds, hours } => sim(seeds, hours),
         Chore::Fixtures {
