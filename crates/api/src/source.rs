@@ -176,7 +176,9 @@ impl Source<'_> {
             Some(StreamProblem::OplogLost { detail }) if !new_source => {
                 return Err(self.refused(&format!(
                     "the source does not hold the last stored oplog entry, so the backup cannot continue there: \
-                     {detail}. If it is intended, --new-source starts a new initial sync, and the snapshots stay"
+                     {detail}. If it is intended, `headwater deployment update {} --new-source --uri URI` starts a new \
+                     initial sync, and the snapshots stay",
+                    self.name
                 )));
             }
             Some(StreamProblem::OplogLost { .. }) => true,
@@ -301,7 +303,11 @@ mod tests {
             let detail = "truncated".to_owned();
             Some(tried(Some("rs0"), None, Some(StreamProblem::OplogLost { detail })))
         };
-        assert!(decided(&MOVED, lost()).unwrap_err().contains("--new-source"));
+        assert!(
+            decided(&MOVED, lost())
+                .unwrap_err()
+                .contains("update shop --new-source")
+        );
         let confirmed = Case {
             new_source: true,
             ..MOVED
