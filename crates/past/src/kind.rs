@@ -42,7 +42,7 @@ pub(crate) type Traits = [u8; 16];
 pub(crate) struct Written {
     /// The hash of the values, which does not depend on whether the fields existed; 0 if there are none.
     pub values: u32,
-    /// The same without dates, since frameworks write the time with every update.
+    /// The same with only the names of dates, since frameworks write the time with every update.
     pub without_dates: u32,
     pub traits: Traits,
     adds: bool,
@@ -219,7 +219,8 @@ fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Wri
                     paths.push(path(field.name));
                     written.add_trait(field);
                     let value = hash(&[field.name, field.value]);
-                    add([value, if field.kind == kind::DATE { 0 } else { value }]);
+                    let is_date = field.kind == kind::DATE;
+                    add([value, if is_date { hash(&[field.name]) } else { value }]);
                 }
             }
         }

@@ -95,7 +95,7 @@ fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVer
 }
 
 /// Appends the paths at which two documents differ. An array counts as one value.
-fn differing(old: &[u8], new: &[u8], prefix: &str, paths: &mut Vec<String>) {
+pub(crate) fn differing(old: &[u8], new: &[u8], prefix: &str, paths: &mut Vec<String>) {
     let [old, new]: [BTreeMap<&[u8], Element<'_>>; 2] = [old, new].map(|document| {
         raw::elements(document)
             .flatten()

@@ -48,8 +48,12 @@ pub(crate) struct Mark {
     pub is_transaction: bool,
     /// The hash of the values that all of them wrote, dates aside; 0 if they differ or have none.
     pub value: u32,
+    /// The same for their dates.
+    pub dates: u32,
     /// The traits that all of them have.
     pub traits: Traits,
+    /// The hash of the paths that a single replacement has changed, if its document was read; else 0.
+    pub replaced: u32,
     /// The hash of the first `_id`.
     pub key: u32,
     /// How many have another `_id` than the change of their kind before them…
@@ -86,12 +90,16 @@ impl Mark {
         if self.value != next.value {
             self.value = 0;
         }
+        if self.dates != next.dates {
+            self.dates = 0;
+        }
         for (own, theirs) in self.traits.iter_mut().zip(next.traits) {
             if *own != theirs {
                 *own = 0;
             }
         }
 
+        self.replaced = 0;
         self.first = self.first.min(next.first);
         self.last = self.last.max(next.last);
         self.end = self.end.max(next.end);

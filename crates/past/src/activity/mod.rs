@@ -1,5 +1,6 @@
 //! Keeps all changes of a stretch of time by kind, each with its time, session and transaction. Pure.
 
+mod content;
 mod mark;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +11,13 @@ use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_protocol::error::RequestError;
 use headwater_protocol::past::Operation;
 
+pub(crate) use self::content::Content;
+use self::content::Replaced;
 pub(crate) use self::mark::{Cause, Mark, Millis, Span, documents, millis};
 use crate::change_set::{Writer, hash};
 use crate::check_memory;
 use crate::dropped_databases::DroppedDatabase;
-use crate::kind::{Kind, OTHER_FIELDS, Written};
+use crate::kind::{Kind, OTHER_FIELDS, WHOLE, Written};
 use crate::replay::{Actions, Detail, Event};
 use crate::runs::{RunId, Runs};
 use crate::selector::is_of_users;
@@ -98,6 +101,8 @@ pub(crate) struct Activity<'a> {
     numbers: BTreeMap<Kind, usize>,
     /// By the number of the series, and the position.
     definitions: BTreeMap<(usize, Ts), Definition>,
+    /// The documents that were read. No mark may be added after them.
+    contents: BTreeMap<Place, Vec<Content>>,
     /// No mark, burst or incident reaches across one of these: `since`, and the plan of each run.
     cuts: Vec<Ts>,
     /// The number of documents in each collection where the history begins.
@@ -122,6 +127,7 @@ impl<'a> Activity<'a> {
             actions: Actions::default(),
             numbers: BTreeMap::new(),
             definitions: BTreeMap::new(),
+            contents: BTreeMap::new(),
             cuts: cuts.into_iter().collect(),
             sizes: BTreeMap::new(),
             shapes: BTreeMap::new(),
@@ -240,7 +246,9 @@ impl<'a> Activity<'a> {
             number: event.origin.map(|origin| origin.number),
             is_transaction: event.origin.is_some_and(|origin| origin.is_transaction),
             value: written.without_dates,
+            dates: written.values ^ written.without_dates,
             traits: written.traits,
+            replaced: 0,
             key: document as u32,
             moves: order.is_ne().into(),
             ascents: order.is_gt().into(),
@@ -322,6 +330,37 @@ impl<'a> Activity<'a> {
         if mark.expired == mark.count {
             mark.cause = Cause::Expiry;
         }
+    }
+
+    /// Records the document of a change, as it was before and after it.
+    pub fn add_document(&mut self, kind: &Kind, at: Ts, before: Option<&[u8]>, after: Option<&[u8]>) {
+        let Some(&series) = self.numbers.get(kind) else { return };
+        let instant = Span {
+            first: at,
+            last: at,
+            ..Span::default()
+        };
+        let has_room = |place: &Place| self.contents(*place).len() < self.mark(*place).count as usize;
+        let places = self.of_clients(series, self.series[series].between(&instant));
+        let Some(place) = places.into_iter().find(has_room) else {
+            return;
+        };
+        self.contents.entry(place).or_default().push(Content::of(before, after));
+
+        let mark = &mut self.series[series].marks[place.mark];
+        if kind.fields == WHOLE
+            && mark.count == 1
+            && let Some((before, after)) = before.zip(after)
+        {
+            let replaced = Replaced::of(before, after);
+            mark.replaced = replaced.paths;
+            mark.traits = replaced.traits;
+        }
+    }
+
+    /// The documents of a mark, as far as they were read.
+    pub fn contents(&self, place: Place) -> &[Content] {
+        self.contents.get(&place).map_or(&[], Vec::as_slice)
     }
 
     pub fn mark(&self, place: Place) -> &Mark {

@@ -9,11 +9,12 @@
 //! | 5 for each rule | 3 bits of level, 3 flags, 10 bits of hash of the scope, 24 bits of hash of the rest |
 //! | four varints after a bounded rule | its own time, in seconds from `since` and ordinals |
 //! | 1 before a rule | `EXCEPTION`: the changes of that rule are not selected |
+//! | 1 and a varint after a bounded rule | `AGAIN`: so many more times of that rule follow, each as two distances from the position before |
 //! | 1 | `WHOLE_TRANSACTIONS`: the rest of each selected transaction is selected too |
 //! | 1, then all of the above | `LEFT`: a row that the incident leaves |
 //! | 2 | a checksum |
 //!
-//! The three marks have the bits of a level that does not exist, so 0.4.0 rejects an id with one of them.
+//! The four marks have the bits of a level that does not exist, so 0.4.0 rejects an id with one of them.
 
 mod rules;
 
@@ -32,6 +33,7 @@ use crate::selector::{is_of_users, session_text};
 const EXCEPTION: u8 = 0xe0;
 const WHOLE_TRANSACTIONS: u8 = 0xe1;
 const LEFT: u8 = 0xe2;
+const AGAIN: u8 = 0xe3;
 
 /// The base 32 of Crockford, which avoids letters that look like digits.
 const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
@@ -187,6 +189,19 @@ impl Rule {
             is_exception: false,
         }
     }
+
+    /// Whether another rule differs only in having a later time.
+    fn is_repeated_by(&self, next: &Rule) -> bool {
+        let is_later = self
+            .bounds
+            .zip(next.bounds)
+            .is_some_and(|(own, next)| own[1] <= next[0] && next[0] <= next[1]);
+        is_later
+            && Rule {
+                bounds: next.bounds,
+                ..*self
+            } == *next
+    }
 }
 
 /// The changes of a row or an incident.
@@ -304,7 +319,8 @@ impl ChangeSet {
         put_varint(out, self.since.0 as u32);
         put_time(out, self.until);
 
-        for rule in &self.rules {
+        for repeated in self.rules.chunk_by(Rule::is_repeated_by) {
+            let rule = repeated[0];
             if rule.is_exception {
                 out.push(EXCEPTION);
             }
@@ -315,6 +331,15 @@ impl ChangeSet {
                 .fold(pattern.level as u64, |bits, flag| bits << 1 | u64::from(*flag));
             out.extend_from_slice(&(head << 34 | pattern.scope << 24 | pattern.rest).to_be_bytes()[3..]);
             rule.bounds.iter().flatten().for_each(|at| put_time(out, *at));
+
+            if repeated.len() > 1 {
+                out.push(AGAIN);
+                put_varint(out, repeated.len() as u32 - 1);
+                let positions = Vec::from_iter(repeated.iter().filter_map(|rule| rule.bounds).flatten());
+                positions[1..]
+                    .windows(2)
+                    .for_each(|pair| put_distance(out, pair[0], pair[1]));
+            }
         }
     }
 
@@ -345,7 +370,7 @@ impl ChangeSet {
             let is_exception = take_mark(rest, EXCEPTION);
             let bits = rest.try_get_uint(5).ok()?;
             let flag = |number: u32| bits >> (36 - number) & 1 == 1;
-            rules.push(Rule {
+            let mut rule = Rule {
                 pattern: Pattern {
                     level: *LEVELS.get((bits >> 37) as usize)?,
                     is_of_any_session: flag(0),
@@ -359,7 +384,15 @@ impl ChangeSet {
                 },
                 is_mixed: flag(2),
                 is_exception,
-            });
+            };
+            rules.push(rule);
+
+            let repeats = if take_mark(rest, AGAIN) { take_varint(rest)? } else { 0 };
+            for _ in 0..repeats {
+                let since = take_distance(rest, rule.bounds?[1])?;
+                rule.bounds = Some([since, take_distance(rest, since)?]);
+                rules.push(rule);
+            }
         }
 
         (1..=limits::INCIDENT_RULES_MAX)
@@ -379,6 +412,25 @@ fn take_mark(bytes: &mut &[u8], mark: u8) -> bool {
     let is_next = bytes.first() == Some(&mark);
     bytes.advance(is_next.into());
     is_next
+}
+
+/// Writes a later position: as an even number within the same second, and else as an odd one and its ordinal.
+fn put_distance(out: &mut Vec<u8>, from: Ts, to: Ts) {
+    match u16::try_from(to.0 - from.0) {
+        Ok(entries) => put_varint(out, 2 * u32::from(entries)),
+        Err(_) => {
+            put_varint(out, 2 * (to.seconds() - from.seconds()) + 1);
+            put_varint(out, to.0 as u32);
+        }
+    }
+}
+
+fn take_distance(bytes: &mut &[u8], from: Ts) -> Option<Ts> {
+    let number = take_varint(bytes)?;
+    if number.is_multiple_of(2) {
+        return from.0.checked_add((number / 2).into()).map(Ts);
+    }
+    Some(Ts::new(from.seconds().checked_add(number / 2)?, take_varint(bytes)?))
 }
 
 fn put_varint(out: &mut Vec<u8>, mut number: u32) {
@@ -452,6 +504,10 @@ mod tests {
         id.rules
             .push(rule(Level::Values, Writer::Any, Some([Ts(since.0 + 300), until])));
         id.rules.push(rule(Level::Everywhere, Writer::One([5; 16]), None));
+        for at in [since.0 + 2, since.0 + 9, until.0 - 1] {
+            id.rules
+                .push(rule(Level::Kind, Writer::Any, Some([Ts(at), Ts(at + 1)])));
+        }
         let text = id.to_string();
         let parse = |text: &str| ChangeSet::parse(text, "--incident");
         assert_eq!(parse(&text.to_uppercase()).unwrap(), id);

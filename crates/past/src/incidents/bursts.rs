@@ -7,7 +7,8 @@ use headwater_protocol::past::Operation;
 
 use super::MASS;
 use super::precedent::{Precedents, typical_gap};
-use super::suspects::{REST, STATEMENT_GAP};
+use super::sieve::FEW;
+use super::suspects::{MANY, REST, STATEMENT_GAP};
 use crate::activity::{Mark, Millis, PAUSE, Place, Span, documents, millis};
 use crate::change_set::Writer;
 
@@ -61,6 +62,10 @@ impl Precedents<'_> {
         };
 
         let mut segments = self.scripts(series, &marks);
+        segments.extend(self.scans(series, &marks).into_iter().map(|range| Segment {
+            range,
+            is_distinct: true,
+        }));
         for segment in dense(&marks, 0..marks.len(), usual_gap) {
             let own = &marks[segment.range.clone()];
             if self.is_traffic(series, own) {
@@ -93,6 +98,14 @@ impl Precedents<'_> {
             return false;
         }
 
+        if self
+            .scans(series, marks)
+            .iter()
+            .any(|scan| 10 * scan.len() >= 9 * marks.len())
+        {
+            return false;
+        }
+
         // A script comes to each document once.
         let moves: u64 = marks.iter().map(|mark| u64::from(mark.moves)).sum();
         let is_from_begin = span.begin - millis(self.activity.begin) <= 1000;
@@ -117,6 +130,45 @@ impl Precedents<'_> {
         };
         let mechanical = seconds.iter().filter(|second| is_mechanical(second)).count();
         4 * mechanical < 3 * seconds.len() || 8 * span.count < all
+    }
+
+    /// The long statements among some marks. Whatever its speed and its stalls, a statement comes once to each document that was there
+    /// before it, and goes on in the order of `_id` or with batches of one value.
+    pub fn scans(&self, series: usize, marks: &[&Mark]) -> Vec<Range<usize>> {
+        let kind = &self.activity.series[series].kind;
+        if kind.has_session || kind.operation == Operation::Insert {
+            return Vec::new();
+        }
+
+        let stall = |a: &[&Mark], b: &[&Mark]| b[0].begin - a[a.len() - 1].end;
+        let is_batch = |spurt: &[&Mark]| Span::of(spurt.iter().copied()).count > FEW;
+        let goes_on = |a: &&[&Mark], b: &&[&Mark]| {
+            let is_same_work = a[a.len() - 1].value == b[0].value && (is_batch(a) || is_batch(b));
+            stall(a, b) <= REST && (b[0].ascents > 0 || is_same_work)
+        };
+
+        let mut found = Vec::new();
+        let mut next = 0;
+        for spurts in Vec::from_iter(marks.chunk_by(|a, b| is_one_spurt(a, b))).chunk_by(goes_on) {
+            let own = spurts.concat();
+            let range = next..next + own.len();
+            next = range.end;
+
+            let span = Span::of(own.iter().copied());
+            if span.count < MANY || span.duration() <= PAUSE || spurts.len() < MASS as usize {
+                continue;
+            }
+            let is_one_pass = 10 * documents(own.iter().copied()) >= 9 * span.count
+                && own.iter().all(|mark| mark.born <= span.first.seconds());
+
+            // A job that takes a batch now and then looks the same, but has done so from the begin.
+            let longest = spurts.windows(2).map(|pair| stall(pair[0], pair[1])).max();
+            let has_begin = Some(span.begin - millis(self.activity.begin)) > longest.map(|stall| 2 * stall);
+            if is_one_pass && (has_begin || 2 * span.count >= self.activity.size(&kind.namespace, span.first)) {
+                found.push(range);
+            }
+        }
+        found
     }
 
     /// The times in which a session did nothing else than make many of these changes, however slowly.
@@ -192,6 +244,14 @@ fn united(mut segments: Vec<Segment>) -> Vec<Segment> {
         overlaps
     });
     segments
+}
+
+/// Whether one command made two consecutive marks without a stall.
+pub(super) fn is_one_spurt(one: &Mark, next: &Mark) -> bool {
+    match one.command() {
+        Some(command) => next.command() == Some(command),
+        None => next.writer == Writer::Without && next.begin - one.end <= BULK_GAP,
+    }
 }
 
 /// Whether changes follow the order of `_id`, as a scan of a collection mostly does.

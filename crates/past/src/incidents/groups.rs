@@ -2,14 +2,17 @@
 //!
 //! Including too much takes back good writes, while naming too much only asks the user. So whatever is in doubt is `left`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
+use super::MASS;
 use super::bursts::Burst;
-use super::precedent::{Frequency, Precedents};
+use super::precedent::{Frequency, Precedents, is_negligible};
 use super::sets::connected;
+use super::steps::Tie;
 use super::suspects::{Suspect, is_queue};
 use crate::activity::{Millis, PAUSE, Place, Places, Span, millis};
 use crate::change_set::Writer;
@@ -24,15 +27,27 @@ pub(super) const EXPIRY: Millis = 120_000;
 /// Jobs drop what they have created within this time.
 const BRIEF: Millis = 600_000;
 
+/// The changes that have been found to belong to an incident.
+#[derive(Default)]
+pub(super) struct Members {
+    /// Those that its rules name.
+    pub named: Places,
+    /// Those that are left unless they are selected after all…
+    pub doubtful: Places,
+    /// …and those of that sort that belong together.
+    pub doubtful_rows: Vec<Places>,
+}
+
 /// The changes of one incident.
 pub(super) struct Group<'a> {
     pub suspects: Vec<Suspect<'a>>,
     pub harm: Harm,
     /// Whether many of its changes are ordinary ones that nothing tells apart.
     pub is_blurred: bool,
-    /// The changes that its rules name.
-    pub named: Places,
-    /// Those, and the rest of their transactions.
+    pub members: Members,
+    /// The time of its suspects, with the rest of their loop or cascade.
+    pub time: Span,
+    /// The named changes, and the rest of their transactions.
     pub selected: Places,
     /// The rows that may belong to it, and are not selected.
     pub left: Vec<Places>,
@@ -49,9 +64,12 @@ impl<'a> Precedents<'a> {
         );
         let mut groups = Vec::new();
         let all = Vec::from_iter(sets.iter().flatten());
-        let blurred = Vec::from_iter(bursts.iter().flatten().filter(|burst| burst.is_blurred));
-        for mut group in sets.iter().filter_map(|suspects| self.group(suspects.clone())) {
-            group.is_blurred = blurred.iter().any(|burst| group.named.contains(&burst.places[0]));
+        let blurred = bursts.iter().flatten().filter(|burst| burst.is_blurred);
+        let blurred = Places::from_iter(blurred.map(|burst| burst.places[0]));
+        for mut group in sets
+            .iter()
+            .filter_map(|suspects| self.group(suspects.clone(), &blurred))
+        {
             group.left = self.left_rows(&group, &all, bursts);
             groups.push(group);
         }
@@ -89,6 +107,10 @@ impl<'a> Precedents<'a> {
             return true;
         }
 
+        if self.are_of_one_loop(earlier, later) {
+            return true;
+        }
+
         let gap = earlier.span.gap(&later.span);
         let mut common = earlier.writers.intersection(&later.writers);
         let share_session = common.any(|writer| writer.is_one_session());
@@ -114,6 +136,18 @@ impl<'a> Precedents<'a> {
             || are_pure && (share_session || lack_sessions && (are_statements || run_together(earlier, later)))
     }
 
+    /// Whether two suspects begin and end together, and take turns in between.
+    fn are_of_one_loop(&self, one: &Suspect<'a>, other: &Suspect<'a>) -> bool {
+        if !run_together(one, other) || !self.knows_traffic(&one.span.join(other.span)) {
+            return false;
+        }
+
+        let theirs = self.marks(&other.places);
+        let own = self.activity.marks(&one.places);
+        let turns = BTreeSet::from_iter(own.map(|mark| theirs.partition_point(|their| their.first < mark.first)));
+        turns.len() >= MASS as usize
+    }
+
     /// Whether inserts refill what a suspect has emptied, or alternate with its changes. Earlier ones are its victims.
     fn is_work_of(&self, inserts: &Suspect<'a>, other: &Suspect<'a>) -> bool {
         let refills = inserts.kind.namespace == other.kind.namespace
@@ -121,10 +155,7 @@ impl<'a> Precedents<'a> {
             && inserts.span.first > other.span.first
             && inserts.span.gap(&other.span) <= PAUSE;
         let alternates = run_together(inserts, other) && !inserts.writers.is_disjoint(&other.writers);
-        // One version or audit record for each change leaves no room for those of the traffic. Transactions need no such guess.
-        let is_tied = self.activity.marks(&inserts.places).any(|mark| mark.is_transaction);
-        let is_one_each = alternates && !is_tied && inserts.span.count == other.span.count;
-        is_one_each || (refills || alternates) && self.is_pure(inserts)
+        (refills || alternates) && self.is_pure(inserts)
     }
 
     /// Whether no ordinary write can be expected among the changes of a suspect.
@@ -149,11 +180,56 @@ impl<'a> Precedents<'a> {
             && created.is_some_and(|created| suspect.span.begin - millis(created) <= BRIEF)
     }
 
+    /// The suspects that are taken as they are, the longest first. Of the kinds of one loop that traffic makes too, only the clearest
+    /// is, since its steps tell the changes of the others from their traffic.
+    fn leads<'s>(&self, suspects: &'s [Suspect<'a>]) -> Vec<&'s Suspect<'a>> {
+        let mut all = Vec::from_iter(suspects);
+        all.sort_by_cached_key(|one| (!self.is_pure(one), one.span.count));
+
+        let mut leads: Vec<&Suspect<'a>> = Vec::new();
+        for suspect in all {
+            let first = self.activity.mark(suspect.places[0]);
+            let is_clear = suspect.is_bulk || self.is_pure(suspect) && !self.is_of_unknown_application(first);
+            if is_clear || !leads.iter().any(|lead| self.are_of_one_loop(lead, suspect)) {
+                leads.push(suspect);
+            }
+        }
+        leads.sort_by_key(|one| Reverse(one.places.len()));
+        leads
+    }
+
     /// Adds the changes that do not stand out by themselves; `None` if no suspect does.
-    fn group(&self, suspects: Vec<Suspect<'a>>) -> Option<Group<'a>> {
+    fn group(&self, suspects: Vec<Suspect<'a>>, blurred: &Places) -> Option<Group<'a>> {
         let activity = self.activity;
         let harm = suspects.iter().filter_map(|one| one.harm).min()?;
-        let mut named = Places::from_iter(suspects.iter().flat_map(|one| one.places.iter().copied()));
+
+        let leads = self.leads(&suspects);
+        let mut members = Members::default();
+        members.named.extend(leads.iter().flat_map(|one| &one.places));
+        let is_blurred = !members.named.is_disjoint(blurred);
+
+        // The strongest evidence for a kind decides which of its changes belong.
+        self.follow_scripts(&mut members);
+        self.follow_steps(&leads, Tie::Reference, &mut members);
+        self.follow_steps(&leads, Tie::Session, &mut members);
+        self.follow_references(&mut members);
+        self.follow_steps(&leads, Tie::Time, &mut members);
+
+        // What follows no pattern can still be taken whole, if traffic has hardly had the time to add to it.
+        for suspect in &suspects {
+            let known = suspect.places.iter().filter(|place| members.named.contains(place));
+            let is_explained = 10 * known.count() >= 9 * suspect.places.len();
+            if !is_explained
+                && is_negligible(
+                    self.expected(suspect.places[0].series, &suspect.span),
+                    suspect.span.count,
+                )
+            {
+                members.named.extend(&suspect.places);
+            }
+        }
+
+        let mut named = std::mem::take(&mut members.named);
         let time = activity.span(&named);
         let seconds = time.widened(MARGIN);
         let mut sessions = BTreeSet::from_iter(activity.marks(&named).map(|mark| mark.writer));
@@ -176,9 +252,24 @@ impl<'a> Precedents<'a> {
             return None;
         }
 
-        let transactions = BTreeSet::from_iter(activity.marks(&named).filter_map(|mark| mark.transaction()));
+        Some(Group {
+            suspects,
+            harm,
+            is_blurred,
+            time,
+            selected: self.with_transactions(&named),
+            members: Members { named, ..members },
+            left: Vec::new(),
+        })
+    }
+
+    /// Some changes, and the rest of their transactions.
+    fn with_transactions(&self, named: &Places) -> Places {
+        let activity = self.activity;
+        let transactions = BTreeSet::from_iter(activity.marks(named).filter_map(|mark| mark.transaction()));
+        let time = activity.span(named);
+
         let mut selected = named.clone();
-        let time = activity.span(&named);
         for (number, series) in activity.series.iter().enumerate() {
             let is_tied = |mark: &usize| {
                 series.marks[*mark]
@@ -187,15 +278,20 @@ impl<'a> Precedents<'a> {
             };
             selected.extend(activity.of_clients(number, series.between(&time).filter(is_tied)));
         }
+        selected
+    }
 
-        Some(Group {
-            suspects,
-            harm,
-            is_blurred: false,
-            named,
-            selected,
-            left: Vec::new(),
-        })
+    /// The changes of documents in some seconds, for each kind that an incident does not have yet.
+    pub fn of_other_kinds(&self, named: &Places, seconds: &Span) -> Vec<Vec<Place>> {
+        let activity = self.activity;
+        let own = BTreeSet::from_iter(self.with_transactions(named).iter().map(|place| place.series));
+
+        let mut others = self.around(seconds);
+        others.retain(|series, places| {
+            places.retain(|place| activity.is_uncut(activity.mark(*place).first, seconds.first));
+            !places.is_empty() && !own.contains(series) && activity.series[*series].kind.is_of_data()
+        });
+        others.into_values().collect()
     }
 
     fn has_queue(&self, places: &Places) -> bool {

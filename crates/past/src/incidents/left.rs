@@ -1,5 +1,6 @@
 //! Names the changes that may belong to an incident although it does not select them, as rows that a user can decide. Pure.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_protocol::incidents::Harm;
@@ -10,30 +11,32 @@ use super::bursts::Burst;
 use super::groups::{EXPIRY, Group, MARGIN, REQUEST};
 use super::precedent::{HABIT, Precedents};
 use super::suspects::{REST, STATEMENT_GAP, Suspect};
-use crate::activity::{Millis, PAUSE, Place, Places, Span};
-
-/// Changes are in step with a loop if they are this many times closer to its changes than to each other.
-const IN_STEP: Millis = 8;
+use crate::activity::{PAUSE, Place, Places, Span};
+use crate::kind::WHOLE;
 
 impl<'a> Precedents<'a> {
-    /// The rows that a group leaves. `suspects` and `bursts` are those of the whole search.
+    /// The rows that a group leaves, the largest first. `suspects` and `bursts` are those of the whole search.
     pub fn left_rows(&self, group: &Group<'a>, suspects: &[&Suspect<'a>], bursts: &[Vec<Burst>]) -> Vec<Places> {
-        let time = self.activity.span(group.suspects.iter().flat_map(|one| &one.places));
+        let time = group.time;
         let mut left = self.unusual_around(group, &time, bursts);
         for other in suspects.iter().filter(|other| self.may_belong(other, group, &time)) {
             left.extend(&other.places);
         }
 
-        let mut rows = Vec::new();
-        for mut places in self.around(&time.widened(MARGIN)).into_values() {
-            places.retain(|place| !group.selected.contains(place));
-            rows.extend(group.suspects.iter().find_map(|suspect| self.in_step(&places, suspect)));
+        left.extend(&group.members.doubtful);
+
+        let mut rows: Vec<Places> = Vec::new();
+        for row in &group.members.doubtful_rows {
+            if row.is_disjoint(&group.selected) && rows.iter().all(|other| row.is_disjoint(other)) {
+                rows.push(row.clone());
+            }
         }
 
         left.retain(|place| !group.selected.contains(place) && !rows.iter().any(|row| row.contains(place)));
         for of_kind in Vec::from_iter(left).chunk_by(|a, b| a.series == b.series) {
             rows.extend(self.apart(of_kind, &time, &bursts[of_kind[0].series]));
         }
+        rows.sort_by_cached_key(|row| Reverse(self.activity.span(row).count));
         rows
     }
 
@@ -52,40 +55,15 @@ impl<'a> Precedents<'a> {
         (is_near || is_repeated()) && self.activity.is_uncut(other.span.first, time.first)
     }
 
-    /// Those of some changes of one kind that came with each step of a loop, such as its versions or its audit records.
-    fn in_step(&self, places: &[Place], suspect: &Suspect<'_>) -> Option<Places> {
-        let steps = suspect.places.len();
-        if suspect.is_bulk || steps < MASS as usize || places.len() < steps {
-            return None;
-        }
-
-        let marks = self.marks(places);
-        let usual_distance = self.activity.span(places).duration() / places.len() as Millis;
-        let on_one_side = |is_before: bool| {
-            let mut partners = Places::new();
-            let mut distances = Vec::new();
-            for step in self.marks(&suspect.places) {
-                let next = marks.partition_point(|mark| mark.first < step.first);
-                let partner = next.checked_sub(is_before.into())?;
-                distances.push((marks.get(partner)?.begin - step.begin).abs());
-                partners.insert(places[partner]);
-            }
-
-            distances.sort_unstable();
-            (partners.len() == steps && IN_STEP * distances[steps / 2] < usual_distance).then_some(partners)
-        };
-        on_one_side(false).or_else(|| on_one_side(true))
-    }
-
     /// Splits changes of one kind into rows that a user can decide one by one: each burst, and the others before, during and after an
-    /// incident. A few are split by session too.
+    /// incident. A few are split by session too, and replacements by what they changed.
     fn apart(&self, places: &[Place], incident: &Span, bursts: &[Burst]) -> Vec<Places> {
         let mut others = Places::from_iter(places.iter().copied());
-        let mut of_bursts = Vec::new();
-        for burst in bursts.iter().filter(|burst| burst.is_distinct) {
-            let row = Places::from_iter(burst.places.iter().filter_map(|place| others.take(place)));
-            if !row.is_empty() {
-                of_bursts.push(row);
+        let mut of_bursts = BTreeMap::<_, Places>::new();
+        for (number, burst) in bursts.iter().enumerate().filter(|(_, burst)| burst.is_distinct) {
+            for place in burst.places.iter().filter_map(|place| others.take(place)) {
+                let row = (number, self.activity.mark(place).replaced);
+                of_bursts.entry(row).or_default().insert(place);
             }
         }
 
@@ -94,10 +72,10 @@ impl<'a> Precedents<'a> {
         for place in &others {
             let mark = self.activity.mark(*place);
             let session = (others.len() < MASS as usize).then_some(mark.writer);
-            let row = (mark.end >= time.begin, mark.begin > time.end, session);
+            let row = (mark.end >= time.begin, mark.begin > time.end, session, mark.replaced);
             rows.entry(row).or_default().insert(*place);
         }
-        of_bursts.into_iter().chain(rows.into_values()).collect()
+        of_bursts.into_values().chain(rows.into_values()).collect()
     }
 
     /// The changes in the seconds of a group that are rare, or that ordinary work hardly explains.
@@ -123,6 +101,12 @@ impl<'a> Precedents<'a> {
 
             if self.past(series, seconds.begin).len() < HABIT {
                 found.extend(places);
+            } else if activity.series[series].kind.fields == WHOLE {
+                // A replacement can be a rare edit, however usual its kind is.
+                found.extend(places.into_iter().filter(|place| {
+                    let at = activity.mark(*place).begin;
+                    (at - time.begin).abs().min((at - time.end).abs()) <= STATEMENT_GAP
+                }));
             }
         }
 

@@ -7,13 +7,16 @@
 //!    * No transaction is split.
 //!    * Later changes of other kinds do not matter.
 //!    * Each other rare change of the incident's seconds is included if it shares a session, and else named as `left`.
+//! 4. `steps` and `references` add what more than a session ties to them: the rest of a loop, and of a cascade.
 
 mod bursts;
 mod groups;
 mod left;
 mod precedent;
+mod references;
 mod sets;
 mod sieve;
+mod steps;
 mod suspects;
 mod words;
 
@@ -26,14 +29,15 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use self::bursts::Burst;
-use self::groups::Group;
+use self::groups::{Group, MARGIN};
 use self::precedent::{DAY, Frequency, LATE, Precedents};
 use self::suspects::Suspect;
 pub(crate) use self::suspects::{STATEMENT_GAP, is_queue};
-pub(crate) use self::words::described;
-use self::words::{parts, summary};
+use self::words::parts;
+pub(crate) use self::words::{described, summary};
 use crate::activity::{Activity, PAUSE, Place, Places, millis};
 use crate::change_set::ChangeSet;
+use crate::kind::WHOLE;
 use crate::runs::RunId;
 
 /// The history begins this long before the search, so that it shows an hourly job twice.
@@ -43,11 +47,33 @@ pub(crate) const MASS: u64 = 10;
 /// A change of a definition ranks like one of so many documents.
 const DEFINITION_WEIGHT: u64 = 100;
 
+/// An id names so many left rows one by one, with about 20 characters for each. The others are one row to it.
+const LEFT_APART: usize = 4;
+
 /// An incident, with its changes.
 pub(crate) struct Case {
     pub incident: Incident,
     pub selected: Places,
     pub left: Vec<Places>,
+}
+
+impl Case {
+    fn needs_documents(&self, activity: &Activity<'_>) -> bool {
+        let seconds = activity.span(&self.selected).widened(MARGIN);
+        let mut of_data = activity
+            .series
+            .iter()
+            .enumerate()
+            .filter(|(_, all)| all.kind.is_of_data());
+
+        self.selected.iter().any(|place| activity.kind(*place).is_of_data())
+            && of_data.any(|(series, all)| {
+                let places = activity.of_clients(series, all.during(&seconds));
+                places
+                    .iter()
+                    .any(|place| all.kind.fields == WHOLE || !self.selected.contains(place))
+            })
+    }
 }
 
 /// What stands out in a history.
@@ -111,9 +137,44 @@ impl Judgement {
         self.cases.iter().map(|case| &case.incident)
     }
 
+    /// The times whose documents can show more about the incidents: they have replacements, or changes that may be related.
+    pub fn times_to_read(&self, activity: &Activity<'_>) -> Vec<[Ts; 2]> {
+        let is_grave = |case: &&Case| case.incident.harm != Harm::Addition || case.incident.selection.is_some();
+        let cases = self
+            .cases
+            .iter()
+            .filter(is_grave)
+            .filter(|case| case.needs_documents(activity));
+
+        // Replacements may stand out only once their traffic is taken out.
+        let is_searched = |places: &&Vec<Place>| activity.mark(places[0]).searched > 0;
+        let bursts = self
+            .bursts
+            .iter()
+            .filter(is_searched)
+            .filter(|places| activity.kind(places[0]).fields == WHOLE);
+        let largest = bursts.map(|places| activity.span(places)).max_by_key(|span| span.count);
+
+        let mut times: Vec<[Ts; 2]> = Vec::new();
+        for span in cases.map(|case| activity.span(&case.selected)).chain(largest) {
+            let time = span.widened(PAUSE);
+            let since = Ts::new((time.begin / 1000) as u32, 0).max(activity.begin);
+            let until = Ts::end_of_second((time.end / 1000) as u32).min(activity.end);
+            match times.iter_mut().find(|known| known[0] <= until && since <= known[1]) {
+                Some(known) => *known = [known[0].min(since), known[1].max(until)],
+                None => times.push([since, until]),
+            }
+        }
+        times.truncate(limits::INCIDENTS_READ_MAX);
+        times
+    }
+
     /// The time on the day before that shows whether the incidents are nightly jobs, as far as the history lacks it.
     pub fn day_before(&self, activity: &Activity<'_>) -> Option<[Ts; 2]> {
-        let offered = || self.incidents().filter(|one| one.selection.is_some());
+        let offered = || {
+            self.incidents()
+                .filter(|one| one.selection.is_some() || one.state == IncidentState::Unclear)
+        };
         let first = offered().map(|one| millis(one.first.into())).min()?;
         let last = offered().map(|one| millis(one.last.into())).max()?;
 
@@ -172,9 +233,11 @@ impl Precedents<'_> {
         if let Some(id) = &id
             && state != IncidentState::Undone
         {
-            left.extend(id.left.iter().zip(&group.left).map(|(row, places)| LeftRow {
-                row: row.to_string(),
-                summary: summary(&parts(activity, places)),
+            left.extend(group.left.iter().filter_map(|places| {
+                Some(LeftRow {
+                    row: self.row(places)?.to_string(),
+                    summary: summary(&parts(activity, places)),
+                })
             }));
             if group.harm == Harm::Destruction || search.is_narrowed() {
                 selection = Some(Selection {
@@ -210,21 +273,29 @@ impl Precedents<'_> {
         }
 
         // What came just before the search may be the begin of the incident, and is no sign of an application.
-        let begin = activity.span(&group.named).begin;
+        let begin = activity.span(&group.members.named).begin;
         let is_cut = begin - millis(activity.since) <= PAUSE;
         let before = if is_cut { begin - 2 * suspects::REST } else { begin };
-        let mut mixed = BTreeSet::from_iter(group.named.iter().map(|place| place.series));
+        let mut mixed = BTreeSet::from_iter(group.members.named.iter().map(|place| place.series));
         mixed.retain(|series| self.frequency_of_kind(*series, before) != Frequency::New);
 
-        let left = group
-            .left
-            .iter()
-            .map(|row| ChangeSet::of(activity, row, &BTreeSet::new()));
+        let mut left: Vec<ChangeSet> = group.left.iter().map(|row| self.row(row)).collect::<Option<_>>()?;
+        if left.len() > LEFT_APART + 1
+            && let Some(rest) = self.row(&group.left[LEFT_APART..].iter().flatten().copied().collect())
+        {
+            left.truncate(LEFT_APART);
+            left.push(rest);
+        }
+
         Some(ChangeSet {
-            has_whole_transactions: activity.marks(&group.named).any(|mark| mark.is_transaction),
-            left: left.collect::<Option<_>>()?,
-            ..ChangeSet::of(activity, &group.named, &mixed)?
+            has_whole_transactions: activity.marks(&group.members.named).any(|mark| mark.is_transaction),
+            left,
+            ..ChangeSet::of(activity, &group.members.named, &mixed)?
         })
+    }
+
+    fn row(&self, places: &Places) -> Option<ChangeSet> {
+        ChangeSet::of(self.activity, places, &BTreeSet::new())
     }
 
     /// The runs that took back any of some changes.

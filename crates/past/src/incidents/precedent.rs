@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::MASS;
+use super::groups::MARGIN;
+use super::suspects::{MANY, REST};
 use crate::activity::{Activity, Cause, Mark, Millis, PAUSE, Place, Span, millis};
 use crate::change_set::{Writer, hash};
 
@@ -10,6 +12,8 @@ use crate::change_set::{Writer, hash};
 const COMPARABLE: u64 = 3;
 /// What has happened so many times is usual. People try a wrong command twice.
 pub(super) const HABIT: usize = 3;
+/// An ordinary write is not reckoned with in a time that has fewer than this on average.
+pub(super) const UNLIKELY: f64 = 0.02;
 /// Changes are compared with times of at least this length.
 const SHORTEST: Millis = 1000;
 /// Changes that fewer than one in so many earlier times had are no coincidence.
@@ -60,8 +64,8 @@ pub(super) struct Precedents<'a> {
     kept: Vec<Vec<&'a Mark>>,
     /// For each second with a change, for how long clients had been at work before it.
     at_work: BTreeMap<Millis, Millis>,
-    /// When each session made its second kind of change, as those in the pool of an application soon do.
-    pooled_since: BTreeMap<Writer, Millis>,
+    /// When each session made each of its kinds of change for the first time, in order.
+    first_uses: BTreeMap<Writer, Vec<Millis>>,
     /// For each transaction, the hash of its kinds of changes.
     shapes: BTreeMap<(Writer, i64), u64>,
 }
@@ -100,16 +104,16 @@ impl<'a> Precedents<'a> {
             *time = total;
         }
 
-        let second_uses = first_uses.into_iter().filter_map(|(writer, uses)| {
+        let first_uses = first_uses.into_iter().map(|(writer, uses)| {
             let mut times = Vec::from_iter(uses.into_values());
             times.sort_unstable();
-            Some((writer, *times.get(1)?))
+            (writer, times)
         });
         Precedents {
             activity,
             kept,
             at_work,
-            pooled_since: second_uses.collect(),
+            first_uses: first_uses.collect(),
             shapes,
         }
     }
@@ -119,9 +123,29 @@ impl<'a> Precedents<'a> {
         self.at_work.range(..=before).next_back().map_or(0, |(_, time)| *time)
     }
 
-    /// Whether a session had made only one kind of change up to a time.
+    /// Whether the history before a span is long enough to show what the traffic of its time is.
+    pub fn knows_traffic(&self, span: &Span) -> bool {
+        self.observed(span.begin) >= span.widened(MARGIN).duration().min(REST)
+    }
+
+    /// Whether an application made a change before the history had enough others to show what it ordinarily does.
+    pub fn is_of_unknown_application(&self, mark: &Mark) -> bool {
+        let earlier: usize = (0..self.kept.len())
+            .map(|series| self.past(series, mark.begin).len())
+            .sum();
+        let is_pooled = mark.writer.is_one_session() && !self.is_new_session(mark.writer, mark.begin - MARGIN);
+        is_pooled && earlier < MANY as usize
+    }
+
+    /// Whether a session had made only one kind of change up to a time. Those in the pool of an application soon make a second.
     pub fn is_dedicated(&self, writer: Writer, until: Millis) -> bool {
-        writer.is_one_session() && self.pooled_since.get(&writer).is_none_or(|since| *since > until)
+        let second = self.first_uses.get(&writer).and_then(|times| times.get(1));
+        writer.is_one_session() && second.is_none_or(|time| *time > until)
+    }
+
+    /// Whether a writer is a session that had made no change before a time.
+    pub fn is_new_session(&self, writer: Writer, before: Millis) -> bool {
+        writer.is_one_session() && self.first_uses.get(&writer).is_none_or(|times| times[0] >= before)
     }
 
     /// The changes of a series before a time.
@@ -233,6 +257,11 @@ impl<'a> Precedents<'a> {
     pub fn marks(&self, places: &[Place]) -> Vec<&'a Mark> {
         places.iter().map(|place| self.activity.mark(*place)).collect()
     }
+}
+
+/// Whether an average of so many ordinary writes is not reckoned with, beside a count of changes.
+pub(super) fn is_negligible(ordinary: f64, count: u64) -> bool {
+    ordinary <= UNLIKELY * count.min(MASS) as f64
 }
 
 /// The separate times at which some marks have changes like those of a span.

@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::MASS;
 use super::bursts::{BULK_GAP, BURST_FACTOR, Burst, SILENCE, is_bulk, is_sweep};
 use super::groups::{MARGIN, REQUEST};
-use super::precedent::Precedents;
+use super::precedent::{Precedents, UNLIKELY};
 use super::suspects::STATEMENT_GAP;
 use crate::activity::{Mark, Millis, Place, Span};
-use crate::kind::Traits;
+use crate::kind::{Traits, WHOLE};
 
-/// An ordinary write is not reckoned with in a time that has fewer than this on average.
-const UNLIKELY: f64 = 0.02;
 /// One request of an application makes up to so many changes of a kind.
-const FEW: u64 = 2;
+pub(super) const FEW: u64 = 2;
 
 impl Precedents<'_> {
     /// Takes the writes of others out of a segment.
@@ -38,15 +36,27 @@ impl Precedents<'_> {
             burst: &mut burst,
         };
         sieve.by_shape();
-        if !sieve.by_command() && !sieve.by_script() && !sieve.by_value() {
-            sieve.by_pace();
-            sieve.by_session();
-
-            let taken_out = self.count_during(series, &burst.span).saturating_sub(burst.span.count);
-            let ordinary = self.expected(series, &burst.span) - taken_out as f64;
-            burst.is_blurred =
-                ordinary >= MASS.max(burst.span.count / 10) as f64 && !is_bulk(&self.marks(&burst.places));
+        if sieve.by_command() || sieve.by_script() {
+            return burst;
         }
+
+        sieve.by_date();
+        let are_paths_known = sieve.by_paths();
+        if sieve.by_value() || sieve.is_one_scan() {
+            return burst;
+        }
+        sieve.by_pace();
+        sieve.by_session();
+
+        // Ordinary writes with the same paths cannot be avoided, but replacements can stand for any edit.
+        let tolerated = if are_paths_known {
+            MASS.max(burst.span.count / 10)
+        } else {
+            1
+        };
+        let taken_out = self.count_during(series, &burst.span).saturating_sub(burst.span.count);
+        let ordinary = self.expected(series, &burst.span) - taken_out as f64;
+        burst.is_blurred = ordinary >= tolerated as f64 && !is_bulk(&self.marks(&burst.places));
         burst
     }
 }
@@ -109,6 +119,66 @@ impl Sieve<'_> {
         true
     }
 
+    /// One statement writes one time stamp, and the requests around it write their own.
+    fn by_date(&mut self) {
+        let marks = self.precedents.marks(&self.burst.places);
+        let dates = marks[marks.len() / 2].dates;
+        let time = Span::of(marks.iter().copied().filter(|mark| mark.dates == dates)).widened(BULK_GAP);
+        if dates == 0 || self.past.is_empty() || time.count < MASS || time.count + FEW < self.burst.span.count {
+            return;
+        }
+
+        let places = self.burst.places.clone();
+        self.keep(|mark| time.gap(&Span::of([mark])) == 0);
+        self.doubt(&places, &time.widened(STATEMENT_GAP));
+    }
+
+    fn is_of_replacements(&self) -> bool {
+        self.precedents.activity.kind(self.burst.places[0]).fields == WHOLE
+    }
+
+    /// The number of ordinary changes that the time of the burst would have.
+    fn expected(&self) -> f64 {
+        self.usual_gap
+            .map_or(0.0, |gap| self.burst.span.duration() as f64 / gap)
+    }
+
+    /// Replacements are of one kind whatever they change. Paths that no more of them change than traffic explains are taken out.
+    /// Returns whether the paths of the remaining changes are known to be the burst's.
+    fn by_paths(&mut self) -> bool {
+        let expected = self.expected();
+        if !self.is_of_replacements() || expected < UNLIKELY {
+            return true;
+        }
+
+        let counts = self.counts(|mark| mark.replaced);
+        let most = counts.values().copied().max().unwrap_or_default();
+        let enough = most.min(1 + FEW + (2.0 * expected) as u64);
+
+        // Some documents had a part of the new values already.
+        let values = self.counts(|mark| mark.traits);
+        let common = values.iter().find(|(_, count)| 2 * **count > self.burst.span.count);
+        let is_part = |mark: &Mark| {
+            let is_within = |all: &Traits| mark.traits.iter().zip(all).all(|(own, all)| [0, *all].contains(own));
+            mark.traits != Traits::default() && common.is_some_and(|(all, _)| is_within(all))
+        };
+
+        let places = self.burst.places.clone();
+        let span = self.burst.span;
+        let is_narrowed = self.keep(|mark| mark.replaced == 0 || counts[&mark.replaced] >= enough || is_part(mark));
+        self.doubt(&places, &span);
+        is_narrowed && !counts.contains_key(&0)
+    }
+
+    /// Whether one statement explains every change, so that their pace says nothing.
+    fn is_one_scan(&self) -> bool {
+        let marks = self.precedents.marks(&self.burst.places);
+        let scans = self.precedents.scans(self.burst.places[0].series, &marks);
+        self.past.is_empty()
+            && scans.contains(&(0..marks.len()))
+            && marks.iter().all(|mark| mark.value != 0 && mark.value == marks[0].value)
+    }
+
     /// A mistake often writes one value everywhere, which the traffic seldom does.
     fn by_value(&mut self) -> bool {
         let places = self.burst.places.clone();
@@ -132,7 +202,11 @@ impl Sieve<'_> {
             return false;
         }
         let earlier = self.past.iter().filter(|mark| value_of(mark) == value).count();
-        if 2 * earlier > self.past.len() {
+
+        // Where the traffic mostly writes that value too, its other values must explain those of the burst.
+        let share_of_others = 1.0 - earlier as f64 / self.past.len().max(1) as f64;
+        let others = (self.burst.span.count - count) as f64;
+        if share_of_others < 0.5 && others > (BURST_FACTOR * share_of_others * self.expected()).ceil() {
             return false;
         }
 
@@ -142,7 +216,8 @@ impl Sieve<'_> {
         let time = Span::of(marks.into_iter().filter(|mark| value_of(mark) == value)).widened(BULK_GAP);
         let is_amid = |mark: &Mark| is_alone && time.gap(&Span::of([mark])) == 0;
 
-        let is_new = earlier == 0 && self.past.len() >= MASS as usize;
+        // The documents of earlier replacements were not read.
+        let is_new = earlier == 0 && self.past.len() >= MASS as usize && !self.is_of_replacements();
         self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark)) && is_new
     }
 
@@ -159,7 +234,9 @@ impl Sieve<'_> {
         let pace = gaps.iter().rev().nth(slowest).copied().unwrap_or_default();
         let limit = (pace.max(BULK_GAP) as f64 * self.usual_gap.unwrap_or(SILENCE as f64)).sqrt() as Millis;
 
-        let few = if self.usual_gap.is_some() { FEW } else { 1 };
+        let has_traffic =
+            self.usual_gap.is_some() || self.precedents.is_of_unknown_application(activity.mark(places[0]));
+        let few = if has_traffic { FEW } else { 1 };
         let pieces = places.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
         let mut kept = Vec::from_iter(
             pieces
@@ -176,13 +253,16 @@ impl Sieve<'_> {
         }
 
         // At the ends, nothing else speaks for a write that is out of step.
-        let is_ordered = is_sweep(&self.precedents.marks(&kept));
+        let marks = self.precedents.marks(&kept);
+        let is_ordered = is_sweep(&marks);
+        let descents: u32 = marks.iter().skip(1).map(|mark| mark.count - mark.ascents).sum();
         let is_out_of_step = |a: &Place, b: &Place| {
             let is_out_of_order = is_ordered && activity.mark(*b).ascents == 0;
-            gap(a, b) > STATEMENT_GAP.max(2 * pace) || is_out_of_order && gap(a, b) > REQUEST
+            let breaks_order = is_out_of_order && (u64::from(descents) <= FEW || gap(a, b) > REQUEST);
+            gap(a, b) > STATEMENT_GAP.max(2 * pace) || breaks_order
         };
         let is_single = |place: &Place| activity.mark(*place).count == 1;
-        let strays = if self.usual_gap.is_some() { FEW } else { 0 };
+        let strays = if has_traffic { FEW } else { 0 };
         for _ in 0..strays {
             if matches!(&kept[..], [first, next, ..] if is_single(first) && is_out_of_step(first, next)) {
                 kept.remove(0);
@@ -204,8 +284,10 @@ impl Sieve<'_> {
         let counts = self.counts(|mark| mark.writer);
         let places = self.burst.places.clone();
         let span = self.burst.span;
-        let expected = self.usual_gap.map_or(0.0, |gap| span.duration() as f64 / gap);
-        if expected >= UNLIKELY && self.keep_most(|mark| counts[&mark.writer] > FEW + (2.0 * expected) as u64) {
+        let expected = self.expected();
+        let most = FEW + (2.0 * expected) as u64;
+        let of_others: u64 = counts.values().filter(|count| **count <= most).sum();
+        if expected >= UNLIKELY && of_others <= FEW + most && self.keep_most(|mark| counts[&mark.writer] > most) {
             self.doubt(&places, &span);
         }
     }

@@ -8,6 +8,7 @@ use headwater_protocol::past::Operation;
 
 use super::MASS;
 use super::bursts::{BULK_GAP, Burst, is_bulk, is_even, is_sweep};
+use super::groups::MARGIN;
 use super::precedent::{Frequency, Precedents};
 use super::sets::connected;
 use crate::activity::{Mark, Millis, PAUSE, Place, Series, Span, documents, millis};
@@ -19,7 +20,7 @@ pub(super) const REST: Millis = 30_000;
 /// A change is small if it reaches less than this fraction of its collection…
 const SHARE: u64 = 20;
 /// …and fewer documents than this.
-const MANY: u64 = 100;
+pub(super) const MANY: u64 = 100;
 /// A person applies an ordinary action to up to so many documents at once: one page of a list.
 const PAGE: u64 = 50;
 /// A person needs at least this long for each change.
@@ -208,16 +209,16 @@ impl<'a> Precedents<'a> {
     fn weighed(&self, suspect: Suspect<'a>) -> Option<Suspect<'a>> {
         let marks = self.marks(&suspect.places);
         let changed = documents(marks.iter().copied());
-        if changed < 2
-            || !self.may_have_hastened(&suspect) && is_queue(&self.activity.series[suspect.places[0].series], &marks)
-        {
+        if changed < 2 || is_queue(&self.activity.series[suspect.places[0].series], &marks) {
             return None;
         }
 
         let size = self.activity.size(&suspect.kind.namespace, suspect.span.first);
         let is_wide = changed * SHARE >= size;
         let is_slow = suspect.span.duration() >= BY_HAND * changed as Millis && changed < MANY;
-        let is_by_hand = !suspect.is_bulk && (is_slow || !is_sweep(&marks) && !is_even(&marks));
+        let is_of_script = matches!(Vec::from_iter(&suspect.writers)[..], [one] if self.is_new_session(*one, suspect.span.begin - MARGIN));
+        let is_by_hand = !suspect.is_bulk && (is_slow || !is_of_script && !is_sweep(&marks) && !is_even(&marks));
+        let is_one_page = changed <= PAGE && (suspect.span.duration() <= PAUSE || changed < 2 * MASS);
         let harm = if suspect.kind.operation == Operation::Insert {
             if changed < MASS {
                 return None;
@@ -225,30 +226,19 @@ impl<'a> Precedents<'a> {
             // Filling a new collection harms nothing.
             (size > 0).then_some(Harm::Addition)
         } else if changed < MASS {
-            if !suspect.is_bulk || !is_wide {
+            let is_purge = suspect.kind.operation == Operation::Delete && changed >= MASS / 2 && !is_by_hand;
+            if !(suspect.is_bulk || is_purge) || !is_wide {
                 return None;
             }
             (size > 0 && 2 * changed >= size).then_some(Harm::Destruction)
         } else if !is_wide && marks.iter().all(|mark| mark.only_adds) {
             Some(Harm::Addition)
-        } else if is_by_hand || changed <= PAGE && self.is_more_of_the_same(&suspect) || !is_wide && changed < MANY {
+        } else if is_by_hand || is_one_page && self.is_more_of_the_same(&suspect) || !is_wide && changed < MANY {
             Some(Harm::Small)
         } else {
             Some(Harm::Destruction)
         };
         Some(Suspect { harm, ..suspect })
-    }
-
-    /// Whether updates are followed by TTL deletions that a new date has caused. Then they are no work of a queue.
-    fn may_have_hastened(&self, suspect: &Suspect<'_>) -> bool {
-        if suspect.kind.operation != Operation::Update {
-            return false;
-        }
-
-        self.activity
-            .places_of(&suspect.kind.namespace, Operation::Delete)
-            .map(|place| self.activity.mark(place))
-            .any(|mark| mark.hastened > 0 && mark.first > suspect.span.first)
     }
 
     /// Whether updates write what most earlier ones of their kind did, as in marking messages as read.

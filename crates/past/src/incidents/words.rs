@@ -72,7 +72,7 @@ pub(super) fn parts(activity: &Activity<'_>, places: &Places) -> Vec<IncidentPar
 }
 
 /// What happened, as a sentence.
-pub(super) fn summary(parts: &[IncidentPart]) -> String {
+pub(crate) fn summary(parts: &[IncidentPart]) -> String {
     let mut texts: Vec<String> = parts.iter().take(NAMED).map(described).collect();
     texts.extend((parts.len() > NAMED).then(|| format!("{} more", parts.len() - NAMED)));
     texts.join("; ")

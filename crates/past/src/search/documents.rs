@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Ts};
+use headwater_model::{CollectionUuid, Ts, limits};
 use headwater_point::expiry::Expiry;
 use headwater_point::naming::Namespaces;
 use headwater_protocol::error::RequestError;
@@ -11,10 +11,12 @@ use headwater_protocol::past::{DocumentDiff, Operation};
 
 use super::Search;
 use crate::activity::{Activity, Finding};
+use crate::backup::numbered;
 use crate::journal::{Followed, Histories, Journal, Step};
 use crate::json;
 use crate::kind::Kind;
 use crate::replay::Interest;
+use crate::selector::is_of_users;
 use crate::stretches::Stretch;
 
 impl Search<'_> {
@@ -102,6 +104,49 @@ impl Search<'_> {
             Ok(())
         })
         .await
+    }
+
+    /// Reads the documents of the changes between two positions: the first ones of each collection, while there is `room`.
+    pub(super) async fn add_documents(
+        &self,
+        [since, until]: [Ts; 2],
+        room: &mut usize,
+        activity: &mut Activity<'_>,
+    ) -> Result<(), RequestError> {
+        let everything = Interest::everything();
+        let window = self.backup.stretches(since, until).await?;
+
+        for (member, stretch) in numbered(&window) {
+            let Some(mut replay) = self.backup.replay(member, stretch, &everything, self.out).await? else {
+                continue;
+            };
+            replay.warn_only_of(&Namespaces::Nothing, Ts::MAX);
+
+            let mut counts = BTreeMap::<CollectionUuid, usize>::new();
+            let mut journal = Journal::new(self.backup.scratch(), Followed::new());
+            while *room > 0
+                && let Some(event) = replay.next().await?
+            {
+                let count = counts.entry(event.collection).or_default();
+                // One mass change must leave room for its relatives.
+                let has_room = *count < limits::INCIDENT_DOCUMENTS_MAX / 4;
+                if has_room && event.operation.is_of_document() && is_of_users(&event) && !replay.excludes(&event) {
+                    *count += 1;
+                    *room -= 1;
+                    let is_candidate = !event.is_migration;
+                    journal.add(event, 0, is_candidate).await?;
+                }
+            }
+            drop(replay);
+
+            self.visit_candidates(member, stretch, &journal.finish(), |change| {
+                let before = change.before.document.as_deref();
+                activity.add_document(&change.kind, change.step.at, before, change.after.as_deref());
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     async fn visit_candidates(

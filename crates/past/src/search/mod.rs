@@ -4,7 +4,7 @@ mod documents;
 
 use std::collections::BTreeSet;
 
-use headwater_model::Ts;
+use headwater_model::{Ts, limits};
 use headwater_point::naming::Namespaces;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::incidents::Incident;
@@ -80,10 +80,7 @@ impl<'a> Search<'a> {
             Scope::Searched => Judgement::without_incidents(&activity),
             Scope::Everything => Judgement::of(&activity, &selection),
         };
-        if let Some(day) = judgement.day_before(&activity) {
-            // Most backups lack that day at first, and then the rest of the history decides.
-            _ = self.add_day_before(day, &mut activity).await;
-            activity.settle();
+        if self.add_evidence(&judgement, &mut activity).await {
             judgement = Judgement::of(&activity, &selection);
         }
 
@@ -95,6 +92,27 @@ impl<'a> Search<'a> {
             left_out,
             example: if self.request.example { example } else { None },
         })
+    }
+
+    /// Reads what a first judgement asks for, and returns whether there was anything.
+    async fn add_evidence(&self, judgement: &Judgement, activity: &mut Activity<'_>) -> bool {
+        let day = judgement.day_before(activity);
+        let times = judgement.times_to_read(activity);
+
+        if let Some(day) = day {
+            // Most backups lack that day at first, and then the rest of the history decides.
+            _ = self.add_day_before(day, activity).await;
+            activity.settle();
+        }
+
+        let mut room = limits::INCIDENT_DOCUMENTS_MAX;
+        for time in &times {
+            // Without its documents, an incident leaves more rows to the user.
+            if room == 0 || self.add_documents(*time, &mut room, activity).await.is_err() {
+                break;
+            }
+        }
+        day.is_some() || !times.is_empty()
     }
 
     fn reads_documents(&self) -> bool {

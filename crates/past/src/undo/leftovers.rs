@@ -10,7 +10,7 @@ use headwater_protocol::undo::Selection;
 use super::Intent;
 use crate::activity::{Activity, Cause, Millis, PAUSE, millis};
 use crate::change_set::{ChangeSet, Writer};
-use crate::incidents::{Judgement, MASS, STATEMENT_GAP, described};
+use crate::incidents::{Judgement, MASS, STATEMENT_GAP, described, summary};
 use crate::kind::{Kind, WHOLE, are_related};
 use crate::replay::Event;
 
@@ -78,9 +78,10 @@ impl Deletions {
 /// What the replay has shown of a row that an incident leaves.
 #[derive(Clone, Default)]
 struct LeftRow {
+    /// Whether it has shown the first change, and so all of them.
     is_seen: bool,
-    /// Its changes that the user has neither selected nor excluded.
-    open: Option<IncidentPart>,
+    /// Its changes that the user has neither selected nor excluded, by kind.
+    open: BTreeMap<Kind, IncidentPart>,
 }
 
 /// The changes around a selection.
@@ -177,13 +178,13 @@ impl<'a> Leftovers<'a> {
             return false;
         };
         let row = &mut self.left_rows[number];
-        row.is_seen = true;
+        row.is_seen |= event.at.0 - 1 == id.left[number].since.0;
         if is_decided {
             return true;
         }
 
         let session = Writer::of(event.origin).to_string();
-        let open = row.open.get_or_insert_with(|| IncidentPart {
+        let open = row.open.entry(Kind::of(event)).or_insert_with(|| IncidentPart {
             namespace: event.namespace.to_string(),
             is_database: false,
             operation: event.operation,
@@ -254,10 +255,12 @@ impl<'a> Leftovers<'a> {
 
     fn name_left_rows(&self, id: &ChangeSet, findings: &mut Findings) {
         for (row, found) in id.left.iter().zip(&self.left_rows) {
-            let what = match &found.open {
-                Some(part) => described(part),
-                None if found.is_seen || self.intent.selector.except_rows.contains(row) => continue,
-                None => "changes before the incident".to_owned(),
+            let what = if !found.open.is_empty() {
+                summary(&Vec::from_iter(found.open.values().cloned()))
+            } else if found.is_seen || self.intent.selector.except_rows.contains(row) {
+                continue;
+            } else {
+                "changes before the incident".to_owned()
             };
             findings.left.push(format!("row {row}: {what}"));
             findings.left_rows.push(row.to_string());

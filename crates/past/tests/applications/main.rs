@@ -137,7 +137,11 @@ impl fmt::Display for Score {
 
 #[tokio::test]
 async fn development() {
-    Score::of("development").await.require_enough();
+    let score = Score::of("development").await;
+    score.require_enough();
+    assert_eq!(score.finished_by_rows, score.accidents);
+    assert_eq!(score.quiet_with_command, 0);
+    assert!(score.finished_at_once >= 29, "the first command has finished more");
 }
 
 #[tokio::test]

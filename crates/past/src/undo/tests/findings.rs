@@ -117,7 +117,7 @@ fn the_record_of_a_migration_goes_with_its_session() {
 }
 
 #[test]
-fn the_versions_that_a_slow_loop_writes_amid_others_are_one_row() {
+fn the_versions_that_a_slow_loop_writes_amid_others_go_with_it() {
     let (history, end) = with_accident(0, MINUTE, |w| {
         for id in 0..40 {
             w.by([1], 0)
@@ -127,14 +127,102 @@ fn the_versions_that_a_slow_loop_writes_amid_others_are_one_row() {
         }
         w
     });
-    let incident = &search(&history, [0, end], &Runs::default())[0];
 
-    let selection = Selection {
-        rows: vec![incident.left[0].row.clone()],
-        ..of_incident(incident)
-    };
-    let outcome = block_on(undo(&history, selection));
+    let outcome = paste(&history, end);
     assert_eq!((outcome.damaged, outcome.lost), (0, 0));
+}
+
+#[test]
+fn a_statement_that_stalls_and_outlasts_its_history_is_one_row() {
+    for seed in 0..8 {
+        let mut world = World::new(seed);
+        world.ms = [300, 20_000][seed as usize % 2];
+        world.is_bad = true;
+        for id in 0..600 {
+            let longest = [1, 1, 40, 900][id as usize / 25 % 4];
+            let stall = if id % 97 == 96 { 9000 } else { world.below(longest) };
+            let value = if seed < 4 { -1 } else { -1 - id };
+            world
+                .wait(stall)
+                .update("crm.leads", [id], move |_, lead| _ = lead.insert("tier", value));
+        }
+        let end = world.ms + 2000;
+        world.is_bad = false;
+        world.traffic([0, end], 10, 1..5);
+        let history = world.finish();
+
+        let mut rows = table(&history, end, false);
+        rows.retain(|row| row.namespace == "crm.leads");
+        assert!(
+            rows.len() == 1 && rows[0].row.as_ref().unwrap().len() < 30,
+            "seed {seed}: {rows:?}"
+        );
+        let outcome = paste(&history, end);
+        assert_eq!((outcome.damaged, outcome.lost), (0, 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_slow_statement_that_sets_a_date_in_new_documents_is_no_queue() {
+    let (history, end) = with_accident(0, MINUTE, |w| {
+        let expire = |_, token: &mut bson::Document| _ = token.insert("until", bson::DateTime::MIN);
+        w.meanwhile(-7000, |w| w.insert("shop.tokens", -70..0));
+        w.by([], 20).update("shop.tokens", -70..0, expire)
+    });
+    assert_eq!(paste(&history, end).damaged, 0);
+}
+
+#[test]
+fn an_edit_right_after_a_statement_is_known_by_its_own_time_stamp() {
+    fn edit(world: &mut World, ids: std::ops::Range<i32>) -> &mut World {
+        let now = bson::DateTime::from_millis(world.ms);
+        world.update("crm.leads", ids, move |id, lead| {
+            lead.extend(bson::doc! { "price": -id, "at": now })
+        })
+    }
+    let (history, end) = with_accident(0, MINUTE, |w| {
+        w.meanwhile(-50_000, |w| edit(w.by([], 4000), 500..512));
+        edit(w, 0..150).meanwhile(60, |w| edit(w, 400..401))
+    });
+
+    let outcome = paste(&history, end);
+    assert_eq!((outcome.damaged, outcome.lost), (0, 0));
+}
+
+#[test]
+fn traffic_with_the_period_of_a_loop_stays() {
+    let (history, end) = with_accident(0, MINUTE, |w| {
+        w.meanwhile(5 - 50_000, |w| w.by([1], 500).add("crm.notes", 150));
+        w.by([1], 500).set("crm.leads", 0..40, "tier")
+    });
+
+    let outcome = paste(&history, end);
+    assert_eq!((outcome.damaged, outcome.lost), (0, 0));
+}
+
+#[test]
+fn an_id_stays_short_beside_forty_left_rows_and_forgets_none() {
+    let (history, end) = with_accident(0, MINUTE, |w| {
+        for number in 0..20 {
+            let name = format!("crm.new{number}");
+            w.meanwhile(number - 30, |w| w.define(&name, Operation::Create).add(&name, 1));
+        }
+        w.define("crm.leads", Operation::Drop)
+    });
+    let incident = &search(&history, [0, end], &Runs::default())[0];
+    let rows = Vec::from_iter(incident.left.iter().map(|left| left.row.clone()));
+    assert!(
+        rows.len() >= 40 && incident.id.as_ref().unwrap().len() < 160,
+        "{incident:?}"
+    );
+
+    for undecided in [0, 1] {
+        let selection = Selection {
+            except_rows: rows[..rows.len() - undecided].to_vec(),
+            ..of_incident(incident)
+        };
+        assert_eq!(block_on(undo(&history, selection)).findings.left.len(), undecided);
+    }
 }
 
 #[test]
