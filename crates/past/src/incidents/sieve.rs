@@ -133,6 +133,11 @@ impl Sieve<'_> {
         self.doubt(&places, &time.widened(STATEMENT_GAP));
     }
 
+    fn is_of_unknown_application(&self) -> bool {
+        let first = self.precedents.activity.mark(self.burst.places[0]);
+        self.precedents.is_of_unknown_application(first)
+    }
+
     fn is_of_replacements(&self) -> bool {
         self.precedents.activity.kind(self.burst.places[0]).fields == WHOLE
     }
@@ -147,7 +152,7 @@ impl Sieve<'_> {
     /// Returns whether the paths of the remaining changes are known to be the burst's.
     fn by_paths(&mut self) -> bool {
         let expected = self.expected();
-        if !self.is_of_replacements() || expected < UNLIKELY {
+        if !self.is_of_replacements() || expected < UNLIKELY && !self.is_of_unknown_application() {
             return true;
         }
 
@@ -234,8 +239,7 @@ impl Sieve<'_> {
         let pace = gaps.iter().rev().nth(slowest).copied().unwrap_or_default();
         let limit = (pace.max(BULK_GAP) as f64 * self.usual_gap.unwrap_or(SILENCE as f64)).sqrt() as Millis;
 
-        let has_traffic =
-            self.usual_gap.is_some() || self.precedents.is_of_unknown_application(activity.mark(places[0]));
+        let has_traffic = self.usual_gap.is_some() || self.is_of_unknown_application();
         let few = if has_traffic { FEW } else { 1 };
         let pieces = places.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
         let mut kept = Vec::from_iter(
