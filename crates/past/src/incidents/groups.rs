@@ -14,7 +14,7 @@ use super::precedent::{Frequency, Precedents, is_negligible};
 use super::sets::connected;
 use super::steps::Tie;
 use super::suspects::{Suspect, is_queue};
-use crate::activity::{Millis, PAUSE, Place, Places, Span, millis};
+use crate::activity::{Millis, PAUSE, Place, Places, Span, documents, millis};
 use crate::change_set::Writer;
 use crate::kind::are_related;
 
@@ -183,14 +183,19 @@ impl<'a> Precedents<'a> {
     /// The suspects that are taken as they are, the longest first. Of the kinds of one loop that traffic makes too, only the clearest
     /// is, since its steps tell the changes of the others from their traffic.
     fn leads<'s>(&self, suspects: &'s [Suspect<'a>]) -> Vec<&'s Suspect<'a>> {
+        let is_clear = |one: &Suspect<'_>| {
+            let first = self.activity.mark(one.places[0]);
+            one.is_bulk || self.is_pure(one) && !self.is_of_unknown_application(first)
+        };
+        // Many sorts of requests share a counter or a lock, while the subject of a loop has one change for each document.
+        let is_shared = |one: &Suspect<'_>| 2 * documents(self.activity.marks(&one.places)) <= one.span.count;
+
         let mut all = Vec::from_iter(suspects);
-        all.sort_by_cached_key(|one| (!self.is_pure(one), one.span.count));
+        all.sort_by_cached_key(|one| (!is_clear(one), is_shared(one), one.span.count));
 
         let mut leads: Vec<&Suspect<'a>> = Vec::new();
         for suspect in all {
-            let first = self.activity.mark(suspect.places[0]);
-            let is_clear = suspect.is_bulk || self.is_pure(suspect) && !self.is_of_unknown_application(first);
-            if is_clear || !leads.iter().any(|lead| self.are_of_one_loop(lead, suspect)) {
+            if is_clear(suspect) || !leads.iter().any(|lead| self.are_of_one_loop(lead, suspect)) {
                 leads.push(suspect);
             }
         }

@@ -211,7 +211,8 @@ impl Sieve<'_> {
         // Where the traffic mostly writes that value too, its other values must explain those of the burst.
         let share_of_others = 1.0 - earlier as f64 / self.past.len().max(1) as f64;
         let others = (self.burst.span.count - count) as f64;
-        if share_of_others < 0.5 && others > (BURST_FACTOR * share_of_others * self.expected()).ceil() {
+        let explained = (BURST_FACTOR * share_of_others * self.expected()).ceil();
+        if share_of_others < 0.5 && others > explained.min(count as f64 / BURST_FACTOR) {
             return false;
         }
 
