@@ -3,6 +3,7 @@
 //! `UPDATE_EXPECT=1 cargo test --workspace --bin headwater` rewrites all of them. The snapshots of plans and of
 //! `explain` are in `texts/` too; their tests are beside the commands.
 
+mod advice;
 mod alerts;
 mod errors;
 mod reference;

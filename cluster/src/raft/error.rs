@@ -36,8 +36,9 @@ pub enum ControlError {
     /// There is no leader. As far as is known, nothing was done.
     #[error(
         "the cluster has no leader: a majority of its nodes must run, reach one another and have the same cluster key. Nothing can \
-         be changed until then. A daemon that reaches no majority still restores, and `headwater restore NAME --store URI` needs \
-         no daemon. If most nodes are lost for good, run `headwater cluster recover`"
+         be changed until then. A daemon that reaches no majority still restores, and \
+         `headwater restore NAME --store URI --at latest --to-dir ./dump` needs no daemon. \
+         If most nodes are lost for good, run `headwater cluster recover`"
     )]
     NoLeader,
     /// The membership was not changed.

@@ -163,7 +163,7 @@ impl Deployments {
             .is_some_and(|wanted| wanted != known.filter.clone().unwrap_or_default())
         {
             return conflict(format!(
-                "{name} already exists with another filter: `headwater deployment update {name}` changes it"
+                "{name} already exists with another filter: `headwater deployment update {name} --ns-include …` changes it"
             ));
         }
         let change = ChangeSource {

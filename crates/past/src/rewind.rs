@@ -51,7 +51,7 @@ impl Steps<'_> {
         };
         if self.differences.repeats_key() {
             let message = "documents on several shards have the same _id and differ, so their versions cannot be paired; \
-                           `headwater diff --show` prints them";
+                           `headwater diff --from TIME --show` prints them";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
@@ -85,7 +85,8 @@ impl Rewind {
         let (name, at) = (&self.namespace, self.wanted.at);
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         let whole = name.as_users_see();
-        let restore = format!("`headwater restore --at {at} --ns-include {whole}` restores the whole collection");
+        let restore =
+            format!("`headwater restore --at {at} --ns-include {whole} --to-dir ./dump` restores the whole collection");
         if let Some(owner) = name.encrypted_owner() {
             return conflict(format!(
                 "{name} is a part of {owner}, whose queries would miss documents after a rewind; {restore}"

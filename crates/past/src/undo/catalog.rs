@@ -227,7 +227,7 @@ impl<'a> Planner<'a> {
         }
         let name = name.as_users_see();
         format!(
-            "`headwater restore --at {} --ns-include {name}` restores the whole collection",
+            "`headwater restore --at {} --ns-include {name} --to-dir ./dump` restores the whole collection",
             self.start.at
         )
     }

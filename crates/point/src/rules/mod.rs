@@ -124,7 +124,8 @@ pub fn protect_source(
     let is = if known.is_some() { "is" } else { "may be" };
     let message = format!(
         "the target {is} the source of {name}, and --drop would replace whole collections there with what the filter or the rules \
-         keep. `headwater undo {name} --filter` rolls some documents back and spares the others; --replace-in-source replaces anyway"
+         keep. `headwater undo {name} --filter FILTER --since TIME --to-uri URI` rolls some documents back and spares the \
+         others; --replace-in-source replaces anyway"
     );
     Err(RequestError::new(RequestErrorKind::Conflict, message))
 }

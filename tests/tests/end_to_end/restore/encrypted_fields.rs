@@ -82,7 +82,7 @@ impl Clinics {
         let rewound = self
             .run(&format!("rewind default --ns b.enxcol_.patients.esc --to {at}"))
             .await?;
-        says(&rewound, 5, &["--ns-include b.patients`"])?;
+        says(&rewound, 5, &["--ns-include b.patients --to-dir"])?;
         let restored = self.restore(&at, "--ns-include b.enxcol_.* --drop").await?;
         says(&restored, 2, &["name b.patients instead"])?;
         self.finds("b.patients", 40).await
@@ -167,7 +167,7 @@ impl Clinics {
         let undone = self
             .run(&format!("undo default --ns g.* --since {at} --until {until}"))
             .await?;
-        says(&undone, 12, &["--ns-include g.patients`"])?;
+        says(&undone, 12, &["--ns-include g.patients --to-dir"])?;
         let output = undone.stdout + &undone.stderr;
         ensure!(
             !output.contains("--ns-include g.enxcol_") && !output.contains(".drop()"),
@@ -226,7 +226,7 @@ impl Clinics {
         let undone = self
             .run(&format!("undo default --ns h.pulse --since {since} --until {until}"))
             .await?;
-        says(&undone, 12, &["it is a time series", "--ns-include h.pulse`"])
+        says(&undone, 12, &["it is a time series", "--ns-include h.pulse --to-dir"])
     }
 }
 
