@@ -4,10 +4,13 @@ use bson::{Bson, Document, RawDocumentBuf, doc, rawdoc};
 use headwater_model::Ts;
 
 use super::listing::Listing;
+use crate::source::member::numbers;
 use crate::source::{Member, SourceError};
 
 /// The schema of users and roles since MongoDB 3.0.
 const AUTH_SCHEMA: i32 = 5;
+/// Servers of this series no longer record that schema.
+const NO_AUTH_SCHEMA_SINCE: (u32, u32) = (8, 3);
 /// A read that waits for a cluster time can be blocked by a prepared document, so it stops after this time.
 pub(super) const BARRIER_MS: i64 = 10_000;
 
@@ -66,6 +69,7 @@ pub(super) async fn rebuild(node: &Member, listing: &Listing) -> Result<Vec<RawD
         .collections
         .values()
         .any(|found| found.namespace.holds_accounts());
-    let schema = has_accounts.then(|| rawdoc! { "_id": "authSchema", "currentVersion": AUTH_SCHEMA });
+    let has_schema = has_accounts && numbers(&node.version().await?) < NO_AUTH_SCHEMA_SINCE;
+    let schema = has_schema.then(|| rawdoc! { "_id": "authSchema", "currentVersion": AUTH_SCHEMA });
     Ok(schema.into_iter().chain([compatibility]).collect())
 }

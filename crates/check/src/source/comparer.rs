@@ -6,9 +6,12 @@ use std::time::Duration;
 use headwater_backup::replica_set::head_requests::RepairKind;
 use headwater_cluster::HoldCause;
 use headwater_cluster::integrity::{CheckProgress, Comparison, DamageKind};
+use headwater_cluster::sharding::member_of;
 use headwater_head::{Head, LostRange, Repair};
 use headwater_model::{Namespace, Ts, limits};
 use headwater_node::work::WorkError;
+use headwater_oplog::raw;
+use headwater_oplog::source::Compatibility;
 use headwater_protocol::comparison::ComparedMember::{Primary, Secondary};
 use headwater_protocol::comparison::Layout;
 use tokio::time::Instant;
@@ -136,6 +139,7 @@ impl Comparer {
         let member = if self.mode == Mode::Heal { Primary } else { Secondary };
         match documents::suspects(&self.sides, member, ranges, range).await? {
             Some(mut suspects) => {
+                suspects.retain(|_, suspect| !self.may_differ(namespace, &suspect.id));
                 while !suspects.is_empty() {
                     self.settle(&ranges.of, documents::next_batch(&mut suspects)).await?;
                     self.repair_if_due().await?;
@@ -149,6 +153,16 @@ impl Comparer {
         self.position.documents += range.digest.documents;
         self.progress.counts.bytes += range.bytes;
         self.repair_if_due().await
+    }
+
+    /// Whether a document may differ without a fault. An agent that may not read `admin.system.version` of a replica set rebuilds
+    /// it, and knows only the feature compatibility version for certain.
+    fn may_differ(&self, namespace: &Namespace, id: &[u8]) -> bool {
+        let set = &self.sides.set;
+        self.mode != Mode::Heal
+            && *namespace == Namespace::versions()
+            && member_of(&set.ctx.control.state(), &set.id).is_none()
+            && raw::id_of(id).is_ok_and(|id| id.str() != Some(Compatibility::ID))
     }
 
     /// Finds out which suspects differ. Only the primary is copied: a secondary may be the one that is wrong.

@@ -55,6 +55,12 @@ async fn accounts_leave_and_enter_the_backup_with_the_role_that_reads_them() -> 
     let case = Case::on("8.0").await?;
     let (source, root) = case.guarded_set().await?;
     fill_shop(&root).await?;
+    run(
+        &root,
+        "admin",
+        doc! { "insert": "system.version", "documents": [{ "_id": "ofTheProvider" }] },
+    )
+    .await?;
     let uri = create_user(&source, &root, "agent", &READER).await?;
     says(&case.add(&uri).await?, 0, &["users and roles are not backed up"])?;
     until_complete(&case.headwater).await?;
@@ -87,7 +93,7 @@ async fn accounts_leave_and_enter_the_backup_with_the_role_that_reads_them() -> 
     .await?;
     says(&case.restore_at("latest", &with_users).await?, 0, &[])?;
     ensure!(count(case.source.client(), "admin", "system.users").await? == 3);
-    // What the agent has rebuilt and assumed equals what it can read now.
+    // What the agent has rebuilt and assumed must not count as damage, now that it reads the originals.
     for line in ["snapshot take default --wait", "verify source default --full --dry-run"] {
         ask(&case.headwater, line).await?;
     }
