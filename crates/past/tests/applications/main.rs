@@ -141,13 +141,20 @@ async fn development() {
     score.require_enough();
     assert_eq!(score.finished_by_rows, score.accidents);
     assert_eq!(score.quiet_with_command, 0);
-    assert!(score.finished_at_once >= 29, "the first command has finished more");
+    assert!(
+        score.finished_at_once >= 29,
+        "the score is worse than the published one"
+    );
 }
 
 #[tokio::test]
-#[ignore = "whoever sees its results can no longer change the rules without recording another half"]
+#[ignore = "guards the published score; rules must not be fitted to it"]
 async fn unseen() {
     let score = Score::of("unseen").await;
     assert!(score.accidents >= 20 && score.quiet >= 15, "the half is too small");
     score.require_enough();
+    assert!(
+        score.finished_by_rows >= 23 && score.finished_at_once >= 12 && score.quiet_with_command <= 3,
+        "the score is worse than the published one"
+    );
 }
