@@ -180,13 +180,11 @@ impl Member {
     /// The shard that the server reports to belong to; `None` for a plain replica set.
     pub async fn shard(&self) -> Result<Option<String>, SourceError> {
         let name = match self.command("admin", shard_identity::command()).await {
-            Err(error) if error.is_unauthorized() => {
-                let state = self
-                    .command("admin", doc! { "shardingState": 1 })
-                    .await
-                    .unwrap_or_default();
-                state.get_str("shardName").ok().map(str::to_owned)
-            }
+            Err(error) if error.is_unauthorized() => match self.command("admin", doc! { "shardingState": 1 }).await {
+                // A server may reject this too. One that does not answer may still be a shard.
+                Err(SourceError::Server { .. }) => None,
+                state => state?.get_str("shardName").ok().map(str::to_owned),
+            },
             reply => shard_identity::name(&reply?),
         };
         Ok(name.filter(|shard| shard != CONFIG_SHARD))
