@@ -162,10 +162,12 @@ impl SourceError {
                 detail: self.to_string(),
                 cure: "correct the deployment's connection string".to_owned(),
             },
-_ if self.is(SHARED_TIER_ERROR) => StreamProblem::Refused {
-detail: "the source is a free or Flex cluster of Atlas, which is not supported: it forbids reading the database admin".to_owned(),
-cure: "move to a dedicated cluster (M10 or larger), or use mongodump".to_owned(),
-},
+            _ if self.is(SHARED_TIER_ERROR) => StreamProblem::Refused {
+                detail: "the source is a free or Flex cluster of Atlas, which is not supported: it forbids reading \
+                         the database admin"
+                    .to_owned(),
+                cure: "move to a dedicated cluster (M10 or larger), or use mongodump".to_owned(),
+            },
             _ if self.is(MAJORITY_READS_OFF) => StreamProblem::Refused {
                 detail: "the source does not support majority reads: it was started with \
                          enableMajorityReadConcern: false"
