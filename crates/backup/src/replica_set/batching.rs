@@ -48,7 +48,10 @@ impl ReplicaSetContext {
     /// What the reply to a poll allows.
     pub(super) fn batching(&self, state: &State, record: &ReplicaSet) -> Batching {
         let soon_ms = self.ctx.now_ms() + BEFORE_SNAPSHOT_MS;
-        let needs_entries = record.phase != Phase::Complete
+        // Holds and restores to `latest` do not wait for an agent with a fault, although its tail may go on.
+        let has_fault = self.live_status.last_report().fault.is_some();
+        let needs_entries = has_fault
+            || record.phase != Phase::Complete
             || record.next_snapshot_ms.is_some_and(|due_ms| due_ms <= soon_ms)
             || checkpoints::bound(state, &self.id) != ApplyLimit::Free
             || self.live_status.awaits_entries();
