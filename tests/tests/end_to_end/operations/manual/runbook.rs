@@ -55,6 +55,12 @@ async fn the_commands_of_the_runbook_print_what_it_shows() -> Result<()> {
 
     let export = format!("headwater key export --store {STORE} --to-dir kit");
     reader.terminal.run(&export).await?;
+
+    // The store's catalog learns of the new source's initial sync a moment after the daemon.
+    let from_store = format!("headwater timeline shop --store {STORE}");
+    let has_new_source = |ranges: &str| ranges.contains("shop/rs0, incarnation 2");
+    reader.terminal.watch(&from_store, has_new_source).await?;
+
     reader.terminal.run("kill $!; wait; rm -r lost").await?;
     restored
         .0
