@@ -58,7 +58,8 @@ impl Trial<'_> {
         println!("{shown}");
         ensure!(shown.contains(summary), "{shown}");
         let (_, offered) = shown.split_once("headwater undo ").with_context(|| shown.clone())?;
-        let offered = offered.lines().next().unwrap_or_default().replace("URI", &site.uri) + &except_left(&shown);
+        let except = site.except_left(&search, &shown).await?;
+        let offered = offered.lines().next().unwrap_or_default().replace("URI", &site.uri) + &except;
         println!("{}", text(site.headwater, &format!("undo {offered} --yes")).await?);
 
         let turn = self.turn.lock().await;

@@ -141,7 +141,22 @@ impl<'a> Site<'a> {
         let options = shown
             .split_once("headwater undo default ")
             .and_then(|(_, rest)| rest.split_once(" --to-uri URI"));
-        Ok(options.with_context(|| shown.clone())?.0.replace('\'', "") + &except_left(&shown))
+        Ok(options.with_context(|| shown.clone())?.0.replace('\'', "") + &self.except_left(search, &shown).await?)
+    }
+
+    /// The options that exclude each row which a search names as left. `shown` is its text.
+    async fn except_left(&self, search: &str, shown: &str) -> Result<String> {
+        let lines = shown.lines().filter_map(|line| line.strip_prefix("  left"));
+        let named = lines.map(|line| line.trim().strip_prefix("row ")?.split(':').next());
+        let option = |row: &str| format!(" --except-row {row}");
+        if let Some(rows) = named.collect::<Option<Vec<&str>>>() {
+            return Ok(rows.into_iter().map(option).collect());
+        }
+
+        // The timing of the traffic decides how many rows are left, and the text only counts those beyond its limit.
+        let found = ask(self.headwater, &format!("changes {search}")).await?;
+        let left = list(&found["incidents"]).iter().flat_map(|one| list(&one["left"]));
+        Ok(left.filter_map(|one| one["row"].as_str()).map(option).collect())
     }
 
     /// Lets the daemon's reads at the source fail, in the mode of a fail point.
@@ -154,18 +169,6 @@ impl<'a> Site<'a> {
         }
         Ok(())
     }
-}
-
-/// The options that exclude each row which the output of `changes` names as left.
-fn except_left(shown: &str) -> String {
-    let rows = shown.lines().filter_map(|line| {
-        line.strip_prefix("  left")?
-            .trim()
-            .strip_prefix("row ")?
-            .split(':')
-            .next()
-    });
-    rows.map(|row| [" --except-row ", row].concat()).collect()
 }
 
 fn list(value: &Value) -> &[Value] {
