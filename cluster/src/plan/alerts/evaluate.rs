@@ -381,7 +381,8 @@ fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Problem {
     let before = hold.at;
     let text = format!(
         "{}. To see what happened and what can be undone: `headwater changes {name} --since {}`. The last point in time \
-         before the loss is {before}; to restore it: `headwater restore {name} --at {before} --to-uri URI`. After the \
+         before the loss is {before}; to restore it: `headwater restore {name} --at {before} --to-uri URI`, and on a new \
+         server add --all-users --with-settings. After the \
          repair, `headwater hold release {name} {number}` ends this alert and lets that point expire. \
          `headwater explain runbook` has all steps",
         hold.reason.trim_end_matches('.'),
