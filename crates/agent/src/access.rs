@@ -70,7 +70,10 @@ impl Access {
             }
         }
         if !demand.may_leave_out {
-            lacking = lacking.or(unreadable.first().map(|name| format!("read {name}")));
+            // The other collections may not exist, so a custom role need not name them. The scan fails on one that does.
+            let required = [Namespace::new("admin", "system.users"), Namespace::versions()];
+            let denied = required.iter().find(|name| unreadable.contains(*name));
+            lacking = lacking.or(denied.map(|name| format!("read {name}")));
             unreadable.clear();
         }
 
