@@ -76,6 +76,9 @@ impl SourceError {
             )),
             _ if error.contains_label(OVERLOADED) => SourceError::Overloaded(message),
             ErrorKind::Command(command) if command.code == TOO_MANY_REQUESTS => SourceError::Overloaded(message),
+            ErrorKind::Command(command) if is_atlas_login_failure(command.code, &command.message) => {
+                SourceError::Login(message)
+            }
             ErrorKind::Command(command) => SourceError::Server {
                 code: command.code,
                 name: command.code_name.clone(),
@@ -188,9 +191,22 @@ impl SourceError {
     }
 }
 
+/// Atlas rejects a login with the same code as a forbidden command.
+fn is_atlas_login_failure(code: i32, message: &str) -> bool {
+    let message = message.to_lowercase();
+    code == SHARED_TIER_ERROR && (message.contains("bad auth") || message.contains("authentication failed"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wrong_password_on_atlas_is_told_from_a_forbidden_command() {
+        assert!(is_atlas_login_failure(8000, "bad auth : authentication failed"));
+        assert!(is_atlas_login_failure(8000, "Authentication failed."));
+        assert!(!is_atlas_login_failure(8000, "CMD_NOT_ALLOWED: getParameter"));
+    }
 
     #[tokio::test]
     async fn no_piece_of_a_password_survives_whatever_signs_it_holds() {
