@@ -59,7 +59,7 @@ impl Fault {
 /// What a probe has found in a store that it could write and read.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// The first broken promise.
+    /// The first broken promise; a lagging listing only if there is no other.
     pub fault: Option<Fault>,
     /// Why it could not list, or else why it could not delete. Neither keeps a daemon from starting.
     pub hindrance: Option<StoreError>,
@@ -81,6 +81,7 @@ pub fn run<'a>(objects: &'a dyn Objects, depth: Depth, host: &'a Host) -> BoxFut
 }
 
 /// Probes a store that is opened for writing. Rejects one with a fault, unless `conditions` accepts that, and then returns it.
+/// A lagging listing, as NFS can have, only causes a warning.
 pub(super) async fn admit(
     objects: &dyn Objects,
     conditions: Conditions,
@@ -100,6 +101,11 @@ pub(super) async fn admit(
 
     if let Some(fault) = verdict.fault {
         if conditions == Conditions::Required {
+            // The fault is not returned as accepted, so that its alert is still raised.
+            if fault == Fault::Unlisted {
+                tracing::warn!("{fault}: {}", fault.fix());
+                return Ok(None);
+            }
             return Err(StoreError::refused(layout::PROBES, format!("{fault}: {}", fault.fix())));
         }
         tracing::warn!("{fault}; continuing anyway, as conditions=warn allows");
@@ -142,7 +148,10 @@ impl Probe<'_> {
     }
 
     fn record(&mut self, fault: Fault) {
-        self.verdict.fault.get_or_insert(fault);
+        // A lagging listing must not hide a fault that prevents the start.
+        if matches!(self.verdict.fault, None | Some(Fault::Unlisted)) {
+            self.verdict.fault = Some(fault);
+        }
     }
 
     fn judge_conditions(&mut self, have_held: Result<bool, StoreError>) -> Result<(), StoreError> {

@@ -397,4 +397,7 @@ async fn every_probe_finds_listings_that_lag() {
         let verdict = probe::run(&*objects, depth, &host).await.unwrap();
         assert_eq!(verdict.fault, Some(Fault::Unlisted));
     }
+
+    // The store still opens.
+    with_key(&service, &host).await;
 }
