@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_model::limits::{MISSED_ALERT_NEWS_MS, SPACE_LOW_PERCENT};
-use headwater_model::{BackupState, DeploymentName, ReplicaSetId};
+use headwater_model::{BackupState, DeploymentName, ReplicaSetId, redact};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -236,8 +236,12 @@ pub fn actor_failing(node: NodeId, actor: &str, error: &str) -> Problem {
 
 /// The condition of a deployment that a user stopped.
 pub fn stopped(state: &State, name: &DeploymentName) -> Problem {
-    let reason =
-        format!("the backup is stopped, so new writes are not backed up: run `headwater deployment restart {name}`");
+    // A recovered deployment cannot restart without its password, which the store does not keep.
+    let command = match state.deployments.get(name) {
+        Some(known) if redact::is_withheld(&known.uri) => format!("headwater deployment add {name} --uri URI"),
+        _ => format!("headwater deployment restart {name}"),
+    };
+    let reason = format!("the backup is stopped, so new writes are not backed up: run `{command}`");
     let alert = state.alerts.get(&format!("stopped:{name}"));
     let since_ms = alert
         .filter(|alert| alert.ended_ms.is_none())
