@@ -15,6 +15,14 @@ pub struct Stretch {
 }
 
 impl Stretch {
+    /// The stretch up to `until`, if it has every change between the two positions.
+    pub(crate) fn covering(&self, since: Ts, until: Ts) -> Option<Stretch> {
+        (self.start.until <= since && until <= self.until).then(|| Stretch {
+            start: self.start.clone(),
+            until,
+        })
+    }
+
     /// The stretch with up to so many seconds before it, as far as its image allows.
     pub fn begun_earlier(&self, seconds: u32) -> Stretch {
         let base = self.start.base.clone();
@@ -92,6 +100,11 @@ mod tests {
                 .iter()
                 .map(|one| (one.start.base.at.ts.0, one.start.until.0, one.until.0));
             assert_eq!(found.collect::<Vec<_>>(), wanted, "{since} to {until}");
+        }
+
+        for (since, until, is_covered) in [(25, 30, true), (15, 30, false), (35, 60, false)] {
+            let found = stretches(&bases, &ranges, Ts(since), Ts(99))[0].covering(Ts(since), Ts(until));
+            assert_eq!(found.map(|one| one.until.0), is_covered.then_some(until));
         }
     }
 }

@@ -172,6 +172,34 @@ impl<'a> Leftovers<'a> {
         }
     }
 
+    /// Where the left rows begin that only their changes can show to be excluded: an id merges rows that users exclude one by one.
+    pub fn begin_of_undecided_rows(&self) -> Option<Ts> {
+        let excluded = &self.intent.selector.except_rows;
+        let id = self
+            .intent
+            .selector
+            .incident
+            .as_ref()
+            .filter(|_| !excluded.is_empty())?;
+        id.left
+            .iter()
+            .filter(|row| !excluded.contains(row))
+            .map(|row| row.since)
+            .min()
+    }
+
+    /// Takes a change from before the replay of the plan. It counts only for the left rows.
+    pub fn add_earlier(&mut self, event: &Event) {
+        let intent = self.intent;
+        if let Some(id) = &intent.selector.incident
+            && !event.is_migration
+            && event.namespace.db != "config"
+            && intent.run_of(event.origin).is_none()
+        {
+            self.add_to_left_rows(event, id, intent.selector.is_excepted(event));
+        }
+    }
+
     /// Returns whether a change is in a row that the incident leaves.
     fn add_to_left_rows(&mut self, event: &Event, id: &ChangeSet, is_decided: bool) -> bool {
         let Some(number) = id.left.iter().position(|row| row.has(event)) else {

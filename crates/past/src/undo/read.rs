@@ -29,6 +29,11 @@ impl UndoPlan {
         let mut followed = Followed::new();
         loop {
             let mut survey = Survey::new(&intent, since, until, end);
+            // A part of a row must not pass for all of it. The plan then names the row as left, and needs no older image.
+            if !matches!(read_left_rows(backup, window, &mut survey, out).await, Ok(true)) {
+                survey = Survey::new(&intent, since, until, end);
+            }
+
             let mut journal = Journal::new(backup.scratch(), followed.clone());
             for (member, stretches) in window.iter().enumerate() {
                 let Some(stretch) = stretches.first().map(|one| one.begun_earlier(NEARBY_SECONDS)) else {
@@ -92,6 +97,47 @@ impl UndoPlan {
             .await;
         }
     }
+}
+
+/// Replays the left rows of an incident up to where the replay of the plan begins. Returns whether the backup has all of that time.
+async fn read_left_rows(
+    backup: &dyn Backup,
+    window: &Window,
+    survey: &mut Survey<'_>,
+    out: &Lines,
+) -> Result<bool, RequestError> {
+    let since = survey.since;
+    let Some(begin) = survey
+        .leftovers
+        .begin_of_undecided_rows()
+        .filter(|begin| *begin < since)
+    else {
+        return Ok(true);
+    };
+
+    let everything = Interest::everything();
+    let earlier = backup.stretches(begin, since).await?;
+    for (member, stretches) in window.iter().enumerate() {
+        let end = stretches
+            .first()
+            .map_or(since, |one| one.begun_earlier(NEARBY_SECONDS).start.until);
+        if end <= begin {
+            continue;
+        }
+
+        let Some(stretch) = earlier.get(member).and_then(|all| all.first()?.covering(begin, end)) else {
+            return Ok(false);
+        };
+        let Some(mut replay) = backup.replay(member, &stretch, &everything, out).await? else {
+            return Ok(false);
+        };
+        while let Some(event) = replay.next().await? {
+            if !replay.excludes(&event) {
+                survey.leftovers.add_earlier(&event);
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// The error for a backup that lacks some of the changes.
