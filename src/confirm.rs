@@ -5,7 +5,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 
-use crate::output::zoned;
+use crate::output::{Format, zoned};
 
 /// Asks the user to type the name, unless `yes`. `about` is the sentence that says what will happen.
 pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {
@@ -23,12 +23,20 @@ pub fn typed(about: &str, name: &str, yes: bool) -> Outcome {
 
 /// Like [`typed`], for commands that end a protection or cost much: scripts go on without `--yes`.
 pub fn on_terminal(about: &str, name: &str, yes: bool) -> Outcome {
-    typed(about, name, !will_ask(yes))
+    typed(about, name, yes || !std::io::stdin().is_terminal())
 }
 
-/// Whether [`on_terminal`] asks. If not, a command can skip the requests that only its question needs.
-pub fn will_ask(yes: bool) -> bool {
-    !yes && std::io::stdin().is_terminal()
+/// Like [`on_terminal`], for commands that asked nothing in 0.4.0. Their scripts lack `--yes`, and may inherit a terminal as input.
+pub fn if_interactive(about: &str, name: &str, yes: bool, format: Format) -> Outcome {
+    typed(about, name, !will_ask(yes, format))
+}
+
+/// Whether [`if_interactive`] asks. If not, a command can skip the requests that only its question needs.
+pub fn will_ask(yes: bool, format: Format) -> bool {
+    !yes && format != Format::Json
+        && std::io::stdin().is_terminal()
+        && std::io::stdout().is_terminal()
+        && std::io::stderr().is_terminal()
 }
 
 fn decide(

@@ -148,7 +148,7 @@ impl Access {
             }
             Access::Revoke { name, yes, .. } => {
                 let about = format!("The key {name} stops working for good. An agent that uses it stops backing up.");
-                confirm::on_terminal(&about, &name.to_string(), yes)?;
+                confirm::if_interactive(&about, &name.to_string(), yes, format)?;
 
                 client.delete(&format!("/api/v1/access/keys/{name}")).await?;
                 format.print(&serde_json::json!({ "revoked": name }), |_| {

@@ -79,10 +79,11 @@ impl Apply {
         let mut outcome = plan::check(&entries);
         if outcome.is_ok() && !self.dry_run {
             for entry in entries.iter().filter(|entry| !entry.weakenings.is_empty()) {
-                confirm::on_terminal(
+                confirm::if_interactive(
                     &entry.weakenings.join("\n"),
                     entry.name.as_str(),
                     self.yes || self.watch,
+                    format,
                 )?;
             }
 

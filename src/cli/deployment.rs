@@ -223,7 +223,7 @@ impl Deployment {
                     .then(|| source.read())
                     .transpose()?;
 
-                if confirm::will_ask(yes) {
+                if confirm::will_ask(yes, format) {
                     let now: DeploymentView = client.get(&one(&name)).await?;
                     let mut about = Vec::from_iter(new_source.then(|| weakening::of_new_source(&name)));
                     about.extend(
@@ -232,7 +232,7 @@ impl Deployment {
                             .and_then(|filter| weakening::of_filter(&name, &now.filter, filter)),
                     );
                     if !about.is_empty() {
-                        confirm::on_terminal(&about.join("\n"), name.as_str(), yes)?;
+                        confirm::if_interactive(&about.join("\n"), name.as_str(), yes, format)?;
                     }
                 }
 
@@ -259,7 +259,7 @@ impl Deployment {
             }
             Deployment::Stop { name, yes } => {
                 let about = format!("This stops the backup of {name}: new writes are no longer protected.");
-                confirm::on_terminal(&about, name.as_str(), yes)?;
+                confirm::if_interactive(&about, name.as_str(), yes, format)?;
                 show(&client.post_empty(&format!("{}/stop", one(&name))).await?, format)
             }
             Deployment::Restart { name } => show(&client.post_empty(&format!("{}/restart", one(&name))).await?, format),

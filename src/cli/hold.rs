@@ -111,7 +111,7 @@ impl Hold {
                         "A loss in {} will raise no alert and place no hold.",
                         patterns.join(", ")
                     );
-                    confirm::on_terminal(&about, name.as_str(), yes)?;
+                    confirm::if_interactive(&about, name.as_str(), yes, format)?;
                 }
 
                 let request = ExpectedPurges { patterns };

@@ -199,11 +199,11 @@ impl Schedule {
                 yes,
             } => {
                 let request = change.request()?;
-                if confirm::will_ask(yes) {
+                if confirm::will_ask(yes, format) {
                     let now: ScheduleView = client.get(&place(&name)).await?;
                     let then = request.retention.applied_to(now.retention);
                     if let Some(about) = weakening::of_retention(&name, now.retention, then) {
-                        confirm::on_terminal(&about, name.as_str(), yes)?;
+                        confirm::if_interactive(&about, name.as_str(), yes, format)?;
                     }
                 }
                 format.print(&client.post(&place(&name), &request).await?, text)

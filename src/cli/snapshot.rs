@@ -160,7 +160,7 @@ impl Snapshot {
             Snapshot::Release { name, id, expires, yes } => {
                 let id = snapshot_id::full_id(client, &name, id).await?;
                 let about = format!("Snapshot {id} of {name} will expire again, at once if its date has passed.");
-                confirm::on_terminal(&about, name.as_str(), yes)?;
+                confirm::if_interactive(&about, name.as_str(), yes, format)?;
 
                 let place = one(&name, &id);
                 let change = change(Some(false), expires, restore_point::now().timestamp());

@@ -32,7 +32,7 @@ impl Reclaim {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         if let Some(copy) = self.copy.as_ref().filter(|_| self.force) {
             let about = format!("Any other cluster that writes to the copy {copy} will be locked out of it.");
-            confirm::on_terminal(&about, copy, self.yes)?;
+            confirm::if_interactive(&about, copy, self.yes, format)?;
         }
 
         let request = ReclaimRequest {

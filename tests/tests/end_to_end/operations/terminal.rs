@@ -52,6 +52,9 @@ async fn a_terminal_gets_narrow_tables_local_times_and_questions() -> Result<()>
     }
     for unasked in [
         "schedule set default --monthly 20",
+        "schedule set default --monthly 19 >/dev/null",
+        "schedule set default --monthly 18 2>/dev/null",
+        "schedule set default --monthly 17 --output json",
         "schedule set default --monthly 1 -y",
     ] {
         says(&on_terminal(&case, unasked).await?, 0, &[])?;
