@@ -24,6 +24,8 @@ async fn a_terminal_gets_narrow_tables_local_times_and_questions() -> Result<()>
     let case = Case::new().await?;
     fill(case.source.client(), "orders", 0..10).await?;
     case.protect().await?;
+    case.until_status("the first snapshot", |set| set["last_snapshot"].is_object())
+        .await?;
     fill(case.source.client(), "orders", 10..20).await?;
     case.stored().await?;
 

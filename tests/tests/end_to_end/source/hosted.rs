@@ -1,6 +1,8 @@
 //! Sources and targets with the roles and limits of hosted services. Each double is a genuine server that is set up as the
 //! service's manual describes it.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use bson::{DateTime, Document, doc};
 use headwater_tests::sharded::Cluster;
@@ -8,13 +10,29 @@ use headwater_tests::verification::until_complete;
 use headwater_tests::{ReplicaSet, TestEnvironment};
 use mongodb::Client;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::setup::case::{Case, count, fill, login, reconfigure, run, says};
-use crate::setup::shop::{ask, ends};
+use crate::setup::shop::ask;
 
 const LACKS_ACCOUNTS: &str = "users and roles: the backup lacks them";
 const READER: [&str; 2] = ["readAnyDatabase", "clusterMonitor"];
 const BACKUP: [&str; 2] = ["backup", "clusterMonitor"];
+/// How long `deployment add` waits for the report of an agent.
+const ADD_WAITS: Duration = Duration::from_secs(14);
+
+/// Adds a deployment, which must print the agent's report. Only if the command gave up waiting may the report come later.
+async fn add_reports(case: &Case, name: &str, uri: &str, code: i32, report: &str) -> Result<()> {
+    let began = Instant::now();
+    let ended = case.headwater.run(["deployment", "add", name, "--uri", uri]).await?;
+    let has_report = ended.stdout.contains(report) || ended.stderr.contains(report);
+    if has_report || ended.code != 0 || began.elapsed() < ADD_WAITS {
+        return says(&ended, code, &[report]);
+    }
+
+    let found = |shown: &Value| shown.to_string().contains(report).then_some(());
+    case.headwater.until(report, &["deployment", "show", name], found).await
+}
 
 /// Creates a user, and returns its connection string.
 async fn create_user(set: &ReplicaSet, root: &Client, name: &str, roles: &[&str]) -> Result<String> {
@@ -62,7 +80,7 @@ async fn accounts_leave_and_enter_the_backup_with_the_role_that_reads_them() -> 
     )
     .await?;
     let uri = create_user(&source, &root, "agent", &READER).await?;
-    says(&case.add(&uri).await?, 0, &["users and roles are not backed up"])?;
+    add_reports(&case, "default", &uri, 0, "users and roles are not backed up").await?;
     until_complete(&case.headwater).await?;
 
     // The oplog has this one user, who must not pass for all.
@@ -126,11 +144,14 @@ async fn only_a_selected_collection_must_be_readable_and_its_oplog_is_stored_any
         .await?;
     }
     let uri = create_user(&source, &root, "agent", &["clusterMonitor", "lister", "shopper"]).await?;
-    says(
-        &case.add(&uri).await?,
+    add_reports(
+        &case,
+        "default",
+        &uri,
         0,
-        &["lacks permission to read collection hr.people"],
-    )?;
+        "lacks permission to read collection hr.people",
+    )
+    .await?;
     ask(&case.headwater, "deployment update default --ns-include shop.*").await?;
     until_complete(&case.headwater).await?;
 
@@ -173,10 +194,10 @@ async fn the_advice_for_atlas_can_be_followed_there() -> Result<()> {
     })
     .await?;
     let uri = create_user(&atlas, &root, "ann", &[]).await?;
-    let add = format!("deployment add atlas --uri {uri}");
-    ends(
-        &case.headwater,
-        &add,
+    add_reports(
+        &case,
+        "atlas",
+        &uri,
         0,
         "the roles backup and clusterMonitor in Atlas itself",
     )
@@ -211,11 +232,8 @@ async fn the_advice_for_atlas_can_be_followed_there() -> Result<()> {
     )
     .await?;
     ask(&case.headwater, "deployment remove atlas --yes").await?;
-    let add = format!(
-        "deployment add flex --uri {}",
-        create_user(&atlas, &root, "bob", &READER).await?
-    );
-    ends(&case.headwater, &add, 12, "a free or Flex cluster of Atlas").await
+    let flex_uri = create_user(&atlas, &root, "bob", &READER).await?;
+    add_reports(&case, "flex", &flex_uri, 12, "a free or Flex cluster of Atlas").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
