@@ -27,7 +27,7 @@ mod tests {
     /// Runs the gate on a machine without Chromium. Shell functions stand for its programs, so nothing is installed.
     fn without_chromium(may_install: bool) -> Output {
         let machine = r#"PATH=/nonexistent
-            dirname() { echo .ci; }; node() { :; }; npm() { :; }; cargo() { :; }
+            dirname() { echo .ci; }; node() { :; }; npm() { :; }; cargo() { :; }; openssl() { :; }; script() { :; }
             sudo() { "$@"; }; env() { "${@:2}"; }; apt-get() { echo "ran apt-get $*" >&2; }
             source "$0""#;
         let mut bash = Command::new("bash");
