@@ -12,9 +12,10 @@ const RESOLVE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The compressors to offer, best first. A server that has none of them answers uncompressed.
 pub async fn by_default(options: &ClientOptions) -> Option<Vec<Compressor>> {
+    // Snappy saves nearly as many bytes as zstd, which doubles the processor time of the source.
     let all = vec![
-        Compressor::Zstd { level: None },
         Compressor::Snappy,
+        Compressor::Zstd { level: None },
         Compressor::Zlib { level: None },
     ];
     // A proxy resolves the names, so even `localhost` means another machine.
