@@ -231,7 +231,7 @@ fn folders_name_only_the_folders_below_them() -> Result<()> {
             let Some(file) = path.strip_prefix(source).and_then(|file| file.strip_suffix(".rs")) else {
                 continue;
             };
-            let module: Vec<&str> = file.split('/').filter(|part| *part != "mod").collect();
+            let module: Vec<&str> = file.split('/').collect();
             if module == ["lib"] || module.contains(&"tests") {
                 continue;
             }
@@ -296,7 +296,7 @@ fn only_the_layout_spells_the_keys_of_the_store() -> Result<()> {
     ];
     let mut wrong = Vec::new();
     for (path, text) in files(&["rs"])? {
-        let exempt = ["store/src/layout/", "test", "golden", "examples/", "simulation/"];
+        let exempt = ["store/src/layout", "test", "golden", "examples/", "simulation/"];
         if !exempt.iter().any(|part| path.contains(part)) {
             let code = without_tests(&text);
             let spelt = pieces.iter().filter(|piece| code.contains(**piece));
@@ -328,6 +328,16 @@ fn no_file_has_a_name_that_says_nothing() -> Result<()> {
         bad.then(|| format!("{path}: say what it is about"))
     });
     none(named)
+}
+
+#[test]
+fn a_module_has_a_file_of_its_name() -> Result<()> {
+    // Cargo would take a file in a crate's `tests/` for a program of its own.
+    let is_beside_test_programs = |path: &str| path.rsplit('/').nth(2) == Some("tests") && !path.contains("src/");
+
+    let paths = files(&["rs"])?.into_iter().map(|(path, _)| path);
+    let wrong = paths.filter(|path| path.ends_with("/mod.rs") && !is_beside_test_programs(path));
+    none(wrong.map(|path| format!("{path}: move it to {}", path.replace("/mod.rs", ".rs"))))
 }
 
 #[test]

@@ -201,7 +201,7 @@ mod tests {
             of("cluster/tests/state/main.rs", "daemon").integration,
             integration("state")
         );
-        assert!(of("cluster/src/raft/mod.rs", "daemon").libraries);
+        assert!(of("cluster/src/raft.rs", "daemon").libraries);
         assert!(of("tests/src/environment.rs", "daemon").libraries);
         assert!(of("src/cli/cluster.rs", "daemon").program);
         assert!(of("xtask/src/named.rs", "daemon").chores);

@@ -64,7 +64,7 @@ impl Bundle {
         let mut packages = Vec::new();
         for group in self.groups {
             let title = format!("[{group}]");
-            let lines = include_str!("packages.txt").lines().skip_while(|line| *line != title);
+            let lines = include_str!("conda/packages.txt").lines().skip_while(|line| *line != title);
             let before = packages.len();
             for line in lines.skip(1).take_while(|line| !line.is_empty()) {
                 let [name, version, build, sha256] = line.split(' ').collect::<Vec<_>>()[..] else {
@@ -120,7 +120,7 @@ fn create(packages: &[Package], prefix: &Path, downloads: &Path) -> Result<()> {
         None => {
             let mut command = Command::new("python3");
             command
-                .args(["-c", include_str!("install.py"), CHANNEL])
+                .args(["-c", include_str!("conda/install.py"), CHANNEL])
                 .args([prefix, downloads]);
             command.env("PYTHONPATH", python_package("py-rattler", RATTLER)?);
             command

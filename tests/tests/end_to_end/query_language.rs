@@ -221,7 +221,7 @@ async fn unusual_questions(release: &str) -> Result<()> {
         documents.push(document(text));
     }
     oracle.load(documents).await?;
-    for question in include_str!("unusual.txt").lines() {
+    for question in include_str!("query_language/unusual.txt").lines() {
         // conda-forge links earlier releases to another version of ICU.
         if release >= WITH_ICU_57 || !question.contains("57.1") {
             oracle.compare(&document(&format!("{{{question}}}"))).await?;

@@ -23,7 +23,7 @@ const WRITE: &str = "HEADWATER_MANIFESTS";
 /// A control plane with `values.yaml`. It knows the kinds of the Prometheus Operator, but not their schemas.
 async fn control_plane(env: &TestEnvironment) -> Result<ControlPlane> {
     let plane = ControlPlane::start(env).await?;
-    plane.write("values.yaml", include_str!("values.yaml"))?;
+    plane.write("values.yaml", include_str!("chart/values.yaml"))?;
     for (kind, plural) in [("PodMonitor", "podmonitors"), ("PrometheusRule", "prometheusrules")] {
         let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
         let definition = json!({
