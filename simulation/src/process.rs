@@ -112,6 +112,7 @@ impl Process {
             blocking: tasks.clone(),
             lanes: tasks.clone(),
             spawn: tasks,
+            target_transport: None,
             exit: Arc::new(Ends {
                 life: life.clone(),
                 reason: exit.clone(),

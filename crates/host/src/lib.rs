@@ -20,6 +20,7 @@ pub mod real;
 pub mod shares;
 pub mod spawn;
 pub mod stall;
+pub mod target;
 pub mod transport;
 
 use std::future::Future;
@@ -34,6 +35,7 @@ pub use flush_limit::FlushLimit;
 pub use kv::{Kv, KvError, Op, Pair};
 pub use lanes::{Lane, Lanes};
 pub use spawn::{DetachedTask, Spawn, Task, TaskEnded};
+pub use target::TargetTransport;
 pub use transport::{Serve, Transport, TransportError};
 
 /// Everything that a part of the process needs from its environment, except its disk and its peers. Cheap to clone.
@@ -51,6 +53,8 @@ pub struct Host {
     pub lanes: Arc<dyn Lanes>,
     /// Ends the process.
     pub exit: Arc<dyn Exit>,
+    /// Reaches the target of a restore; `None` where MongoDB's driver does that.
+    pub target_transport: Option<Arc<dyn TargetTransport>>,
 }
 
 impl Host {
@@ -66,6 +70,7 @@ impl Host {
             spawn: tasks,
             lanes: Arc::new(real::Threads::default()),
             exit: Arc::new(real::ProcessExit),
+            target_transport: None,
         })
     }
 

@@ -43,6 +43,8 @@ mod search_indexes;
 mod server;
 pub(crate) mod server_settings;
 pub mod target;
+mod transaction;
+mod transport;
 pub(crate) mod withheld;
 
 use std::collections::BTreeMap;
@@ -69,6 +71,7 @@ pub use prepare::source_fcv;
 pub use search_indexes::create_search_index;
 pub use server::Server;
 pub use target::{OnBlocked, Target};
+pub use transaction::{Transaction, start_transaction};
 
 use create::CreatePlan;
 pub(crate) use create::{compatible, index_of, never_expiring, widened};

@@ -72,6 +72,14 @@ async fn read(target: &Target, data: &DataCollection, is_ordered: bool) -> Resul
     let find = doc! {
         "find": &data.name.coll, "hint": { "$natural": 1 }, "readConcern": { "level": "local" }, "maxTimeMS": 0,
     };
+    let mut digest = Digest::new(is_ordered);
+    if target.transport.is_some() {
+        for document in target.documents(&data.name.db, data.reading(find)).await? {
+            digest.add(document.as_bytes());
+        }
+        return Ok(digest);
+    }
+
     let primary = SelectionCriteria::ReadPreference(ReadPreference::Primary);
     let database = target.client().await?.database(&data.name.db);
     let mut replies = database
@@ -80,7 +88,6 @@ async fn read(target: &Target, data: &DataCollection, is_ordered: bool) -> Resul
         .batch()
         .await?;
 
-    let mut digest = Digest::new(is_ordered);
     while let Some(reply) = replies.try_next().await? {
         for document in raw::elements(reply.doc_slices()?.as_bytes()) {
             let document = document.map_err(|error| Error::custom(error.to_string()))?;

@@ -186,7 +186,8 @@ impl Orders {
         let mut view = planned.view.clone();
         let level = self.ctx.control.state().level;
 
-        let possible_source_of = match planned.target.inspect_target(request, level, &mut view).await? {
+        let inspection = planned.target.inspect_target(request, level, &self.ctx.host, &mut view);
+        let possible_source_of = match inspection.await? {
             Some(target) => self.surroundings.identify(&target, &mut view).await,
             None => Some(self.name.clone()),
         };

@@ -326,6 +326,7 @@ async fn reached(uri: &str, begun: bool, reporter: &Arc<ProgressReporter>) -> Re
         }
     })?;
     let reporter = reporter.clone();
+    let target = target.on(&reporter.set.ctx.host);
     Ok(target.with_listener(Arc::new(move |why| reporter.record_progress(why))))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_cluster::Level;
+use headwater_host::Host;
 use headwater_point::naming::Chosen;
 use headwater_point::search::SearchIndex;
 use headwater_point::source::Source;
@@ -52,6 +53,7 @@ impl RestoreTarget {
         &self,
         request: &RestoreRequest,
         level: Level,
+        host: &Host,
         view: &mut RestorePlanView,
     ) -> Result<Option<Target>, RequestError> {
         let uri = match &request.to {
@@ -69,7 +71,8 @@ impl RestoreTarget {
         };
         let target = Target::connect_to_inspect(view.replica_set.deployment(), uri)
             .await
-            .map_err(|e| refusal(&e))?;
+            .map_err(|e| refusal(&e))?
+            .on(host);
         let settings = load_settings(request, &self.version, level);
         let foreseen = predict_errors(&*self.source, &self.chosen, &target, &settings).await;
         let foreseen = match foreseen {

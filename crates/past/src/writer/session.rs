@@ -9,13 +9,12 @@ use headwater_model::owner::SEARCH_TAGS;
 use headwater_mongo::message;
 use headwater_oplog::key::DocumentKey;
 use headwater_protocol::error::{RequestError, RequestErrorKind};
-use headwater_restore::load::batch;
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::features::Features;
-use headwater_restore::load::target::{MAJORITY_WITHIN, code, error_code, is_unreadable};
+use headwater_restore::load::target::{code, error_code, is_unreadable};
+use headwater_restore::load::{batch, start_transaction};
 use mongodb::ClientSession;
 use mongodb::error::{Error, TRANSIENT_TRANSACTION_ERROR};
-use mongodb::options::{Acknowledgment, ReadConcern, ReadPreference, WriteConcern};
 
 use super::commands::{Command, commands};
 use super::plan::{Destination, Write};
@@ -84,16 +83,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) async fn begin(&mut self) -> Result<(), TransactionError> {
-        let concern = WriteConcern::builder()
-            .w(Acknowledgment::Majority)
-            .w_timeout(MAJORITY_WITHIN)
-            .build();
-        let begun = self
-            .driver
-            .start_transaction()
-            .read_concern(ReadConcern::snapshot())
-            .write_concern(concern);
-        let begun = begun.selection_criteria(ReadPreference::Primary.into()).await;
+        let begun = start_transaction(&mut self.driver).await;
         self.number += i64::from(begun.is_ok());
         begun.map_err(|error| self.setback("a transaction", &error))
     }

@@ -57,8 +57,12 @@ impl Target {
     /// Asks who answers.
     pub async fn server(&self) -> Result<Server, LoadError> {
         let hello = self.run("admin", &doc! { "hello": 1 }).await?;
-        let connection = self.connection.get().await;
-        let pinned = connection.map_err(|error| self.error("hello", &error))?.pinned.as_ref();
+        let pinned = if self.transport.is_some() {
+            None
+        } else {
+            let connection = self.connection.get().await;
+            connection.map_err(|error| self.error("hello", &error))?.pinned.as_ref()
+        };
         let is_whole_set = pinned.is_none() && !self.connection.is_direct();
         let announced = hello.get_str("me").ok().filter(|_| is_whole_set).map(str::to_owned);
         let address = pinned.map(|pinned| pinned.address.to_string()).or(announced);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
-use futures::TryStreamExt;
+use headwater_host::TargetTransport;
 use headwater_model::{DeploymentName, Namespace};
 use headwater_mongo::provider::Provider;
 use headwater_mongo::{message, shard_identity};
@@ -86,6 +86,7 @@ pub mod code {
 #[derive(Clone, Debug)]
 pub struct Target {
     pub(super) connection: Arc<LazyConnection>,
+    pub(crate) transport: Option<Arc<dyn TargetTransport>>,
     shown: String,
     listener: Listener,
     is_waited_for: bool,
@@ -188,6 +189,7 @@ impl Target {
         let listener = Listener::default();
         Ok(Target {
             connection: Arc::new(connection),
+            transport: None,
             shown,
             listener,
             is_waited_for: true,
@@ -328,7 +330,7 @@ impl Target {
     }
 
     async fn listed_once(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
-        let raw: Vec<RawDocumentBuf> = self.cursor(db, command.clone()).await?.try_collect().await?;
+        let raw = self.documents(db, command.clone()).await?;
         let read = raw.iter().map(|document| definitions::decode(document.as_bytes()));
         read.collect::<Result<_, _>>().map_err(Error::custom)
     }
@@ -355,7 +357,7 @@ impl Target {
 
     /// The names of all collections and views in a database.
     pub(super) async fn names(&self, db: &str) -> Result<BTreeSet<String>, LoadError> {
-        let listed = async { self.client().await?.database(db).list_collection_names().await }.await;
+        let listed = self.list_names(db).await;
         listed
             .map(|names| names.into_iter().collect())
             .map_err(|e| self.error("listCollections", &e))
@@ -384,11 +386,7 @@ impl Target {
     pub(crate) async fn run_raw(&self, db: &str, command: &RawDocumentBuf) -> Result<(Document, bool), Error> {
         let mut patience = self.patience();
         loop {
-            let attempt = async {
-                let database = self.client().await?.database(db);
-                database.run_raw_command(without_time_limit(command.clone())).await
-            };
-            let mut outcome = attempt.await;
+            let mut outcome = self.send(db, without_time_limit(command.clone())).await;
             if self.withholds_messages
                 && let Ok(reply) = &mut outcome
             {
