@@ -1,12 +1,16 @@
 //! The program's log, on standard error. `HEADWATER_LOG` chooses what is logged, by the rules of `tracing`'s filters.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use headwater_host::errln;
 use headwater_model::written;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use crate::diagnosis::recent_log;
+
+static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -35,7 +39,7 @@ pub fn start(format: LogFormat, quiet: bool) {
     };
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(recent_log::Tee::default())
+        .with_writer(recent_log::Tee::default().with_filter(|_| !HAS_ENDED.load(Ordering::Relaxed)))
         .with_ansi(colours());
     let started = match format {
         LogFormat::Text => log.try_init(),
@@ -44,6 +48,11 @@ pub fn start(format: LogFormat, quiet: bool) {
     if let Err(error) = started {
         errln!("the log could not be started: {error}");
     }
+}
+
+/// Discards all further messages.
+pub fn end() {
+    HAS_ENDED.store(true, Ordering::Relaxed);
 }
 
 fn colours() -> bool {

@@ -31,6 +31,8 @@ fn demote_panics_of_shutdown() {
     std::panic::set_hook(Box::new(move |panic| match panic.location() {
         Some(location) if is_in_driver_or_tokio(location.file()) => {
             tracing::debug!(%location, "a task outlived its runtime");
+            // The panic may unwind through a task or an actor of ours, whose owner would log it as a defect.
+            crate::logging::end();
         }
         _ => print(panic),
     }));
