@@ -2,28 +2,34 @@
 //!
 //! The layers of both stacks are paired from the bottom. A document can differ only if some pair has different records
 //! for its key, and subtrees with the same block are skipped unread. [`Candidates`] yields those keys, and a [`Lookup`]
-//! of each state then reads their documents.
+//! of each state then reads their documents. A [`Prefetch`] reads ahead for lookups.
 
-use std::cmp::Ordering;
+mod pair;
+mod prefetch;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_model::{CollectionUuid, Namespace};
+use headwater_model::{CollectionUuid, Namespace, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::{Record, ResolvedRecord};
 use headwater_store::blocks::Blocks;
 
+use self::pair::{Pair, Side};
+pub use self::prefetch::{Prefetch, UpcomingKeys};
 use crate::collection::Collection;
 use crate::error::HeadError;
 use crate::memtable::Table;
 use crate::stack;
-use crate::tree::{Cursor, Position};
+use crate::tree::{Cursor, Root};
 
 /// Reads documents by ascending keys, and each block at most once.
 pub struct Lookup<'a> {
     collection: CollectionUuid,
     namespace: &'a Namespace,
+    blocks: Arc<dyn Blocks>,
+    roots: Vec<&'a Root>,
     /// Oldest first, like the tables.
     layers: Vec<Cursor>,
     tables: Vec<&'a Table>,
@@ -35,6 +41,8 @@ impl<'a> Lookup<'a> {
         Lookup {
             collection: collection.uuid(),
             namespace: collection.namespace(),
+            blocks: blocks.clone(),
+            roots: layers.clone().map(|layer| &layer.root).collect(),
             layers: layers
                 .map(|layer| Cursor::new(blocks.clone(), Some(&layer.root), None))
                 .collect(),
@@ -44,10 +52,18 @@ impl<'a> Lookup<'a> {
 
     /// The document with this key, which must not be below that of an earlier call.
     pub async fn get(&mut self, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
-        let (uuid, key) = (self.collection, &key.0);
+        self.get_from(&mut Prefetch::default(), key).await
+    }
+
+    /// Like [`Lookup::get`], with the blocks that `prefetch` has.
+    pub async fn get_from(&mut self, prefetch: &mut Prefetch, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
+        prefetch.advance_to(key).await;
+
+        let uuid = self.collection;
+        let key = &key.0;
         let mut record = Record::Deleted;
         for layer in &mut self.layers {
-            let found = layer.find(key).await;
+            let found = layer.find_with(key, |id| prefetch.block(id)).await;
             if let Some(value) = found.map_err(|error| error.at(uuid, self.namespace, layer.hole().as_ref()))? {
                 record = stack::compose(uuid, key, record, stack::decoded(uuid, &value)?)?;
             }
@@ -59,6 +75,11 @@ impl<'a> Lookup<'a> {
             ResolvedRecord::Document { doc, .. } => Some(doc),
             ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
         })
+    }
+
+    fn into_sides(self) -> Vec<Side> {
+        let cursors = self.layers.into_iter();
+        cursors.map(|cursor| Side::new(self.blocks.clone(), cursor)).collect()
     }
 }
 
@@ -76,18 +97,25 @@ impl Candidates {
         let records = tables.flat_map(|table| Table::from(table, None));
         self.in_memory
             .extend(records.map(|(key, _)| Bytes::copy_from_slice(key)));
-        let mut stacks = states.map(|state| state.map(|state| state.layers).unwrap_or_default().into_iter());
-        while stacks.iter().any(|layers| layers.len() > 0) {
-            let layers = stacks.each_mut().map(Iterator::next);
-            self.pairs.push(Pair { layers, key: None });
+
+        let mut stacks = states.map(|state| state.map(Lookup::into_sides).unwrap_or_default().into_iter());
+        loop {
+            let (old, new) = match stacks.each_mut().map(Iterator::next) {
+                [Some(old), Some(new)] => (old, new),
+                [Some(only), None] | [None, Some(only)] => (only.empty_partner(), only),
+                [None, None] => return,
+            };
+            self.pairs.push(Pair { old, new, key: None });
         }
     }
 
     /// The next key.
     pub async fn next(&mut self) -> Result<Option<DocumentKey>, HeadError> {
+        let sides = 2 * self.pairs.len().max(1);
+        let window = limits::READ_AHEAD_BYTES / sides as u64;
         for pair in &mut self.pairs {
             if pair.key.is_none() {
-                pair.key = pair.next().await?;
+                pair.key = pair.next(window).await?;
             }
         }
         let keys = self.pairs.iter().filter_map(|pair| pair.key.as_ref());
@@ -102,53 +130,5 @@ impl Candidates {
     }
 }
 
-/// The layers of two stacks at one height.
-struct Pair {
-    layers: [Option<Cursor>; 2],
-    /// A key that was found and not handed out yet.
-    key: Option<Bytes>,
-}
-
-impl Pair {
-    /// The next key that only one layer has, or that has different records.
-    async fn next(&mut self) -> Result<Option<Bytes>, HeadError> {
-        let (old, new) = match &mut self.layers {
-            [Some(old), Some(new)] => (old, new),
-            [Some(only), None] | [None, Some(only)] => return take(only).await,
-            [None, None] => return Ok(None),
-        };
-        loop {
-            match (old.position(), new.position()) {
-                (Position::End, _) => return take(new).await,
-                (_, Position::End) => return take(old).await,
-                (Position::Subtree { entry: a, .. }, Position::Subtree { entry: b, .. }) if a.id == b.id => {
-                    old.skip();
-                    new.skip();
-                }
-                // The smaller subtree may be a part of the larger one.
-                (Position::Subtree { level: a, .. }, Position::Subtree { level: b, .. }) if a < b => new.open().await?,
-                (Position::Subtree { .. }, _) => old.open().await?,
-                (_, Position::Subtree { .. }) => new.open().await?,
-                (Position::Record(a), Position::Record(b)) => match a.cmp(b) {
-                    Ordering::Less => return take(old).await,
-                    Ordering::Greater => return take(new).await,
-                    Ordering::Equal => {
-                        let is_same = old.record() == new.record();
-                        old.skip();
-                        if !is_same {
-                            return take(new).await;
-                        }
-                        new.skip();
-                    }
-                },
-            }
-        }
-    }
-}
-
-async fn take(cursor: &mut Cursor) -> Result<Option<Bytes>, HeadError> {
-    cursor.descend().await?;
-    let key = cursor.bound();
-    cursor.skip();
-    Ok(key)
-}
+#[cfg(test)]
+mod tests;

@@ -16,6 +16,7 @@ mod writer;
 
 pub use cursor::{Cursor, Hole, Position, RawLeaf};
 pub use headwater_block::node::{Entry, Interior, Leaf, Node, NodeError};
+pub(crate) use read_ahead::memory_of;
 pub use read_ahead::{Expected, Leaves};
 pub use without::without;
 pub use writer::TreeWriter;

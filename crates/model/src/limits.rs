@@ -186,6 +186,10 @@ pub const READ_AHEAD_MIN_BYTES: u64 = 2 * LEAF_MAX_BYTES as u64;
 pub const READ_AHEAD_REQUESTS_AT_ONCE: usize = 8;
 /// The changed leaves that a compaction lists in order to request them ahead: 20 MB of memory for 32 GB of leaves.
 pub const READ_AHEAD_LISTED_MAX: usize = 500_000;
+/// Scattered keys whose blocks are requested together. Their leaves take 64 round trips, so the few that find them matter little.
+pub const PREFETCH_KEYS_MAX: usize = 4096;
+/// Fewer keys are read one by one through the cache, which takes a quarter of a second from a bucket.
+pub const PREFETCH_KEYS_MIN: usize = 8;
 /// Small collections that are compacted in one batch. A groom waits for it: about a second on a distant bucket.
 pub const COMPACTED_TOGETHER_MAX: usize = 256;
 /// Small collections that are compacted at once, so that they do not each wait for a bucket.

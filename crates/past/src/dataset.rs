@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bson::Document;
 use bytes::Bytes;
-use headwater_head::difference::Lookup;
+use headwater_head::difference::{Lookup, Prefetch, UpcomingKeys};
 use headwater_head::{Collection, Count, HeadError, Scan};
 use headwater_model::{CollectionUuid, Namespace, Ts};
 use headwater_oplog::key::DocumentKey;
@@ -242,9 +242,23 @@ pub struct ByKey<'a>(Vec<(&'a Part, Lookup<'a>)>);
 impl ByKey<'_> {
     /// The documents with this key. There can be several, because `_id` is unique only within a shard.
     pub async fn get(&mut self, key: &DocumentKey) -> Result<Vec<Bytes>, RequestError> {
+        self.get_from(&mut Prefetch::default(), key).await
+    }
+
+    /// Begins to read what these readers need for these keys.
+    pub async fn prefetch(readers: &[&ByKey<'_>], keys: UpcomingKeys) -> Prefetch {
+        let mut lookups = Vec::new();
+        for reader in readers {
+            lookups.extend(reader.0.iter().map(|(_, lookup)| lookup));
+        }
+        Prefetch::new(&lookups, keys).await
+    }
+
+    /// Like [`ByKey::get`], with the blocks that `prefetch` has.
+    pub async fn get_from(&mut self, prefetch: &mut Prefetch, key: &DocumentKey) -> Result<Vec<Bytes>, RequestError> {
         let mut found = Vec::new();
         for (part, lookup) in &mut self.0 {
-            if let Some(document) = lookup.get(key).await.map_err(unreadable)?
+            if let Some(document) = lookup.get_from(prefetch, key).await.map_err(unreadable)?
                 && part.owns(&document)?
             {
                 found.push(document);

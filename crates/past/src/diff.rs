@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use headwater_head::Collection;
-use headwater_head::difference::Candidates;
+use headwater_head::difference::{Candidates, Prefetch, UpcomingKeys};
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::collection::Canonical;
 use headwater_oplog::key::DocumentKey;
@@ -49,6 +49,9 @@ impl Difference {
 /// The differences of one collection, in the order of keys. A document that only moved to another shard is none.
 pub(super) struct Differences<'a> {
     candidates: Candidates,
+    /// The next candidates, whose blocks `prefetch` reads.
+    upcoming: UpcomingKeys,
+    prefetch: Prefetch,
     before: ByKey<'a>,
     after: ByKey<'a>,
     found: Vec<Difference>,
@@ -80,6 +83,8 @@ impl<'a> Differences<'a> {
         }
         Ok(Differences {
             candidates,
+            upcoming: UpcomingKeys::default(),
+            prefetch: Prefetch::default(),
             before: from.by_key(name)?,
             after: to.by_key(name)?,
             found: Vec::new(),
@@ -94,16 +99,38 @@ impl<'a> Differences<'a> {
 
     pub async fn next(&mut self) -> Result<Option<Difference>, RequestError> {
         while self.found.is_empty()
-            && let Some(key) = self.candidates.next().await.map_err(unreadable)?
+            && let Some(key) = self.next_candidate().await?
         {
             // Layers in scratch storage are not metered, so nothing else may yield here.
             tokio::task::coop::consume_budget().await;
-            if self.skipped.as_ref() >= Some(&key) {
-                continue;
-            }
-            self.found = Difference::between(&key, self.before.get(&key).await?, self.after.get(&key).await?);
+            let before = self.before.get_from(&mut self.prefetch, &key).await?;
+            let after = self.after.get_from(&mut self.prefetch, &key).await?;
+            self.found = Difference::between(&key, before, after);
         }
         Ok(self.found.pop())
+    }
+
+    /// Some of the next keys that may differ.
+    pub(super) fn upcoming(&self) -> UpcomingKeys {
+        self.upcoming.clone()
+    }
+
+    async fn next_candidate(&mut self) -> Result<Option<DocumentKey>, RequestError> {
+        if let Some(key) = self.upcoming.pop() {
+            return Ok(Some(key));
+        }
+
+        while self.upcoming.has_room()
+            && let Some(key) = self.candidates.next().await.map_err(unreadable)?
+        {
+            tokio::task::coop::consume_budget().await;
+            if self.skipped.as_ref() < Some(&key) {
+                self.upcoming.push(&key);
+            }
+        }
+
+        self.prefetch = ByKey::prefetch(&[&self.before, &self.after], self.upcoming()).await;
+        Ok(self.upcoming.pop())
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use headwater_head::difference::UpcomingKeys;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::record::Record;
@@ -264,6 +265,30 @@ impl Reader<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// The key of the current document, and of the next ones that may be selected. The reader stays where it is.
+    pub async fn upcoming(
+        &self,
+        collection: CollectionUuid,
+        current: &DocumentKey,
+    ) -> Result<UpcomingKeys, RequestError> {
+        let mut scout = Reader {
+            rows: self.rows.clone(),
+            prefix: self.prefix.clone(),
+            ahead: VecDeque::new(),
+        };
+
+        let mut keys = UpcomingKeys::default();
+        keys.push(current);
+        while keys.has_room()
+            && let Some(key) = scout.next_document(collection).await?
+        {
+            if scout.may_be_selected().await? {
+                keys.push(&key);
+            }
+        }
+        Ok(keys)
     }
 
     async fn read(&mut self) -> Result<Option<Step>, RequestError> {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_head::difference::Prefetch;
 use headwater_head::live::is_users;
 use headwater_model::{CollectionUuid, Namespace};
 use headwater_oplog::raw;
@@ -41,6 +42,8 @@ pub struct Rewind {
 struct Steps<'a> {
     differences: Differences<'a>,
     keep_newer: Option<ByKey<'a>>,
+    /// The blocks that `keep_newer` needs next.
+    prefetch: Prefetch,
     only: &'a [Operation],
 }
 
@@ -56,7 +59,11 @@ impl Steps<'_> {
         }
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
         if is_undone && let Some(then) = &mut self.keep_newer {
-            let then = then.get(&difference.key).await?;
+            if !self.prefetch.reaches(&difference.key) {
+                self.prefetch = ByKey::prefetch(&[then], self.differences.upcoming()).await;
+            }
+
+            let then = then.get_from(&mut self.prefetch, &difference.key).await?;
             is_undone = match &difference.after {
                 Some(present) => then.contains(present),
                 None => then.is_empty(),
@@ -75,6 +82,7 @@ impl Rewind {
                 .as_ref()
                 .map(|then| then.by_key(&self.namespace))
                 .transpose()?,
+            prefetch: Prefetch::default(),
             only: &self.only,
         })
     }

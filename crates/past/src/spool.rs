@@ -84,6 +84,7 @@ impl Sorted {
 }
 
 /// Merges the runs.
+#[derive(Clone)]
 pub(super) struct Rows<'a> {
     scratch: &'a Arc<dyn Blocks>,
     /// The unread blocks of each run, and the rest of its current one.

@@ -223,6 +223,27 @@ impl Cursor {
         let Some((level, id, raw)) = self.read().await? else {
             return Ok(());
         };
+        self.enter(level, id, raw)
+    }
+
+    /// Like [`Cursor::open`], for a caller that may have read the block of the next subtree.
+    pub(crate) async fn open_with(&mut self, block: Option<Bytes>) -> Result<(), HeadError> {
+        match (self.position(), block) {
+            (Position::Subtree { level, entry }, Some(raw)) => self.enter(level, entry.id, raw),
+            _ => self.open().await,
+        }
+    }
+
+    /// The remaining subtrees of this level in their open parent.
+    pub(crate) fn unopened(&self, level: u8) -> &[Entry] {
+        let children = self.path.iter().find_map(|open| match open {
+            Open::Interior { node, at } if node.level - 1 == level => Some(&node.children[*at..]),
+            _ => None,
+        });
+        children.unwrap_or_default()
+    }
+
+    fn enter(&mut self, level: u8, id: BlockId, raw: Bytes) -> Result<(), HeadError> {
         let decoded = Node::decode(raw, level).map_err(|fault| HeadError::Node { id, fault })?;
         if let Some(Open::Interior { at, .. }) = self.path.last_mut() {
             *at += 1;
@@ -260,12 +281,24 @@ impl Cursor {
 
     /// The value of exactly this key, which must not be below that of an earlier call.
     pub async fn find(&mut self, key: &[u8]) -> Result<Option<Bytes>, HeadError> {
+        self.find_with(key, |_| None).await
+    }
+
+    /// Like [`Cursor::find`]. It reads only the blocks that `prefetched` does not return.
+    pub(crate) async fn find_with(
+        &mut self,
+        key: &[u8],
+        prefetched: impl Fn(BlockId) -> Option<Bytes>,
+    ) -> Result<Option<Bytes>, HeadError> {
         loop {
             match self.position() {
                 Position::Record(found) if found < key => self.skip(),
                 Position::Record(found) if found == key => return Ok(self.record().map(|(_, value)| value)),
                 Position::Subtree { entry, .. } if entry.last[..] < *key => self.skip(),
-                Position::Subtree { .. } => self.open().await?,
+                Position::Subtree { entry, .. } => {
+                    let block = prefetched(entry.id);
+                    self.open_with(block).await?;
+                }
                 Position::Record(_) | Position::End => return Ok(None),
             }
         }

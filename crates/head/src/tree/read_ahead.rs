@@ -66,10 +66,12 @@ fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
 }
 
 fn listed(leaves: &[Entry]) -> impl Iterator<Item = (BlockId, u64)> {
-    // Keys take memory too, and are all that a layer of deletions has.
-    leaves
-        .iter()
-        .map(|leaf| (leaf.id, leaf.bytes + leaf.records * leaf.last.len() as u64))
+    leaves.iter().map(|leaf| (leaf.id, memory_of(leaf)))
+}
+
+/// About how many bytes a leaf has. Keys take memory too, and are all that a layer of deletions has.
+pub(crate) fn memory_of(leaf: &Entry) -> u64 {
+    leaf.bytes + leaf.records * leaf.last.len() as u64
 }
 
 impl ReadAhead {

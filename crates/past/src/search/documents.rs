@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use headwater_head::difference::Prefetch;
 use headwater_model::{CollectionUuid, Ts, limits};
 use headwater_point::expiry::Expiry;
 use headwater_point::naming::Namespaces;
@@ -12,6 +13,7 @@ use headwater_protocol::past::{DocumentDiff, Operation};
 use super::Search;
 use crate::activity::{Activity, Finding};
 use crate::backup::numbered;
+use crate::dataset::ByKey;
 use crate::journal::{Followed, Histories, Journal, Step};
 use crate::json;
 use crate::kind::Kind;
@@ -162,14 +164,20 @@ impl Search<'_> {
 
         for (uuid, trail) in &histories.trails {
             let mut documents = start.by_key_of(names.get(uuid).copied())?;
+            let mut prefetch = Prefetch::default();
             while let Some(key) = reader.next_document(*uuid).await? {
                 if !reader.may_be_selected().await? {
                     continue;
                 }
 
+                if !prefetch.reaches(&key) {
+                    let keys = reader.upcoming(*uuid, &key).await?;
+                    prefetch = ByKey::prefetch(&[&documents], keys).await;
+                }
+
                 let mut before = Version {
                     since: Ts::ZERO,
-                    document: documents.get(&key).await?.pop(),
+                    document: documents.get_from(&mut prefetch, &key).await?.pop(),
                 };
                 let mut oldest = before.clone();
                 let mut previous = before.clone();

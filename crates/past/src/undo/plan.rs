@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_head::difference::Prefetch;
 use headwater_model::{CollectionUuid, Namespace, Ts, limits};
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
@@ -19,7 +20,7 @@ use super::catalog::{Action, CatalogPlan, Dropped, Fate};
 use super::document::Course;
 use super::merge::Conflict;
 use super::{Survey, holds_views};
-use crate::dataset::Dataset;
+use crate::dataset::{ByKey, Dataset};
 use crate::journal::{Histories, Reader};
 use crate::runs::{Footprint, RunId};
 use crate::spool::{Sorted, Spool};
@@ -180,6 +181,7 @@ impl Draft<'_> {
         // Only the chunks show which shard's changes count, so the result is compared with what a router sees at the end.
         let sharded = fate.known_as.as_ref().filter(|name| end.chunks(name).is_some());
         let mut at_end = end.by_key_of(sharded)?;
+        let mut prefetch = Prefetch::default();
         // The documents at the begin, and then those that replaced them at each drop.
         let mut scans = vec![name.filter(|_| is_dropped).map(|name| (start, name))];
         scans.extend(fate.drops.iter().map(|dropped| {
@@ -218,7 +220,11 @@ impl Draft<'_> {
                 let found = if is_dropped {
                     Vec::from_iter(states[0].clone())
                 } else {
-                    at_start.get(&key).await?
+                    if !prefetch.reaches(&key) {
+                        let keys = reader.upcoming(uuid, &key).await?;
+                        prefetch = ByKey::prefetch(&[&at_start, &at_end], keys).await;
+                    }
+                    at_start.get_from(&mut prefetch, &key).await?
                 };
                 let mut course = Course::new(self.survey.intent, &key, &found);
                 follow(
@@ -231,7 +237,8 @@ impl Draft<'_> {
                 self.filtered += course.filtered;
                 if course.selected_at.is_some() {
                     self.view.changes += course.changes;
-                    course.is_ambiguous |= sharded.is_some() && at_end.get(&key).await? != course.present.as_slice();
+                    course.is_ambiguous |=
+                        sharded.is_some() && at_end.get_from(&mut prefetch, &key).await? != course.present.as_slice();
                     let returns = course.present.is_none() && course.wanted.is_some();
                     self.revived += u64::from(returns && found.is_empty());
                     self.document(course, fate, destination).await?;

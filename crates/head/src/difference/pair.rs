@@ -1,0 +1,143 @@
+//! Walks two layers side by side, and finds the keys at which they differ. Subtrees that both have are skipped unread.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_model::{BlockId, limits};
+use headwater_store::blocks::Blocks;
+
+use crate::error::HeadError;
+use crate::tree::{Cursor, Entry, Position, memory_of};
+
+/// The layers of two stacks at one height. One of them may be empty.
+pub(super) struct Pair {
+    pub old: Side,
+    pub new: Side,
+    /// A key that was found and not handed out yet.
+    pub key: Option<Bytes>,
+}
+
+impl Pair {
+    /// The next key that only one layer has, or that has different records. Each side reads up to `window` bytes ahead.
+    pub async fn next(&mut self, window: u64) -> Result<Option<Bytes>, HeadError> {
+        let Pair { old, new, .. } = self;
+        loop {
+            match (old.cursor.position(), new.cursor.position()) {
+                (Position::Subtree { entry: a, .. }, Position::Subtree { entry: b, .. }) if a.id == b.id => {
+                    old.cursor.skip();
+                    new.cursor.skip();
+                }
+                // The smaller subtree may be a part of the larger one.
+                (Position::Subtree { level: a, .. }, Position::Subtree { level: b, .. }) if a < b => {
+                    new.open(old, window).await?;
+                }
+                (Position::Subtree { .. }, _) => old.open(new, window).await?,
+                (_, Position::Subtree { .. }) => new.open(old, window).await?,
+                (Position::End, _) => return Ok(new.take_key()),
+                (_, Position::End) => return Ok(old.take_key()),
+                (Position::Record(a), Position::Record(b)) => match a.cmp(b) {
+                    Ordering::Less => return Ok(old.take_key()),
+                    Ordering::Greater => return Ok(new.take_key()),
+                    Ordering::Equal => {
+                        let is_same = old.cursor.record() == new.cursor.record();
+                        old.cursor.skip();
+                        if !is_same {
+                            return Ok(new.take_key());
+                        }
+                        new.cursor.skip();
+                    }
+                },
+            }
+        }
+    }
+}
+
+/// One layer of a pair.
+pub(super) struct Side {
+    blocks: Arc<dyn Blocks>,
+    cursor: Cursor,
+    /// For each level, the blocks that were read ahead. The cursor itself reads those that are `None`.
+    ahead: BTreeMap<u8, BTreeMap<BlockId, Option<Bytes>>>,
+}
+
+impl Side {
+    pub fn new(blocks: Arc<dyn Blocks>, cursor: Cursor) -> Side {
+        Side {
+            blocks,
+            cursor,
+            ahead: BTreeMap::new(),
+        }
+    }
+
+    /// An empty layer to compare this one with.
+    pub fn empty_partner(&self) -> Side {
+        Side::new(self.blocks.clone(), Cursor::new(self.blocks.clone(), None, None))
+    }
+
+    fn take_key(&mut self) -> Option<Bytes> {
+        let key = self.cursor.bound();
+        self.cursor.skip();
+        key
+    }
+
+    /// Opens the next subtree. It is read together with those of its siblings that the other side lacks.
+    async fn open(&mut self, other: &Side, window: u64) -> Result<(), HeadError> {
+        let Position::Subtree { level, entry } = self.cursor.position() else {
+            return Ok(());
+        };
+
+        let ahead = self.ahead.entry(level).or_default();
+        if !ahead.contains_key(&entry.id) {
+            let ids = unshared(self.cursor.unopened(level), level, &other.cursor, window);
+            if ids.len() > 1 && ids[0] == entry.id {
+                *ahead = read_all(&*self.blocks, &ids).await;
+            }
+        }
+
+        let block = ahead.remove(&entry.id).flatten();
+        self.cursor.open_with(block).await
+    }
+}
+
+/// The blocks of the first `siblings` that the other cursor is known to lack, with about `window` bytes in all.
+fn unshared(siblings: &[Entry], level: u8, other: &Cursor, window: u64) -> Vec<BlockId> {
+    let others = other.unopened(level);
+    let shared: BTreeSet<BlockId> = others.iter().map(|entry| entry.id).collect();
+    let has_ended = matches!(other.position(), Position::End);
+
+    let mut ids = Vec::new();
+    let mut bytes = 0;
+    for entry in siblings.iter().filter(|entry| !shared.contains(&entry.id)) {
+        // A parent that the other cursor has not opened yet may have the remaining siblings.
+        let is_known = has_ended || others.last().is_some_and(|last| entry.last <= last.last);
+        if !is_known || bytes >= window {
+            break;
+        }
+
+        ids.push(entry.id);
+        // An entry does not give the size of an interior node, so that counts as a usual leaf.
+        bytes += if level == 0 {
+            memory_of(entry)
+        } else {
+            limits::LEAF_TARGET_BYTES as u64
+        };
+    }
+    ids
+}
+
+/// Reads blocks in concurrent batches, each of which takes one round trip.
+async fn read_all(blocks: &dyn Blocks, ids: &[BlockId]) -> BTreeMap<BlockId, Option<Bytes>> {
+    let mut batches = Vec::new();
+    for batch in ids.chunks(limits::READ_AHEAD_REQUESTS_AT_ONCE) {
+        batches.push((batch, blocks.read_ahead(batch.to_vec())));
+    }
+
+    let mut found = BTreeMap::new();
+    for (batch, reading) in batches {
+        let mut answers = reading.await.into_iter();
+        found.extend(batch.iter().map(|id| (*id, answers.next().flatten())));
+    }
+    found
+}
