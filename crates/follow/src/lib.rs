@@ -1,0 +1,1 @@
+//! Keeps a target at a recent point in time of a backup.
