@@ -1,6 +1,7 @@
 //! The command line: its commands and options. Each command has its own file.
 
 mod access;
+mod advice;
 mod agent;
 mod alerts;
 mod apply;
@@ -98,6 +99,8 @@ pub struct Cli {
     global: Global,
     #[command(subcommand)]
     command: Command,
+    #[arg(skip)]
+    subject: Option<advice::Subject>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -230,7 +233,9 @@ impl Cli {
             .try_get_matches_from_mut(&arguments)
             .map_err(|error| usage_error::explained(error, Cli::described(), &arguments))?;
 
+        let subject = advice::Subject::of(&command, &matches);
         let mut cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
+        cli.subject = subject;
         if cli.global.json {
             cli.global.output = Format::Json;
         }
@@ -241,7 +246,7 @@ impl Cli {
 /// Parses the command line, runs the command, and returns the exit code.
 pub fn main() -> ExitCode {
     complete::answer(Cli::described);
-    let cli = match Cli::read(std::env::args_os()) {
+    let mut cli = match Cli::read(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
             // The terminal may be closed; the exit code still says that it failed.
@@ -254,9 +259,14 @@ pub fn main() -> ExitCode {
     if format == Format::Table {
         terminal::detect(cli.command.zone());
     }
+
+    let subject = cli.subject.take();
     match run(cli) {
         Ok(()) => Exit::Ok.into(),
-        Err(failure) => {
+        Err(mut failure) => {
+            if let Some(subject) = subject {
+                subject.complete_error(&mut failure);
+            }
             format.print_failure(&failure);
             failure.exit.into()
         }
@@ -266,7 +276,7 @@ pub fn main() -> ExitCode {
 fn run(cli: Cli) -> Outcome {
     let global = cli.global;
     if global.output == Format::Csv && !matches!(cli.command, Command::Query(_)) {
-        return Err(CommandError::new(Exit::Usage, "only `headwater query` prints CSV").help("use --output json"));
+        return Err(CommandError::new(Exit::Usage, "only `query` prints CSV").help("use --output json"));
     }
     // These commands write backups and keys, which only their owner may read. Files of other commands get the user's usual
     // permissions.

@@ -206,7 +206,7 @@ fn after_removal(view: &ClusterView, leaving: &NodeView) -> String {
     };
     format!(
         "Node {id} ({address}) will leave the cluster permanently.{owned} {then} Its keys stay valid until you run \
-         `headwater access revoke`."
+         `headwater access revoke NAME`."
     )
 }
 
@@ -220,7 +220,7 @@ fn text(view: &ClusterView) -> String {
         out.push_str("\nNo leader: nothing can be changed until a majority of the nodes run and reach one another.");
         out.push_str(
             "\nIf their addresses have changed, start each with all new ones in --join. If most are permanently lost, \
-             run `headwater cluster recover`.\n`headwater restore NAME --store URI --at latest --to-dir ./dump` restores without them.",
+             run `headwater cluster recover --store URI --dir DIR`.\n`headwater restore NAME --store URI --at latest --to-dir ./dump` restores without them.",
         );
     } else if lost > 0 {
         // A majority is counted of all voters, the lost ones included.

@@ -71,11 +71,7 @@ pub(super) fn printable(text: &str) -> String {
 
 /// Text as one argument of a command that users paste into a shell.
 pub(super) fn quoted(text: &str) -> String {
-    if text.chars().all(|c| c.is_alphanumeric() || "._-/,:".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", printable(text).replace('\'', r"'\''"))
-    }
+    headwater_model::shell::quoted(&printable(text))
 }
 
 #[cfg(test)]

@@ -262,7 +262,7 @@ impl Restore {
         // Data would be lost if a restore with --drop guessed the wrong deployment.
         if self.drop && self.source.is_none() {
             let failure = CommandError::new(Exit::Usage, "--drop needs the name of the deployment");
-            return Err(failure.help("write `headwater restore NAME --at TIME --to-uri URI --drop`"));
+            return Err(failure.help("put the name right after `restore`"));
         }
         let source = Named::or_only(client, self.source.clone()).await?;
         self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;

@@ -102,9 +102,11 @@ fn text(timeline: &TimelineView) -> String {
         let (from, to) = (restore_point::position(range.from), restore_point::position(range.to));
         ranges.push_str(&format!("\nthe whole cluster: any point in time from {from} to {to}"));
     }
-    if timeline.ranges.iter().any(|range| range.damaged) {
-        ranges
-            .push_str("\ndamaged: some documents are lost, see `headwater verify status`; all others can be restored");
+    if let Some(range) = timeline.ranges.iter().find(|range| range.damaged) {
+        ranges.push_str(&format!(
+            "\ndamaged: some documents are lost, see `headwater verify status {}`; all others can be restored",
+            range.replica_set.deployment()
+        ));
     }
     format!("{ranges}\n\n{}", snapshot::list_text(&timeline.snapshots))
 }

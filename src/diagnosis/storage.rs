@@ -102,7 +102,10 @@ pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
         );
         let found = Diagnosis::new("space", subject, text);
         if free < total / 100 * settings.alert_free_space_percent {
-            found.warning("add space, or reduce retention: `headwater schedule set`, then `headwater groom run`")
+            found.warning(
+                "add space, or reduce retention: `headwater schedule set NAME --window DURATION`, then \
+             `headwater groom run NAME`",
+            )
         } else {
             found
         }

@@ -57,8 +57,8 @@ pub(crate) fn add(
         }
         Some(_) => {
             let message = format!(
-                "{name} already exists with another source or interval: `headwater deployment update` changes the \
-                 source, `headwater schedule set` the interval"
+                "{name} already exists with another source or interval: `headwater deployment update {name} --uri URI` \
+                 changes the source, `headwater schedule set {name} --interval DURATION` the interval"
             );
             return Err(Response::refused(RejectionKind::Conflict, message));
         }

@@ -54,7 +54,8 @@ fn add(holds: &mut BTreeMap<u64, Hold>, name: &DeploymentName, hold: Hold) -> Re
         let released = holds.iter().find(|(_, hold)| !hold.is_active());
         let Some(number) = released.map(|(number, _)| *number) else {
             let message = format!(
-                "{name} has {} holds, which is the limit: release those that are no longer needed with `headwater hold release`",
+                "{name} has {} holds, which is the limit: choose one from `headwater hold list {name}`, and run \
+                 `headwater hold release {name} NUMBER`",
                 limits::HOLDS_KEPT
             );
             return Err(Response::refused(RejectionKind::Limit, message));

@@ -63,7 +63,7 @@ fn require_restored(name: &DeploymentName, known: &Sharding, found: &Sharding, l
         true if level.has(Feature::RestoredClusters) => return Ok(()),
         true => "the backup continues once every daemon runs release 0.4.0".to_owned(),
         false => format!(
-            "its config servers have another name, so add it with `headwater deployment add`, and run `headwater \
+            "its config servers have another name, so add it with `headwater deployment add NAME --uri URI`, and run `headwater \
              deployment stop {name}`"
         ),
     };

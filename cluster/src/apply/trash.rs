@@ -18,12 +18,15 @@ use crate::state::State;
 /// can restore it or mark it to be kept.
 const RETURNED_STAYS_MS: i64 = 86_400_000;
 
+const MAKE_ROOM: &str = "wait until some expire, or choose one from `headwater trash list`, and run \
+                         `headwater trash purge ID --cluster-key FILE` with cluster.key from a daemon's directory";
+
 /// Carries out any command, and puts what it makes unrestorable into the trash.
 pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requester>) -> Answer {
     let entry = entry_for(state, command, by);
     if entry.is_some() && state.trash.len() >= limits::TRASH_ENTRIES_MAX {
         return Err(conflict(format!(
-            "the trash has {} entries, which is the limit: wait until some expire, or run `headwater trash purge`",
+            "the trash has {} entries, which is the limit: {MAKE_ROOM}",
             limits::TRASH_ENTRIES_MAX
         )));
     }
@@ -31,8 +34,7 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
         && state.trash.values().filter(|other| other.name == *name).count() >= limits::TRASH_ENTRIES_PER_DEPLOYMENT
     {
         return Err(conflict(format!(
-            "the trash has {} entries of {name}, which is the limit: wait until some expire, or run `headwater trash \
-             purge`",
+            "the trash has {} entries of {name}, which is the limit: {MAKE_ROOM}",
             limits::TRASH_ENTRIES_PER_DEPLOYMENT
         )));
     }

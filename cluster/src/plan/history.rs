@@ -38,7 +38,8 @@ pub fn judge(history: &History, store: &StoreName, listing: &Listing) -> Option<
 
 /// A disagreement with a store, for users.
 pub fn describe(state: &State, store: &StoreName, kind: DisagreementKind) -> String {
-    const RECOVER: &str = "stop all daemons, and run `headwater cluster recover` with an empty --dir";
+    const RECOVER: &str =
+        "stop all daemons, and run `headwater cluster recover --store URI --dir DIR` with an empty directory";
     let StoreName::Copy(name) = store else {
         return match kind {
             DisagreementKind::StoreBehind => "the store is behind the control state: it was set back, so the newest \
@@ -64,7 +65,7 @@ pub fn describe(state: &State, store: &StoreName, kind: DisagreementKind) -> Str
         ),
         DisagreementKind::StoreAhead => format!(
             "the control state is behind copy {name}, which is not written. If the daemons and their store were set \
-             back, the copy has the later backups: {RECOVER} and --store {uri}. If a clone of this cluster wrote there, \
+             back, the copy has the later backups: {RECOVER} and the store {uri}. If a clone of this cluster wrote there, \
              stop it, and run {reclaim}"
         ),
         DisagreementKind::OtherWriter => format!(

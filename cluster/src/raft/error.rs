@@ -38,7 +38,7 @@ pub enum ControlError {
         "the cluster has no leader: a majority of its nodes must run, reach one another and have the same cluster key. Nothing can \
          be changed until then. A daemon that reaches no majority still restores, and \
          `headwater restore NAME --store URI --at latest --to-dir ./dump` needs no daemon. \
-         If most nodes are lost for good, run `headwater cluster recover`"
+         If most nodes are lost for good, run `headwater cluster recover --store URI --dir DIR`"
     )]
     NoLeader,
     /// The membership was not changed.

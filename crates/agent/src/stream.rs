@@ -205,7 +205,9 @@ impl Stream {
         {
             tracing::warn!(
                 deployment = %self.order.deployment,
-                "the connection string leads to no member, so those that were last seen are read: update it with `headwater deployment update`"
+                "the connection string leads to no member, so those that were last seen are read: update it with \
+                 `headwater deployment update {} --uri URI`",
+                self.order.deployment
             );
             self.prefers_seeds = true;
             return Ok(found);

@@ -175,6 +175,12 @@ impl Cluster {
             return Err(not_found("node", node));
         }
         if let Some(known) = known.filter(|known| known.answers && !known.replica_sets.is_empty()) {
+            if view.nodes.len() == 1 {
+                let message =
+                    format!("node {node} is the only node: add another daemon before you drain and remove it");
+                return Err(RequestError::new(RequestErrorKind::Conflict, message));
+            }
+
             let message = format!(
                 "node {node} is running and owns {} replica sets: drain it first, with `headwater cluster drain \
                  {node}`",

@@ -233,7 +233,8 @@ fn of_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
 fn of_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
     let found = |text: &str| Diagnosis::new("source", name, text);
     match tried.map(|tried| tried.fault) {
-        None => found("no agent answered").failed("start `headwater agent`, with a key for this deployment"),
+        None => found("no agent answered")
+            .failed("start `headwater agent --key-file AGENT_KEY_FILE`, with a key for this deployment"),
         Some(None) => found("an agent opened a new connection, and has permission to read the source"),
         Some(Some(StreamProblem::Refused { detail, cure })) => found(&detail).failed(cure),
         Some(Some(StreamProblem::OplogLost { detail })) => found(&detail)

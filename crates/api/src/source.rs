@@ -167,8 +167,8 @@ impl Source<'_> {
             }
         };
         let Some(tried) = tried else {
-            let why =
-                "no agent tested the connection string: start one with `headwater agent`, or upgrade the running agent";
+            let why = "no agent tested the connection string: start one with `headwater agent --key-file AGENT_KEY_FILE`, \
+                       or upgrade the running agent";
             return untried(why.to_owned());
         };
         let is_lost = match &tried.fault {

@@ -39,7 +39,7 @@ impl Past {
         let since = self.since(name, request.selection.since.as_ref(), &intent.selector)?;
         let since = since.ok_or_else(|| {
             RequestError::invalid(
-                "an undo needs --since or --written-by, or --incident or --row; `headwater changes` prints the command",
+                "an undo needs --since or --written-by, or --incident or --row; `headwater changes NAME` prints the command",
             )
         })?;
         let (past, name) = (self.clone(), name.clone());

@@ -106,9 +106,8 @@ impl From<RequestError> for CommandError {
             ..CommandError::new(exit_of(kind), refusal.message)
         };
         match failure.exit {
-            Exit::Auth if kind == RequestErrorKind::Forbidden => {
-                failure.help("use a key that has this permission; `headwater access create` creates one")
-            }
+            Exit::Auth if kind == RequestErrorKind::Forbidden => failure
+                .help("use a key that has this permission; `headwater access create NAME --role ROLE` creates one"),
             Exit::Auth => failure.help("pass the key with --key-file or HEADWATER_KEY_FILE"),
             Exit::NotRestorable => failure.help("`headwater timeline NAME` shows what can be restored"),
             Exit::Retry => failure.help("run the same command again later"),

@@ -93,7 +93,7 @@ pub enum HeadError {
     OnlyCounted(Namespace),
     /// See [`crate::Collection::is_partial`].
     #[error(
-        "the backup lacks the documents of {0} at that time: its filter left them out, the agent was not allowed to read them, or they were not copied yet. Choose another time; `headwater deployment show` has the present filter"
+        "the backup lacks the documents of {0} at that time: its filter left them out, the agent was not allowed to read them, or they were not copied yet. Choose another time; `headwater deployment show NAME` has the present filter"
     )]
     Partial(Namespace),
     /// The head has no such collection.

@@ -25,6 +25,7 @@ pub mod retention;
 #[cfg(feature = "schema")]
 mod schema;
 pub mod server_version;
+pub mod shell;
 pub mod store_uri;
 pub mod written;
 

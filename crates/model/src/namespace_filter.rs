@@ -40,7 +40,7 @@ impl NamespaceFilter {
             .iter()
             .try_for_each(|pattern| match (pattern.text(), pattern.text().split_once('.')) {
                 ("*" | "*.*", _) => {
-                    Err("this filter excludes everything; `headwater deployment stop` stops a backup".to_owned())
+                    Err("this filter excludes everything; `headwater deployment stop NAME` stops a backup".to_owned())
                 }
                 (text, Some((db @ ("admin" | "config"), _))) => Err(format!(
                     "{text} cannot be excluded, since restores need the database {db}; remove that pattern"

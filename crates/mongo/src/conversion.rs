@@ -1,5 +1,6 @@
 //! The steps that make a lone server a replica set of one member, in words that can be pasted. Pure.
 
+use headwater_model::shell;
 use mongodb::bson::Document;
 use mongodb::options::ServerAddress;
 
@@ -49,7 +50,7 @@ impl Conversion {
             Some(_) if text("security", "keyFile").is_some() => None,
             Some(_) => (text("security", "authorization") == Some("enabled")).then(|| {
                 let dbpath = text("storage", "dbPath").unwrap_or(DEFAULT_DBPATH);
-                shell_word(&format!("{}/replica.key", dbpath.trim_end_matches('/')))
+                shell::quoted(&format!("{}/replica.key", dbpath.trim_end_matches('/')))
             }),
         };
 
@@ -64,7 +65,7 @@ impl Conversion {
 
     /// For a standalone server.
     pub fn restart_and_initiate(&self) -> String {
-        let set = shell_word(&self.set);
+        let set = shell::quoted(&self.set);
         let restart = match &self.key_file {
             Some(file) => format!(
                 "as the server's user, run `openssl rand -base64 48 > {file} && chmod 600 {file}`; restart the server with \
@@ -101,14 +102,6 @@ impl Conversion {
             ""
         };
         format!("run `{code}` in mongosh{remark}")
-    }
-}
-
-fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

@@ -196,7 +196,7 @@ pub fn unshareable(stores: &[Arc<ProbedStore>]) -> Option<String> {
     let mut primaries = stores.iter().filter(|store| store.copy_name().is_none());
     primaries.find_map(|store| {
         Some(format!(
-            "{}: {}: run a single daemon, or move the backups to another service with `headwater store move`",
+            "{}: {}: run a single daemon, or move the backups to another service: see `headwater store move --help`",
             store.uri,
             store.fault()?
         ))

@@ -103,7 +103,7 @@ async fn submit_request(ctx: NodeContext, set: ReplicaSetId, kind: CheckKind) {
         return;
     }
     if let Err(fault) = ask_check(&ctx, &set, kind, ctx.now_ms()).await {
-        tracing::warn!(%set, ?fault, "a reader has met damage; run `headwater verify data --full`");
+        tracing::warn!(%set, ?fault, "a reader has met damage; run `headwater verify data {set} --full`");
     }
 }
 

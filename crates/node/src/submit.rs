@@ -57,7 +57,7 @@ pub async fn ask_check(
 pub async fn ask_checks(ctx: &NodeContext, kind: CheckKind) {
     for (set, _) in ctx.control.state().replica_sets.iter() {
         if let Err(fault) = ask_check(ctx, set, kind.clone(), ctx.now_ms()).await {
-            tracing::warn!(%set, ?fault, "the backup is not verified; run `headwater verify data`");
+            tracing::warn!(%set, ?fault, "the backup is not verified; run `headwater verify data {set}`");
         }
     }
 }

@@ -233,7 +233,7 @@ impl ChangeSet {
 
         match set {
             None => Err(RequestError::invalid(format!(
-                "the value of {option} is not an id; copy it whole from `headwater changes`"
+                "the value of {option} is not an id; copy it whole from `headwater changes NAME`"
             ))),
             Some(set) if option != "--incident" && (set.has_whole_transactions || !set.left.is_empty()) => {
                 Err(RequestError::invalid(format!(

@@ -189,13 +189,13 @@ impl Dataset {
             }
             if let Some(view) = found.views.iter().find(|view| view.namespace == *name) {
                 return Err(RequestError::invalid(format!(
-                    "{name} is a view or a time series; its data are in {}.{}, and `headwater open` computes views",
+                    "{name} is a view or a time series; its data are in {}.{}, and `headwater open NAME` computes views",
                     name.db, view.view_on
                 )));
             }
         }
         let message = format!(
-            "there is no collection {name} at {}; `headwater changes --op create,drop,rename` shows when it existed",
+            "there is no collection {name} at {}; `headwater changes NAME --op create,drop,rename` shows when it existed",
             self.at
         );
         Err(RequestError::new(RequestErrorKind::NotFound, message))

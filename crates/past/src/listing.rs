@@ -36,7 +36,7 @@ impl Resumable for Listing {
         let mut all = Vec::new();
         let mut add = |definition: &[u8]| {
             all.extend_from_slice(definition);
-            check_memory(all.len(), "the definitions", "use `headwater query`")
+            check_memory(all.len(), "the definitions", "use `query`")
         };
         for name in dataset.names() {
             // No partial collection can be read. One that should be in the backup is listed, so that a dump of everything fails.

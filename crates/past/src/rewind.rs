@@ -54,7 +54,7 @@ impl Steps<'_> {
         };
         if self.differences.repeats_key() {
             let message = "documents on several shards have the same _id and differ, so their versions cannot be paired; \
-                           `headwater diff --from TIME --show` prints them";
+                           `headwater diff NAME --from TIME --show` prints them";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
@@ -92,9 +92,10 @@ impl Rewind {
     pub async fn check(&self, live: Option<CollectionUuid>) -> Result<Vec<String>, RequestError> {
         let (name, at) = (&self.namespace, self.wanted.at);
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
-        let whole = name.as_users_see();
-        let restore =
-            format!("`headwater restore --at {at} --ns-include {whole} --to-dir ./dump` restores the whole collection");
+        let whole = headwater_model::shell::quoted(&name.as_users_see().to_string());
+        let restore = format!(
+            "`headwater restore NAME --at {at} --ns-include {whole} --to-dir ./dump` restores the whole collection"
+        );
         if let Some(owner) = name.encrypted_owner() {
             return conflict(format!(
                 "{name} is a part of {owner}, whose queries would miss documents after a rewind; {restore}"

@@ -86,7 +86,7 @@ impl Selector {
         if selection.rows.len() + selection.except_rows.len() > limits::SELECTED_ROWS_MAX {
             let most = limits::SELECTED_ROWS_MAX;
             return Err(RequestError::invalid(format!(
-                "--row and --except-row take at most {most} rows; select the changes by --ns, --op, --since and --until"
+                "--row and --except-row take at most {most} rows; select the changes by --ns-include, --op, --since and --until"
             )));
         }
         let rows = |ids: &[String], option: &str| -> Result<Vec<ChangeSet>, RequestError> {

@@ -258,8 +258,8 @@ async fn wait_for_admission(
         match tokio::time::timeout(2 * JOIN_PAUSE, ownership::owner(objects)).await {
             Ok(Ok(Some(owner))) => tracing::warn!(
                 "the store belongs to cluster {owner}, which has not admitted this daemon. Start its daemons, and check --join. \
-                 If most of them have lost their directories, stop this daemon, and run `headwater cluster recover` with its \
-                 --dir and its store"
+                 If most of them have lost their directories, stop this daemon, and run `headwater cluster recover \
+                 --store URI --dir DIR` with its store and its directory"
             ),
             Ok(Ok(None)) => tracing::warn!("the store belongs to no cluster: start the first daemon, or check --store"),
             _ => {}

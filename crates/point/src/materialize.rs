@@ -56,7 +56,7 @@ pub enum MaterializeError {
         until: Ts,
     },
     /// A stored entry cannot be read.
-    #[error("the oplog after {after} cannot be read: {detail}; run `headwater verify data`")]
+    #[error("the oplog after {after} cannot be read: {detail}; run `headwater verify data NAME`")]
     Entry {
         /// The last entry that was applied.
         after: Optime,
@@ -73,7 +73,7 @@ pub enum MaterializeError {
     #[error(transparent)]
     Oplog(#[from] StoreError),
     /// A definition in the image is not valid BSON.
-    #[error("the definition of {namespace} cannot be read: {detail}; run `headwater verify data`")]
+    #[error("the definition of {namespace} cannot be read: {detail}; run `headwater verify data NAME`")]
     Definition {
         /// The collection.
         namespace: Namespace,

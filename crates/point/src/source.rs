@@ -154,7 +154,7 @@ pub enum SourceError {
     #[error("collection {0} is not in the backup at this point in time")]
     Unknown(CollectionUuid),
     /// A stored document is malformed.
-    #[error("{namespace} holds a document that cannot be read: {detail}; run `headwater verify data`")]
+    #[error("{namespace} holds a document that cannot be read: {detail}; run `headwater verify data NAME`")]
     Document {
         /// The collection.
         namespace: Namespace,

@@ -107,7 +107,7 @@ impl Context {
         let state = self
             .random
             .as_ref()
-            .ok_or_else(|| unsupported("$rand", "use `headwater open`"))?;
+            .ok_or_else(|| unsupported("$rand", "use `headwater open NAME`"))?;
         let mut hasher = DefaultHasher::new();
         hasher.write_u64(state.fetch_add(1, Ordering::Relaxed));
         Ok(hasher.finish())

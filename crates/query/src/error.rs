@@ -5,7 +5,7 @@ use headwater_oplog::raw::BsonError;
 pub(crate) type Result<T> = std::result::Result<T, QueryError>;
 
 /// How every rejection of a valid query ends.
-pub const REAL_SERVER: &str = "`headwater open --mongod` starts a real server with the backup";
+pub const REAL_SERVER: &str = "`headwater open NAME --mongod` starts a real server with the backup";
 
 /// Why a query has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

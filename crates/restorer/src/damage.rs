@@ -51,7 +51,7 @@ pub(super) fn left_out<'a>(
     }
     let message = format!(
         "the backup is damaged: {}. --skip-damaged restores the rest; another point in time may be intact, see \
-         `headwater timeline`",
+         `headwater timeline NAME`",
         lines.join("; ")
     );
     Err(RequestError::new(RequestErrorKind::NotRestorable, message))

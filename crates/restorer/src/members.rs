@@ -73,7 +73,7 @@ impl Members {
         self.sets.get(set).ok_or_else(|| {
             refused(format!(
                 "shard {shard} was in the cluster then, and there is no backup of it; choose a point in time from \
-                 `headwater timeline`"
+                 `headwater timeline NAME`"
             ))
         })
     }

@@ -45,7 +45,8 @@ impl Present {
 
     /// What to say about an answer that has everything up to `at`; `None` if that is the present.
     pub fn behind(&self, at: Ts) -> Option<Behind> {
-        let otherwise = || "they are stored, but cannot be restored at present; see `headwater timeline`".to_owned();
+        let otherwise =
+            || "they are stored, but cannot be restored at present; see `headwater timeline NAME`".to_owned();
         self.confirmed.is_none_or(|confirmed| at < confirmed).then(|| Behind {
             seconds: u64::try_from(self.now_ms / 1000 - i64::from(at.seconds())).unwrap_or(0),
             reason: self.obstacle.clone().unwrap_or_else(otherwise),

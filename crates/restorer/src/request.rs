@@ -81,7 +81,9 @@ pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Cho
         Destination::Uri(_) => None,
         Destination::Archive => Some("a dump cannot hold it"),
         Destination::Cluster(_) => Some("only a mongos can create it"),
-        Destination::Dbpath(_) => Some("`headwater build-indexes` creates it once the server has a mongot"),
+        Destination::Dbpath(_) => {
+            Some("`headwater build-indexes DIR --to-uri URI` creates it once the server has a mongot")
+        }
     };
     let impossible = chosen
         .search_indexes

@@ -48,7 +48,7 @@ pub enum StoreError {
         detail: String,
     },
     /// Stored bytes are damaged; retrying does not help.
-    #[error("object {key} is damaged: {detail}; run `headwater verify data`")]
+    #[error("object {key} is damaged: {detail}; run `headwater verify data NAME`")]
     Damaged {
         /// The object.
         key: String,

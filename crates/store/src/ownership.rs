@@ -109,7 +109,8 @@ pub fn lost() -> StoreError {
         CLAIM,
         "the store has backups, but the object that names their cluster is gone, and there is no catalog either: a lifecycle \
          rule may have deleted old objects. If this is the right store, remove that rule, and start a new cluster from the \
-         remaining backups: `headwater cluster recover` with an empty --dir. If not, give the daemon the store that it had",
+         remaining backups: `headwater cluster recover --store URI --dir DIR` with an empty directory. \
+         If not, give the daemon the store that it had",
     )
 }
 
@@ -138,7 +139,7 @@ pub fn abandoned(cluster: &str) -> StoreError {
         CLAIM,
         format!(
             "the store has backups of cluster {cluster}, although the object that names their cluster is gone: \
-             recover them with `headwater cluster recover`, or give this cluster a store of its own"
+             recover them with `headwater cluster recover --store URI --dir DIR`, or give this cluster a store of its own"
         ),
     )
 }
@@ -191,14 +192,14 @@ pub async fn reclaim_part(objects: &dyn Objects, part: &str) -> Result<(), Store
 pub fn another(owner: &str) -> StoreError {
     if is_copy(owner) {
         let detail = "the store is a second copy: read it with --store, or make it a primary store with `headwater \
-                      cluster recover`";
+                      cluster recover --store URI --dir DIR`";
         return StoreError::refused(CLAIM, detail);
     }
     if cluster_of(owner) != owner {
         return StoreError::refused(
             CLAIM,
             format!(
-                "it is not in use: cluster {owner}. See `headwater store move`, and give the daemons the other store"
+                "it is not in use: cluster {owner}. See `headwater store move --help`, and give the daemons the other store"
             ),
         );
     }

@@ -209,12 +209,14 @@ fn notes(current: &Current, new_source: bool) -> Vec<String> {
     let mut tiers = PERIODS.iter().filter(|period| period.tier.is_some());
     let is_shorter = tiers.any(|tier| tier.of(current.preview.retention) < tier.of(current.schedule.retention));
     let is_stopped = current.deployment.state == DeploymentState::Stopped;
+    let restart = format!(
+        "the backup was stopped; unless it only lacked its password after a recovery, it needs `headwater deployment restart {}`",
+        current.deployment.name
+    );
     let notes = [
         is_shorter.then_some("the shorter retention applies to new snapshots; existing ones keep their expiry dates"),
         new_source.then_some("a new initial sync starts, and the snapshots stay"),
-        is_stopped.then_some(
-            "the backup was stopped; unless it only lacked its password after a recovery, it needs `headwater deployment restart`",
-        ),
+        is_stopped.then_some(restart.as_str()),
     ];
     notes.into_iter().flatten().map(str::to_owned).collect()
 }

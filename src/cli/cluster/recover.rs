@@ -213,7 +213,7 @@ fn shown(report: &Report) -> String {
             out += &format!("\n  {loss}");
         }
     }
-    out += "\n\nnot read; `headwater verify data` on a daemon reads them:";
+    out += "\n\nnot read; `headwater verify data NAME` on a daemon reads them:";
     for part in NOT_READ {
         out += &format!("\n  {part}");
     }

@@ -24,6 +24,7 @@ use super::next_command::{self, Arguments};
 use super::selection::Selecting;
 use super::writing::{Writing, is_rehearsal, undo_command};
 use super::{Limits, printable};
+use crate::cli::advice::Subject;
 use crate::cli::complete;
 use crate::cli::deployment_name::{self, Named};
 use crate::output::{self, Format, counted, pairs};
@@ -114,6 +115,7 @@ impl Undo {
             Report::receive(
                 Answer::ask(client, &source, "undo", request).await?,
                 request,
+                &source.deployment,
                 file,
                 format,
             )
@@ -174,6 +176,7 @@ impl Report {
     async fn receive(
         mut answer: Answer,
         request: &UndoRequest,
+        name: &DeploymentName,
         mut file: Option<ConflictFile<'_>>,
         format: Format,
     ) -> Outcome<Report> {
@@ -185,7 +188,11 @@ impl Report {
                         spinner.set_message(format!("{} of {} written", view.written, view.write));
                         report.view = *view;
                     }
-                    PastLine::Conflict(conflict) => {
+                    PastLine::Conflict(mut conflict) => {
+                        // The conflict of a document quotes its values, which must stay as they are.
+                        if conflict.kind == ConflictKind::Definition {
+                            conflict.detail = Subject::named(name).complete(&conflict.detail);
+                        }
                         file.iter_mut()
                             .try_for_each(|file| file.with(|out| writeln!(out, "{}", json!(conflict))))?;
                         report.add(conflict, format);

@@ -60,7 +60,7 @@ impl Setup {
         let settings = daemon::settings(flags, config)?;
         if settings.tls.is_some() {
             let failure = CommandError::new(Exit::Usage, "a quickstart does not support TLS, but net.tls is set");
-            return Err(failure.help("run `headwater daemon` and `headwater agent` for TLS, or remove net.tls"));
+            return Err(failure.help("use the commands `daemon` and `agent` for TLS, or remove net.tls"));
         }
         Ok(settings)
     }

@@ -153,10 +153,13 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged:
         let (list, fix) = match index.built_by {
             Builder::Start => (&mut restore.remarks, "the server builds it during its first start"),
             Builder::Members => (&mut restore.remarks, "the members build it after their start"),
-            Builder::Command => (&mut restore.left_out, "`headwater build-indexes` builds it"),
+            Builder::Command => (
+                &mut restore.left_out,
+                "`headwater build-indexes DIR --to-uri URI` builds it",
+            ),
             Builder::Nobody => (
                 &mut restore.left_out,
-                "remove the duplicates, and `headwater build-indexes` builds it",
+                "remove the duplicates, and `headwater build-indexes DIR --to-uri URI` builds it",
             ),
         };
         let line = format!("{name}: {}; {fix}", index.reason);

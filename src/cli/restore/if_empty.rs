@@ -41,7 +41,8 @@ impl TypedAt {
             Exit::Usage,
             "--if-empty needs a fixed point in time, so that all members get the same data",
         );
-        Err(failure.help("pass a snapshot id, a position or a date with its time; `headwater timeline` shows them"))
+        Err(failure
+            .help("pass a snapshot id, a position or a date with its time; `headwater timeline NAME` shows them"))
     }
 }
 

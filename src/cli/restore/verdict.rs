@@ -25,10 +25,9 @@ pub(super) async fn record(client: &Client, restore: &mut RestoreView, report: R
     let recorded: Outcome<RestoreView> = client.post_idempotent(&path, &shortened(report.clone())).await;
     match recorded {
         Ok(recorded) => *restore = recorded,
-        Err(error) => restore.remarks.push(format!(
-            "`headwater verify status` will not show this restore: {}",
-            error.message
-        )),
+        Err(error) => restore
+            .remarks
+            .push(format!("`verify status` will not show this restore: {}", error.message)),
     }
 
     if report.verdict == ReadBackVerdict::Differs {

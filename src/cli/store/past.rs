@@ -83,7 +83,7 @@ fn listed(catalogs: &[PastCatalog]) -> String {
     let problems: BTreeSet<_> = catalogs.iter().filter_map(|past| past.problem.as_ref()).collect();
     lines.extend(problems.into_iter().map(|problem| format!("?: {problem}")));
     if !catalogs.is_empty() {
-        lines.push("next: add asOf=TIME to the URI, with a time before the loss; `headwater cluster recover --dry-run` checks it".to_owned());
+        lines.push("next: add asOf=TIME to the URI, with a time before the loss; `headwater cluster recover --store URI --dry-run` checks it".to_owned());
     }
     lines.join("\n")
 }
@@ -135,7 +135,7 @@ impl CopyStore {
             let amount = format!("{} objects, {} MB", report.objects, report.bytes / 1_000_000);
             if report.done {
                 format!(
-                    "{amount} copied to {}\nnext: `headwater cluster recover` with that store",
+                    "{amount} copied to {}\nnext: `headwater cluster recover --store URI --dir DIR` with that store",
                     self.to
                 )
             } else {

@@ -205,8 +205,10 @@ fn failure(view: &CheckView) -> CommandError {
             format!("{} found in {set}", counted(view.faults.max(1) as usize, "fault")),
         );
         return failure.help(match view.copy {
-            Some(_) => "the primary store could not heal the copy; `headwater snapshot take` gives it a new snapshot"
-                .to_owned(),
+            Some(_) => format!(
+                "the primary store could not heal the copy; `headwater snapshot take {}` gives it a new snapshot",
+                set.deployment()
+            ),
             None => format!("`headwater verify status {set}` shows what is affected"),
         });
     }

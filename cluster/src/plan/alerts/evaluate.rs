@@ -238,10 +238,10 @@ pub fn actor_failing(node: NodeId, actor: &str, error: &str) -> Problem {
 pub fn stopped(state: &State, name: &DeploymentName) -> Problem {
     // A recovered deployment cannot restart without its password, which the store does not keep.
     let command = match state.deployments.get(name) {
-        Some(known) if redact::is_withheld(&known.uri) => format!("headwater deployment add {name} --uri URI"),
-        _ => format!("headwater deployment restart {name}"),
+        Some(known) if redact::is_withheld(&known.uri) => format!("`headwater deployment add {name} --uri URI`"),
+        _ => format!("`headwater deployment restart {name}`"),
     };
-    let reason = format!("the backup is stopped, so new writes are not backed up: run `{command}`");
+    let reason = format!("the backup is stopped, so new writes are not backed up: run {command}");
     let alert = state.alerts.get(&format!("stopped:{name}"));
     let since_ms = alert
         .filter(|alert| alert.ended_ms.is_none())
@@ -361,7 +361,7 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
         .checked_div(directory.total_bytes)?;
     let text = format!(
         "only {percent} % of the file system of {} is free ({} MiB): add space, or reduce retention with `headwater \
-         schedule set`. Backups stop when it is full",
+         schedule set NAME --window DURATION`. Backups stop when it is full",
         directory.path,
         directory.free_bytes >> 20
     );

@@ -35,7 +35,7 @@ pub enum SourceError {
     /// The primary is needed, and the only server that may be asked is another member.
     #[error(
         "cannot reach a primary: the agent reads only {0}; specify the whole replica set with `headwater deployment \
-         update`"
+         update NAME --uri URI`"
     )]
     NoPrimary(String),
     /// An answer that cannot be interpreted.

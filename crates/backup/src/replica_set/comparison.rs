@@ -86,8 +86,8 @@ impl SourceReads {
             open.bytes += documents.iter().map(Bytes::len).sum::<usize>();
             open.documents.extend_from_slice(documents);
             if open.bytes > limits::COMPARED_ANSWER_MAX_BYTES {
-                let why =
-                    "there are too many differences; `headwater deployment resync` copies the source again".to_owned();
+                let why = "there are too many differences; `headwater deployment resync NAME` copies the source again"
+                    .to_owned();
                 open.outcome.send_replace(CompareOutcome::Failed { why });
             }
         });

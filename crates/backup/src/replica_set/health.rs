@@ -170,7 +170,9 @@ impl HealthInputs<'_> {
 pub fn no_agent(host: &str, since_ms: i64) -> Problem {
     let since = rfc3339(since_ms);
     let reason = match host {
-        "" => format!("no agent has reported since {since}: start one with `headwater agent`"),
+        "" => {
+            format!("no agent has reported since {since}: start one with `headwater agent --key-file AGENT_KEY_FILE`")
+        }
         host => format!("the agent on {host} has not reported since {since}: start it, or another one"),
     };
     Problem::new(BackupState::NoAgent, Some(since_ms), reason)

@@ -302,8 +302,9 @@ impl OplogApplyActor {
         let missing = self.head.take_missing();
         if !missing.is_empty() {
             let text = format!(
-                "{} changes matched no document; `headwater verify source --full` repairs the backup",
-                missing.len()
+                "{} changes matched no document; `headwater verify source {} --full` repairs the backup",
+                missing.len(),
+                self.set.id.deployment()
             );
             tracing::error!("{text}");
             self.watch.changed_without_oplog(

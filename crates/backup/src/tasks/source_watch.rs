@@ -10,7 +10,7 @@ use headwater_cluster::{HoldCause, State};
 use headwater_head::live::is_users;
 use headwater_head::{ApplyError, Collection, Head};
 use headwater_model::readable::some_of;
-use headwater_model::{Incarnation, NamespaceFilter, Ts};
+use headwater_model::{DeploymentName, Incarnation, NamespaceFilter, Ts};
 use headwater_oplog::raw;
 use tokio::time::Instant;
 
@@ -85,7 +85,13 @@ impl SourceWatch {
         let everything = NamespaceFilter::default();
         let filter = state.filter_of(self.set.id.deployment()).unwrap_or(&everything);
         let live = &self.set.live_status;
-        live.set_uncovered(uncovered(head, filter, &live.last_report(), self.is_shard));
+        live.set_uncovered(uncovered(
+            self.set.id.deployment(),
+            head,
+            filter,
+            &live.last_report(),
+            self.is_shard,
+        ));
         self.publish_names(head);
     }
 
@@ -183,7 +189,13 @@ impl Drop for SourceWatch {
 }
 
 /// What the head lacks although the user expects it, for the status.
-fn uncovered(head: &Head, filter: &NamespaceFilter, report: &AgentReport, is_shard: bool) -> Option<Uncovered> {
+fn uncovered(
+    deployment: &DeploymentName,
+    head: &Head,
+    filter: &NamespaceFilter,
+    report: &AgentReport,
+    is_shard: bool,
+) -> Option<Uncovered> {
     let missing = || {
         head.uncopied(filter)
             .map(Collection::namespace)
@@ -203,7 +215,8 @@ fn uncovered(head: &Head, filter: &NamespaceFilter, report: &AgentReport, is_sha
     // That is a typing error, unless other shards have the wanted collections.
     (!is_shard && of_users.peek().is_some() && !of_users.any(|name| filter.includes(name))).then(|| {
         Uncovered::Everything(format!(
-            "no collection is backed up, since the filter keeps {filter}; fix it with `headwater deployment update`"
+            "no collection is backed up, since the filter keeps {filter}; fix it with \
+             `headwater deployment update {deployment} --ns-include PATTERN`"
         ))
     })
 }

@@ -223,11 +223,11 @@ impl<'a> Planner<'a> {
     fn restore(&self, name: &Namespace) -> String {
         if name.db == "admin" {
             let at = self.start.at;
-            return format!("`headwater restore --at {at} --all-users --to-dir ./dump` gives the users and roles");
+            return format!("`headwater restore NAME --at {at} --all-users --to-dir ./dump` gives the users and roles");
         }
-        let name = name.as_users_see();
+        let name = headwater_model::shell::quoted(&name.as_users_see().to_string());
         format!(
-            "`headwater restore --at {} --ns-include {name} --to-dir ./dump` restores the whole collection",
+            "`headwater restore NAME --at {} --ns-include {name} --to-dir ./dump` restores the whole collection",
             self.start.at
         )
     }

@@ -374,9 +374,7 @@ impl<'a> Leftovers<'a> {
         for incident in Judgement::of(activity, &Selection::default()).incidents() {
             let rest = Vec::from_iter(incident.parts.iter().filter_map(rest_of).take(WARNINGS)).join("; ");
             if !rest.is_empty() {
-                warnings.push(format!(
-                    "the same incident has more: {rest}. `headwater changes` shows all of it"
-                ));
+                warnings.push(format!("the same incident has more: {rest}. `changes` shows all of it"));
             }
         }
         warnings

@@ -52,7 +52,7 @@ pub(crate) struct Conflict {
 
 impl Conflict {
     pub fn of_encrypted_fields() -> Conflict {
-        let detail = "encrypted fields of two versions cannot be merged; `headwater rewind` writes whole documents";
+        let detail = "encrypted fields of two versions cannot be merged; `rewind` writes whole documents";
         Conflict::new(ConflictKind::Definition, detail)
     }
 

@@ -98,7 +98,7 @@ impl UndoPlan {
         }
         if draft.view.changes == 0 {
             let message =
-                "no change is selected; `headwater changes` takes the same options, and shows what they select";
+                "no change is selected; `headwater changes NAME` takes the same options, and shows what they select";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
         let filtered = draft.filtered;

@@ -170,7 +170,7 @@ impl Masks {
                 self.all[number].path,
                 type_name(kind)
             ),
-            MaskError::Malformed => "a document cannot be read; run `headwater verify data`".to_owned(),
+            MaskError::Malformed => "a document cannot be read; run `headwater verify data NAME`".to_owned(),
         }
     }
 }

@@ -16,7 +16,7 @@ use super::set::{Action, RuleSet};
 use crate::source::{PointInTimeCollection, Row, Rows, Source, SourceError};
 
 /// This stands for the errors of the query language, which quote values.
-const FAILED: &str = "the rule fails on a document; `headwater query` with the same filter shows why";
+const FAILED: &str = "the rule fails on a document; `query` with the same filter shows why";
 
 /// The documents of a source that rules keep, masked. Collections of the server itself have no rule.
 pub struct Ruled {
@@ -126,7 +126,7 @@ fn without_ids(name: &Namespace, fault: SourceError) -> SourceError {
     match fault {
         SourceError::Away(_) => fault,
         SourceError::Lost { .. } => error(name, "some documents are lost; --skip-damaged restores the rest"),
-        _ => error(name, "a document cannot be read; run `headwater verify data`"),
+        _ => error(name, "a document cannot be read; run `headwater verify data NAME`"),
     }
 }
 

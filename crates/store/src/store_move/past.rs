@@ -17,7 +17,7 @@ use crate::migration::CopyPlan;
 use crate::objects::{Objects, StoreError};
 use crate::ownership;
 
-const FIND_TIME: &str = "`headwater store history` helps to find the time";
+const FIND_TIME: &str = "`headwater store history --store URI` helps to find the time";
 
 /// A copy that was found possible.
 pub struct PastCopy {

@@ -125,7 +125,7 @@ fn check_options(command: &Command<'_>) -> Result<()> {
     if command.nested("readConcern")?.get("atClusterTime").is_some() {
         return Err(unsupported(
             "atClusterTime",
-            "run `headwater open` for that point in time",
+            "run `headwater open NAME --at TIME` for that point in time",
         ));
     }
     if ["sort", "hint"].iter().any(|name| {

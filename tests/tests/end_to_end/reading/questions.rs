@@ -100,7 +100,7 @@ async fn a_query_answers_as_the_server_did_then() -> Result<()> {
     refused(headwater, "query shop.few", 2, "its data are in shop.old").await?;
     refused(headwater, "query shop.old --filter {$where:'1'}", 2, "$where").await?;
     refused(headwater, "query shop.old --at 5,1", 8, "restorable point").await?;
-    refused(headwater, "status --output csv", 2, "only `headwater query`").await
+    refused(headwater, "status --output csv", 2, "only `query`").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -79,7 +79,7 @@ async fn a_rewind_undoes_what_is_chosen_and_can_be_undone() -> Result<()> {
         headwater,
         &format!("{command} --to {before} --yes"),
         5,
-        "headwater restore --at",
+        "headwater restore default --at",
     )
     .await
 }

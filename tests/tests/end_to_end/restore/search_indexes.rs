@@ -134,7 +134,7 @@ async fn search_indexes_come_back_or_are_named_and_a_replacement_keeps_those_of_
     says(
         &written,
         12,
-        &["search index words of shop.products: `headwater build-indexes`"],
+        &["search index words of shop.products: `headwater build-indexes DIR"],
     )?;
     ensure!(json(&written)?["plan"]["search_indexes"][0]["name"] == "near");
     let mut restored = Mongod::start(server("8.0").mongod, folder).await?;

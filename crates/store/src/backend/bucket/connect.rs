@@ -67,7 +67,7 @@ async fn opened_as_of(
     host: &Host,
 ) -> Result<OpenedBucket, StoreError> {
     if access != Access::Read {
-        let detail = "a store with asOf is read-only: `headwater store copy` creates a writable store from it";
+        let detail = "a store with asOf is read-only: `headwater store copy --store URI --to NEW_URI` creates a writable store from it";
         return Err(StoreError::refused(&bucket.shown, detail));
     }
     // The listing would mix several moments of a bucket that is still written.
