@@ -83,6 +83,7 @@ impl Running {
     /// Starts and stops children, as the record requires.
     fn follow(&mut self, record: &ReplicaSet, is_active: bool, parent: &ActorSlot) {
         let owned = &self.owned;
+        owned.set.live_status.set_active(is_active);
         if self.incarnation != record.incarnation {
             // A child that works on the head of another incarnation must end before its successor begins.
             self.children.clear();

@@ -446,6 +446,7 @@ impl StatusViews {
             now: Instant::now(),
             now_ms: self.ctx.now_ms(),
             owned: set.opened,
+            restarted: set.live_status.restarted(),
             is_complete: record.phase == Phase::Complete,
             tip: oplog_range.map(|range| range.tip),
             report: &report,

@@ -33,6 +33,8 @@ pub struct HealthInputs<'a> {
     pub now_ms: i64,
     /// When this node became the owner.
     pub owned: Instant,
+    /// When the backup last began again, after a stop or with a new incarnation.
+    pub restarted: Option<Instant>,
     /// Whether the initial sync is over.
     pub is_complete: bool,
     /// The newest stored entry.
@@ -130,6 +132,14 @@ impl HealthInputs<'_> {
         let longest = report.received.map_or(FOUND_WITHIN, |_| SILENT);
         if self.silence(heard) >= longest {
             let known = self.open.iter().find(|open| open.state == BackupState::NoAgent);
+            if let Some(restarted) = self.restarted
+                && self.silence(restarted) < FOUND_WITHIN
+            {
+                let reason = "the backup has just been restarted, and an agent needs a few seconds to notice";
+                let since_ms = known.and_then(|known| known.since_ms).unwrap_or(self.ms(restarted));
+                return Some(Problem::new(BackupState::NoAgent, Some(since_ms), reason.to_owned()));
+            }
+
             let known_ms = known
                 .filter(|_| report.received.is_none())
                 .and_then(|known| known.since_ms);
@@ -279,6 +289,7 @@ mod tests {
             now,
             now_ms: NOW_MS,
             owned: ago(now, 3600),
+            restarted: None,
             is_complete: true,
             tip: report.source_newest,
             report,
@@ -356,6 +367,24 @@ mod tests {
             ..facts(now, &heard)
         };
         assert_eq!(back.problems(), []);
+    }
+
+    #[test]
+    fn an_agent_gets_time_to_notice_a_restart_of_the_backup() {
+        let now = Instant::now();
+        for report in [AgentReport::default(), report(now, 200)] {
+            let after = |seconds: u64| {
+                let inputs = HealthInputs {
+                    restarted: Some(ago(now, seconds)),
+                    ..facts(now, &report)
+                };
+                inputs.problems().remove(0)
+            };
+
+            assert!(after(1).reason.contains("needs a few seconds"));
+            assert_eq!(after(1).since_ms, Some(NOW_MS - 1000));
+            assert!(after(10).reason.contains("start it"));
+        }
     }
 
     #[test]

@@ -101,6 +101,10 @@ pub enum Uncovered {
 #[derive(Debug, Default)]
 struct Inner {
     report: AgentReport,
+    /// Whether a user has stopped the backup.
+    is_stopped: bool,
+    /// See [`LiveStatus::restarted`].
+    restarted: Option<Instant>,
     applied: Option<(Incarnation, Optime)>,
     /// When something last waited for an oplog entry.
     entries_awaited: Option<Instant>,
@@ -165,8 +169,28 @@ impl LiveStatus {
 
     /// Forgets the last report: another incarnation has begun. The shard stays, since the agent may have opened its stream already.
     pub fn forget_report(&self) {
-        let report = &mut self.lock().report;
-        report.shard = std::mem::take(report).shard;
+        let mut inner = self.lock();
+        inner.report.shard = std::mem::take(&mut inner.report).shard;
+        inner.restarted = Some(Instant::now());
+    }
+
+    /// Records whether the backup runs, or a user has stopped it.
+    pub fn set_active(&self, is_active: bool) {
+        let mut inner = self.lock();
+        if inner.is_stopped && is_active {
+            inner.restarted = Some(Instant::now());
+        }
+        inner.is_stopped = !is_active;
+    }
+
+    /// When an active backup last began again, after a stop or with a new incarnation.
+    pub fn restarted(&self) -> Option<Instant> {
+        let inner = self.lock();
+        if inner.is_stopped {
+            // The caller has seen the restart in the control state before the supervisor has.
+            return Some(Instant::now());
+        }
+        inner.restarted
     }
 
     /// Records which shard the source says it is.
