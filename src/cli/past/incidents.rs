@@ -108,6 +108,11 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
     if !incident.left.is_empty() {
         let hint = "add --row ID for each that belongs to the mistake, and --except-row ID for each other";
         lines.push(("", hint.to_owned()));
+        if incident.state == IncidentState::PartlyUndone {
+            // An undo that has nothing to write leaves no trace of the user's decision in the oplog.
+            let note = "rows that you keep stay listed; if your last undo ended with code 0, you are finished";
+            lines.push(("", note.to_owned()));
+        }
     }
 
     let summary = printable(&incident.summary);
