@@ -18,6 +18,7 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
 
+pub mod advice;
 pub mod azure;
 pub mod bank;
 pub mod browser;

@@ -1,4 +1,5 @@
 //! Gives the parser every command that a message of the product names between backticks, whether or not a test provokes it.
+//! Also requires that `tests/advice.txt` says which test pastes it.
 
 use std::path::{Path, PathBuf};
 
@@ -10,6 +11,14 @@ use crate::cli::Cli;
 use crate::cli::conventions::every_command;
 
 const PRODUCT: [&str; 5] = ["src", "actors", "cluster", "config", "crates"];
+/// These files describe commands in general, without a state in which they would have to work.
+const DESCRIPTIONS: [&str; 4] = [
+    "config/src/keys.rs",
+    "crates/client/src/exit.rs",
+    "src/cli/explain.rs",
+    "src/cli/guesses.rs",
+];
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 fn source_files(path: PathBuf) -> Vec<PathBuf> {
     if path.file_stem().is_some_and(|name| name == "tests" || name == "texts") {
@@ -53,26 +62,110 @@ fn with_any_values(command: Command) -> Command {
     command.mut_args(relax).mut_subcommands(with_any_values)
 }
 
+/// Every command in a message, with the path of its file.
+fn advice() -> Vec<(String, Vec<String>)> {
+    let mut found = Vec::new();
+    for file in PRODUCT
+        .iter()
+        .flat_map(|directory| source_files(Path::new(ROOT).join(directory)))
+    {
+        let path = file.strip_prefix(ROOT).unwrap().display().to_string();
+        let commands = named_commands(&std::fs::read_to_string(&file).unwrap());
+        found.extend(commands.into_iter().map(|words| (path.clone(), words)));
+    }
+    assert!(found.len() > 150, "{found:?}");
+    found
+}
+
+/// The innermost subcommand that these words name, and its full name, such as `hold release`.
+fn subcommand<'a>(program: &'a Command, words: &[String]) -> (&'a Command, String) {
+    let mut command = program;
+    let mut names = Vec::new();
+    for word in &words[1..] {
+        let Some(inner) = command.find_subcommand(word) else {
+            break;
+        };
+        command = inner;
+        names.push(word.as_str());
+    }
+    (command, names.join(" "))
+}
+
+/// Whether a command works only while there is one deployment.
+fn lacks_deployment(program: &Command, words: &[String]) -> bool {
+    let (command, name) = subcommand(program, words);
+    let help = command.get_positionals().next().and_then(Arg::get_help);
+    let first_argument = words.get(1 + name.split(' ').count());
+
+    help.is_some_and(|help| help.to_string().contains("the only"))
+        && first_argument.is_none_or(|word| word.starts_with('-'))
+}
+
+/// A command with its options, and without any values.
+fn shape(program: &Command, words: &[String]) -> Vec<String> {
+    let (_, name) = subcommand(program, words);
+    let options = words.iter().filter(|word| word.starts_with("--")).cloned();
+    std::iter::once(name).chain(options).collect()
+}
+
 #[test]
-fn every_named_command_exists_and_is_complete_if_it_has_arguments() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+fn every_named_command_exists_and_advice_is_complete() {
     let mut parser = with_any_values(Cli::described());
     let mut mentions: Vec<String> = every_command().into_iter().map(|(name, _)| name).collect();
     mentions.push("headwater COMMAND --help".to_owned());
 
-    let mut parsed = 0;
     let mut faults = Vec::new();
-    for file in PRODUCT.iter().flat_map(|directory| source_files(root.join(directory))) {
-        for words in named_commands(&std::fs::read_to_string(&file).unwrap()) {
-            let line = words.join(" ");
-            match parser.try_get_matches_from_mut(&words).map_err(|error| error.kind()) {
-                Ok(_) | Err(ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => parsed += 1,
-                Err(_) if mentions.contains(&line) => {}
-                Err(kind) => faults.push(format!("{}: {line}: {kind}", file.display())),
+    for (file, words) in advice() {
+        let line = words.join(" ");
+        let is_description = DESCRIPTIONS.contains(&file.as_str());
+        match parser.try_get_matches_from_mut(&words).map_err(|error| error.kind()) {
+            Ok(_) if !is_description && lacks_deployment(&parser, &words) => {
+                faults.push(format!("{file}: {line}: it names no deployment"));
             }
+            Ok(_) | Err(ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {}
+            Err(_) if is_description && mentions.contains(&line) => {}
+            Err(kind) => faults.push(format!("{file}: {line}: {kind}")),
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn all_advice_is_listed_with_the_test_that_pastes_it() {
+    let program = Cli::described();
+    let read = |path: &str| std::fs::read_to_string(Path::new(ROOT).join(path)).unwrap_or_default();
+    let list = read("tests/advice.txt");
+
+    let mut general = Vec::new();
+    let mut listed = Vec::new();
+    let mut faults = Vec::new();
+    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let fields: Vec<&str> = line.split(" | ").collect();
+        match fields[..] {
+            ["any", command] => general.push(shape(&program, &named_commands(&format!("`headwater {command}`"))[0])),
+            [file, command, test] => {
+                listed.push(format!("{file} | {command}"));
+                let is_pasted = read(&format!("tests/tests/end_to_end/{test}")).contains(&format!("\"{command}\""));
+                if !is_pasted && !test.starts_with("not pasted: ") {
+                    faults.push(format!("the test does not have the command: {line}"));
+                }
+            }
+            _ => faults.push(format!("malformed: {line}")),
         }
     }
 
-    assert!(faults.is_empty(), "{faults:#?}");
-    assert!(parsed > 150, "{parsed}");
+    for (file, words) in advice() {
+        if DESCRIPTIONS.contains(&file.as_str()) || general.contains(&shape(&program, &words)) {
+            continue;
+        }
+        let (_, name) = subcommand(&program, &words);
+        let entry = format!("{file} | {name}");
+        match listed.iter().position(|known| *known == entry) {
+            Some(index) => drop(listed.remove(index)),
+            None => faults.push(format!("missing: {entry} | TEST")),
+        }
+    }
+
+    faults.extend(listed.iter().map(|entry| format!("no such message: {entry}")));
+    assert!(faults.is_empty(), "tests/advice.txt: {faults:#?}");
 }

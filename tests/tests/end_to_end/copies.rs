@@ -237,8 +237,10 @@ async fn a_copy_heals_the_first_store_and_keeps_what_is_deleted_there() -> Resul
     second.daemon()?.kill()?;
     let mut second = second.with_env("HEADWATER_STORE_COPIES", "[]");
     second.start_daemon().await?;
-    until("the alert", || async {
-        Ok(ends(&second, "alerts list", 0, "copy_ended").await.ok())
+    until("the daemon to answer", || async {
+        Ok(ask(&second, "alerts list").await.ok())
     })
-    .await
+    .await?;
+    let alert = second.alert("copy_ended").await?;
+    second.paste(&alert, "alerts ack", &[]).await.map(drop)
 }

@@ -83,13 +83,19 @@ async fn a_daemon_that_was_set_back_deletes_nothing_and_a_recovery_has_both_hist
     );
     let status = until_alert(&headwater, "the control state is behind the store").await?;
     assert_eq!(status["deployments"][0]["state"], "damaged");
-    ends(&headwater, "store reclaim", 5, "headwater cluster recover").await?;
+    let error = headwater.printed("store reclaim", 5).await?;
     change(&headwater, &source).await?;
     let meanwhile = ask(&headwater, "snapshot take default --wait").await?;
     let (t, i) = position(&meanwhile["at"]).context("no position")?;
 
     drop(headwater);
-    let mut headwater = recovered(env.headwater()?, &store).await?;
+    let mut headwater = env.headwater()?.with_store(&store);
+    // With --force, the recovery does not wait to see that the former daemon is gone.
+    let advice = error.replace("--dir DIR", "--dir DIR --force");
+    headwater
+        .paste(&advice, "cluster recover", &[("URI", &store), ("DIR", "node")])
+        .await?;
+    headwater.start_daemon().await?;
     headwater.start_agent().await?;
     assert_eq!(until_protected(&headwater, 1).await?, [1]);
     is_restored(&env, &headwater, &["--at", &forgotten.0], &forgotten.1).await?;
@@ -139,7 +145,13 @@ async fn a_store_and_a_copy_that_were_set_back_are_used_again_after_the_printed_
         let has_advice = status["alerts"].to_string().contains(&format!("`headwater {command}`"));
         ensure!(has_advice && status["deployments"][0]["state"] == "damaged", "{status}");
         until_received(&headwater, &source).await?;
-        assert_eq!(ask(&headwater, command).await?["changed"], true);
+        let reclaimed = headwater
+            .paste(&status["alerts"].to_string(), "store reclaim", &[])
+            .await?;
+        ensure!(
+            reclaimed.stdout.contains("next: headwater status"),
+            "nothing has changed: {reclaimed:?}"
+        );
         assert_eq!(until_protected(&headwater, 1).await?, [1]);
         let at = source.mark("reclaimed").await?;
         until_stored(&headwater, at).await?;
@@ -182,8 +194,8 @@ async fn a_drill_takes_a_copy_only_with_force_and_a_command_gives_it_back() -> R
     let mut drill = recovered(copying(env.headwater()?, &uri(&vault), ""), &uri(&clone)).await?;
     has_problem(&drill, "another cluster with the same deployments has this copy").await?;
     until_copied(&production, &change(&production, &source).await?, 1).await?;
-    ends(&drill, "store reclaim --copy vault", 5, "--force").await?;
-    ask(&drill, "store reclaim --copy vault --force").await?;
+    let error = drill.printed("store reclaim --copy vault", 5).await?;
+    drill.paste(&error, "store reclaim", &[]).await?;
     has_problem(&production, "`headwater store reclaim --copy vault`").await?;
     drill.daemon()?.kill()?;
     ask(&production, "store reclaim --copy vault").await?;

@@ -173,7 +173,10 @@ async fn a_damaged_last_slice_costs_no_earlier_instant() -> Result<()> {
     is_restored(&env, &headwater, &["--at", &at], &whole).await?;
     let is_named = |status: &serde_json::Value| (status["deployments"][0]["state"] == "damaged").then_some(());
     headwater.until("the damage to be named", &["status"], is_named).await?;
-    headwater.json(&["deployment", "resync", "default", "--yes"]).await?;
+    let advice =
+        |status: &serde_json::Value| Some(status.to_string()).filter(|text| text.contains("deployment resync"));
+    let status = headwater.until("the advice", &["status"], advice).await?;
+    headwater.paste(&status, "deployment resync", &[]).await?;
     let is_complete = |status: &serde_json::Value| {
         set_of(status).and_then(|set| (set["incarnation"] == 2 && set["phase"] == "complete").then_some(()))
     };

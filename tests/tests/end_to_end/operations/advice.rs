@@ -1,6 +1,8 @@
 //! What restores, `open`, alerts, `doctor` and a recovery print works when it is pasted, with a bucket, TLS, encryption and a source
 //! with access control. The shell has no settings but the address of the service and the credentials of the bucket.
 
+mod states;
+
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
@@ -10,7 +12,6 @@ use headwater_tests::opened::{Opened, output_of};
 use headwater_tests::ports::free_port;
 use headwater_tests::verification::until_complete;
 use headwater_tests::{Ended, Headwater, Process, S3, TestEnvironment, s3, until};
-use serde_json::Value;
 
 use crate::dbpath::replicated::{Started, address, text};
 use crate::dbpath::shop::commands;
@@ -75,14 +76,12 @@ fn named(text: &str) -> Vec<&str> {
     quoted.filter(|command| command.starts_with("headwater ")).collect()
 }
 
-/// Waits for an alert, and returns the commands that it names.
-async fn advised(headwater: &Headwater, kind: &str) -> Result<Vec<String>> {
-    let of_kind = |alerts: &Value| {
-        let alert = alerts.as_array()?.iter().find(|one| one["kind"] == kind)?;
-        alert["text"].as_str().map(str::to_owned)
-    };
-    let alert = headwater.until(kind, &["alerts", "list"], of_kind).await?;
-    ensure!(!named(&alert).is_empty(), "{alert}");
+/// Waits for an alert that names at least these commands, and returns all that it names.
+async fn advised(headwater: &Headwater, kind: &str, commands: &[&str]) -> Result<Vec<String>> {
+    let alert = headwater.alert(kind).await?;
+    for command in commands {
+        ensure!(alert.contains(&format!("`headwater {command} ")), "{alert}");
+    }
     Ok(named(&alert).into_iter().map(str::to_owned).collect())
 }
 
@@ -145,13 +144,13 @@ async fn advice_works(with_mongosh: bool) -> Result<()> {
         "'{}' --ns-include shop.orders --yes",
         login(source.member(0), "admin", "root")
     );
-    let of_loss = advised(headwater, "loss").await?;
+    let of_loss = advised(headwater, "loss", &["restore", "hold release"]).await?;
     for command in of_loss.iter().rev() {
         shell.run(&command.replace("URI", &target)).await?;
     }
     assert_eq!(count(&root, "shop", "orders").await?, ORDERS as u64);
     ask(headwater, "deployment stop default").await?;
-    for command in advised(headwater, "stopped").await? {
+    for command in advised(headwater, "stopped", &["deployment restart"]).await? {
         shell.run(&command).await?;
     }
     let spare = succeeds(headwater, "snapshot take default --wait").await?;
@@ -161,7 +160,7 @@ async fn advice_works(with_mongosh: bool) -> Result<()> {
         &format!("snapshot delete default {} --yes", text(&spare, "/id")?),
     )
     .await?;
-    for command in advised(headwater, "trash").await? {
+    for command in advised(headwater, "trash", &["trash restore"]).await? {
         shell.run(&command).await?;
     }
     until_catalogued(headwater, &bucket.uri("p")).await?;

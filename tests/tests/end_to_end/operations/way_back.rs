@@ -168,10 +168,10 @@ async fn a_daemon_that_nobody_admits_names_the_recovery_and_its_directory_takes_
     ensure!(log.seen()?.contains(&format!("127.0.0.1:{} does not answer", ports[1])));
     drop(waiting);
     let dir = homes[0].node_folder().display().to_string();
+    // With --force, the recovery does not wait to see that the former daemon is gone.
+    let advice = log.seen()?.replace("--dir DIR", "--dir DIR --force");
     homes[0]
-        .json(&[
-            "cluster", "recover", "--yes", "--force", "--dir", &dir, "--store", &store,
-        ])
+        .paste(&advice, "cluster recover", &[("URI", &store), ("DIR", &dir)])
         .await?;
     start_all(&mut homes, env.path(), &ports).await.map(drop)
 }

@@ -127,7 +127,7 @@ async fn a_hold_holds_a_backup_continues_under_another_name_and_a_purge_erases_i
         "snapshot delete default {} --force --yes",
         taken["id"].as_str().context("no id")?
     );
-    ends(headwater, &delete, 5, "headwater hold release default 1").await?;
+    let held = headwater.printed(&delete, 5).await?;
     ask(headwater, "deployment remove default --yes").await?;
     let purge = |id: u64| format!("trash purge {id} --cluster-key {}/cluster.key --yes", dir.display());
     ends(headwater, &purge(1), 5, "hold 1").await?;
@@ -181,12 +181,8 @@ async fn a_hold_holds_a_backup_continues_under_another_name_and_a_purge_erases_i
     let shown = ask(headwater, "deployment show default").await?;
     ensure!(!shown["filter"].to_string().contains("shop.orders"), "{shown}");
 
-    for line in [
-        "hold release default 1 --yes",
-        &delete,
-        "deployment remove default --yes",
-        &purge(6),
-    ] {
+    headwater.paste(&held, "hold release", &[]).await?;
+    for line in [delete.as_str(), "deployment remove default --yes", &purge(6)] {
         ask(headwater, line).await?;
     }
     let store = opened(&format!("file:{}/store", dir.display())).await?;

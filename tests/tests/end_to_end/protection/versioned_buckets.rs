@@ -15,7 +15,7 @@ use headwater_tests::s3::elements;
 use headwater_tests::{Headwater, S3, TestEnvironment, until};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::setup::shop::{self, ask, change, encrypting, ends, held, is_restored, opened, protect, recovered};
+use crate::setup::shop::{self, ask, change, encrypting, ends, held, is_restored, opened, protect};
 
 /// The URI of the store with a key that has the policy of this `Sid` in the manual.
 pub async fn with_policy(env: &TestEnvironment, service: &S3, sid: &str) -> Result<String> {
@@ -96,12 +96,16 @@ async fn a_backup_returns_and_continues_after_every_name_was_overwritten_and_del
         "cluster recover --store {past} --dir {}",
         rescue.node_folder().display()
     );
-    ask(&rescue, &format!("{recover} --dry-run")).await?;
-    ends(&rescue, &recover, 1, "headwater store copy").await?;
+    let listed = rescue.run(history.split(' ')).await?.stdout;
+    rescue.paste(&listed, "cluster recover", &[("URI", &past)]).await?;
+    let read_only = rescue.run(recover.split(' ')).await?;
+    ensure!(read_only.code == 1, "{read_only:?}");
 
     let fresh = format!("file:{}", env.new_folder("copy")?.display());
     let copy = |from: &str| format!("store copy --store {from} --to {fresh}");
-    ends(&rescue, &copy(&reader), 2, "has no time").await?;
+    let error = rescue.printed(&copy(&format!("'{reader}'")), 2).await?;
+    ensure!(error.contains("has no time"), "{error}");
+    rescue.paste(&error, "store history", &[("URI", &reader)]).await?;
     ends(
         &rescue,
         &copy(&format!("{reader}&asOf=2001-01-01T00:00:00Z")),
@@ -117,11 +121,19 @@ async fn a_backup_returns_and_continues_after_every_name_was_overwritten_and_del
     )
     .await?;
     ends(&rescue, &format!("{} --dry-run", copy(&past)), 0, "to be copied").await?;
-    ask(&rescue, &copy(&past)).await?;
+    let copied = rescue
+        .paste(&read_only.stderr, "store copy", &[("URI", &past), ("NEW_URI", &fresh)])
+        .await?;
     ends(&rescue, &copy(&past), 5, "not empty").await?;
     // The copy alone is enough.
     drop(service);
-    let mut second = recovered(rescue, &fresh).await?;
+    // With --force, the recovery does not wait to see that the former daemon is gone.
+    let advice = copied.stdout.replace("--dir DIR", "--dir DIR --force");
+    rescue
+        .paste(&advice, "cluster recover", &[("URI", &fresh), ("DIR", "node")])
+        .await?;
+    let mut second = rescue.with_store(&fresh);
+    second.start_daemon().await?;
     second.start_agent().await?;
     let later = change(&second, &source).await?;
     is_restored(&env, &second, &["--at", &at], &wanted).await?;

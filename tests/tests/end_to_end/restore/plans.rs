@@ -265,8 +265,7 @@ async fn a_restore_that_failed_continues_when_it_is_resumed() -> Result<()> {
     run(target.client(), "admin", fail("off")).await?;
     let mark = doc! { "insert": "young", "documents": [{ "_id": "mine" }] };
     run(target.client(), "shop", mark).await?;
-    let resumed = headwater.run(["restores", "resume", "1"]).await?;
-    ensure!(resumed.code == 0, "{}", resumed.stderr);
+    headwater.paste(&failed.stderr, "restores resume", &[]).await?;
     ensure!(
         count(target.client(), "shop", "young").await? == 1001,
         "the collection was not restored again from its beginning"

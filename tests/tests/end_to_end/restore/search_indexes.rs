@@ -155,7 +155,12 @@ async fn search_indexes_come_back_or_are_named_and_a_replacement_keeps_those_of_
     restored.stop().await?;
     restored.spec_mut().parameters = target.set.spec().mongod.parameters.clone();
     restored.start_again().await?;
-    says(&case.headwater.run(build).await?, 0, &["mongot fills"])?;
+    let left_out = json(&written)?["left_out"].to_string();
+    let built = case
+        .headwater
+        .paste(&left_out, "build-indexes", &[("DIR", &data), ("URI", &restored.uri())])
+        .await?;
+    says(&built, 0, &["mongot fills"])?;
     assert_eq!(listed(restored.client(), "products").await?, both);
 
     // While mongot is down, nobody knows what a replacement would delete.

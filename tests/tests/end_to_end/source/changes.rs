@@ -133,8 +133,13 @@ async fn a_new_password_another_set_and_a_new_name() -> Result<()> {
     let time: Timestamp = written.get_timestamp("operationTime")?;
     until_stored(&headwater, Ts::from(time)).await?;
 
-    let replace = ["deployment", "update", "default", "--new-source", "--uri", &other.uri()];
-    ensure!(headwater.json(&replace).await?["resync"] == Value::Bool(true));
+    let error = headwater
+        .printed(&format!("deployment update default --uri '{}'", other.uri()), 5)
+        .await?;
+    let replaced = headwater
+        .paste(&error, "deployment update", &[("URI", &other.uri())])
+        .await?;
+    ensure!(replaced.stdout.contains("a new initial sync begins"), "{replaced:?}");
     until_complete(&headwater).await?;
     let now = summary(&headwater).await?;
     ensure!(

@@ -44,7 +44,16 @@ async fn nothing_is_repaired_from_a_hidden_member() -> Result<()> {
         .json(&["query", "default", "shop.orders", "--at", &at, "--count"])
         .await?;
     ensure!(counted["count"] == 200, "{counted:#}");
-    Ok(())
+
+    let uri = case.source.uri();
+    case.headwater
+        .paste(
+            &view.to_string(),
+            "deployment update",
+            &[("NAME", "default"), ("URI", &uri)],
+        )
+        .await
+        .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -306,3 +306,25 @@ async fn a_server_without_an_oplog_is_named_as_unsupported() -> Result<()> {
     ensure!(added.code == 12, "{added:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "only pastes the advice of an error that another test provokes"]
+async fn advice_on_an_unsupported_product_works() -> Result<()> {
+    let env = TestEnvironment::new().await?;
+    env.expect_error("FerretDB");
+    let source = Double::before(env.replica_set(single("8.0")).await?, None).await?;
+    source.on_reply(|command, reply| {
+        if command.contains_key("buildInfo") {
+            reply.insert("ferretdb", doc! { "version": "v2.1.0" });
+        }
+    });
+    let mut headwater = env.headwater()?;
+    headwater.start_daemon().await?;
+    headwater.start_agent().await?;
+
+    let add = format!("deployment add default --uri '{}'", source.uri);
+    let error =
+        headwater_tests::until("the rejection", || async { Ok(headwater.printed(&add, 12).await.ok()) }).await?;
+    headwater.paste(&error, "deployment remove", &[]).await?;
+    headwater.printed("deployment show default", 4).await.map(drop)
+}
