@@ -49,6 +49,9 @@ impl Kit {
         }
         let encryption_from = kit.settings.len();
         kit.settings.push_str("encryption:\n");
+        kit.settings.push_str(
+            "  # byDefault applies only to deployments that you add later. Encrypted backups stay encrypted.\n",
+        );
         kit.set("byDefault", if settings.encrypt { "on" } else { "off" });
         match settings.master_keys {
             Some(MasterKeySource::File(file)) => {
@@ -131,6 +134,10 @@ impl Kit {
              headwater cluster recover --config {SETTINGS} --dry-run\n  \
              headwater cluster recover --config {SETTINGS} --dir node\n  \
              headwater daemon --config {SETTINGS} --dir node\n\n\
+             The daemon keeps running. Start an agent in a second terminal:\n\n  \
+             headwater agent --key-file node/agent.key\n\n\
+             The store keeps no passwords, so enter the connection string of each source again, in a third terminal:\n\n  \
+             headwater deployment add {name} --key-file node/admin.key --uri URI\n\n\
              {second}Not in this kit:\n- {missing}\n",
             name = match deployments {
                 [only] => only.as_str(),

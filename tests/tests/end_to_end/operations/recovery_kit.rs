@@ -92,5 +92,15 @@ async fn the_kit_and_the_store_alone_restore_an_encrypted_backup() -> Result<()>
     })
     .await?;
     let target = restored(&env, &new, &end.to_string()).await?;
-    compare(source.client(), target.client(), "the drill").await
+    compare(source.client(), target.client(), "the drill").await?;
+
+    let _agent = Process::start("the new agent", &mut new.pasted(&readme, "agent", &[])?)?;
+    until("the README's command to continue the backup", || async {
+        Ok(new
+            .paste(&readme, "deployment add", &[("URI", &source.uri())])
+            .await
+            .ok())
+    })
+    .await?;
+    until_stored(&new, source.mark("continued").await?).await
 }
