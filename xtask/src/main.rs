@@ -354,7 +354,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 22] = [
+const BENCH_PARTS: [&str; 23] = [
     "sync",
     "limited",
     "large",
@@ -368,6 +368,7 @@ const BENCH_PARTS: [&str; 22] = [
     "verify",
     "dbpath",
     "distant",
+    "follow",
     "own",
     "compression",
     "requests",

@@ -6,6 +6,7 @@ mod aged;
 mod compression;
 mod data_directory;
 mod distant;
+mod follow;
 mod generated_agent;
 mod growth;
 mod initial_sync;
@@ -77,6 +78,7 @@ pub async fn run(arguments: &[String]) -> Result<()> {
             "compression" => compression_alone(scale).await?,
             "own" => own_data().await?,
             "distant" => distant::measure(scale).await?,
+            "follow" => follow::measure(scale).await?,
             "requests" => requests::measure(scale).await?,
             "oplog" => long_oplog::measure(scale).await?,
             "size" => growth::of_source(Shape::Company, scale).await?,
