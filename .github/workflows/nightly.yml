@@ -28,6 +28,7 @@ jobs:
           - undo
           - reading
           - failover
+          - follow
           - stores
           - other
           - large

@@ -284,6 +284,19 @@ impl ThreeDaemons {
         })
     }
 
+    /// The daemon that owns the replica set with this name, such as `shop/rs0`.
+    pub async fn owner_of(&self, set: &str) -> Result<usize> {
+        let owns = |node: &Value| {
+            node["replica_sets"]
+                .as_array()
+                .is_some_and(|sets| sets.contains(&set.into()))
+        };
+        self.until("an owner", &["cluster", "status"], |view| {
+            self.place_of(view, owns).ok()
+        })
+        .await
+    }
+
     /// Waits until another daemon than this one owns the only replica set.
     pub async fn until_moved_from(&self, daemon: usize) -> Result<()> {
         let address = self.daemons[daemon].address();

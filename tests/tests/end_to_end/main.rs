@@ -12,6 +12,7 @@ mod dbpath;
 mod encryption;
 mod failover;
 mod filters;
+mod follow;
 mod identity;
 mod initial_sync;
 mod integrity;

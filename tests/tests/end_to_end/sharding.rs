@@ -2,5 +2,5 @@
 
 mod backup;
 mod checkpoints;
-mod points_in_time;
+pub mod points_in_time;
 mod restore;

@@ -2,7 +2,7 @@
 
 mod advice;
 mod checks;
-mod load;
+pub mod load;
 mod members;
 mod operations;
 mod oplogs;
