@@ -10,6 +10,7 @@ pub(crate) mod catalog;
 mod checkpoints;
 mod copies;
 pub(crate) mod deployments;
+mod followers;
 mod grooms;
 mod history;
 mod holds;
@@ -151,7 +152,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             request_json,
             created_ms,
             uses,
-        } => restores::create(state, *token, set, request_json, *created_ms, uses),
+        } => restores::create(state, *token, set, request_json, *created_ms, uses, None),
         Command::UpdateRestore { id, epoch, progress } => restores::update(state, *id, *epoch, progress),
         Command::AddKey { id, key } => keys::add(state, id, key),
         Command::RemoveKey { id } => keys::remove(state, id),
@@ -276,6 +277,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
         Command::ResumeCheckpoint { name, id, attempt } => checkpoints::resume(state, name, id, *attempt),
         Command::SetStopBalancer { name, stop } => balancer::set(state, name, *stop),
         Command::ReportBalancer { name, step, outcome } => balancer::record_outcome(state, name, *step, outcome),
+        Command::Follow(command) => followers::apply(state, command),
         Command::CancelRestore { id, ended_ms } => restores::cancel(state, *id, *ended_ms),
         Command::ResumeRestore { id, uses } => restores::resume(state, *id, uses),
         Command::RecordReadBack {

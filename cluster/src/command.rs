@@ -2,6 +2,7 @@
 
 mod copies;
 mod feature;
+mod followers;
 mod history;
 mod trash;
 
@@ -35,6 +36,7 @@ use crate::records::retention::Retention;
 use crate::records::sharding::Sharding;
 use crate::records::timetable::ReferenceTime;
 pub use copies::CopyCommand;
+pub use followers::FollowCommand;
 pub use history::HistoryCommand;
 pub use trash::TrashCommand;
 
@@ -683,6 +685,8 @@ pub enum Command {
     SupplyKey(SuppliedKey),
     /// Moves the time by which backups expire, if it is still `from_ms`. So two leaders never count the same time.
     SetExpiryTime { from_ms: Option<i64>, to_ms: i64 },
+    /// Changes a restore that follows its backup.
+    Follow(FollowCommand),
 }
 
 impl Stored for Command {

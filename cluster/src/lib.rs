@@ -97,6 +97,13 @@ pub mod copies {
     pub use crate::records::copies::*;
 }
 
+/// Restores that follow their backup.
+pub mod followers {
+    pub use crate::command::FollowCommand;
+    pub use crate::queries::followers::*;
+    pub use crate::records::followers::*;
+}
+
 /// Whether the control state and its stores share one history.
 pub mod history {
     pub use crate::command::HistoryCommand;

@@ -5,6 +5,7 @@ mod changes;
 pub mod checkpoints;
 pub mod copies;
 pub mod deployments;
+pub mod followers;
 pub mod holds;
 pub mod integrity;
 mod ranges;

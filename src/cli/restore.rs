@@ -413,6 +413,7 @@ impl Restore {
             rules,
             replace_in_source: self.rules.replace_in_source,
             verify: self.verify,
+            follow: None,
         }
     }
 

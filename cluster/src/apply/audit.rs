@@ -2,7 +2,7 @@
 
 use headwater_model::{DeploymentName, Feature, eviction, limits};
 
-use crate::command::Command;
+use crate::command::{Command, FollowCommand};
 use crate::records::audit::AuditEntry;
 use crate::records::levels::Level;
 use crate::records::response::{Answer, RejectionKind, Response};
@@ -87,6 +87,7 @@ pub(crate) fn end(
 pub(crate) fn follow(state: &mut State, command: &Command) {
     let id = match command {
         Command::UpdateRestore { id, .. } | Command::CancelRestore { id, .. } => id,
+        Command::Follow(FollowCommand::Report { id, .. }) => id,
         Command::RecordReadBack { summary, .. } => &summary.id,
         _ => return,
     };

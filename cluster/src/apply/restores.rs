@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use headwater_model::{DeploymentName, Epoch, Feature, ReplicaSetId, eviction, limits};
 
+use super::followers;
 use super::replica_sets::{self, check_epoch, check_image};
 use crate::plan::retention;
+use crate::records::followers::Following;
 use crate::records::response::{Answer, RejectionKind, Response};
 use crate::records::restores::{PinnedImage, Restore, RestoreProgress, RestoreState, VerifiedRestore, shorten_all};
 use crate::state::State;
@@ -18,6 +20,7 @@ pub(crate) fn create(
     request_json: &str,
     created_ms: i64,
     uses: &BTreeMap<ReplicaSetId, PinnedImage>,
+    following: Option<&Following>,
 ) -> Answer {
     // Callers choose tokens, so each deployment has its own.
     let is_visible =
@@ -36,14 +39,11 @@ pub(crate) fn create(
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
     replica_sets::find(state, set)?;
-    if request_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
-        let message = format!(
-            "the restore request exceeds the limit of {} bytes",
-            limits::RESTORE_TEXT_MAX_BYTES
-        );
-        return Err(Response::refused(RejectionKind::Limit, message));
+    check_request_size(request_json)?;
+    check_start(state, set, uses, following)?;
+    if let Some(following) = following {
+        followers::supersede(state, set, following, created_ms);
     }
-    check_start(state, set, uses)?;
     state.last_restore = state.last_restore.saturating_add(1);
     let restore = Restore {
         token,
@@ -61,6 +61,7 @@ pub(crate) fn create(
         created_ms,
         cursor_json: String::new(),
         read_back_json: None,
+        following: following.cloned(),
         uses: uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect(),
     };
     state.restores.insert(state.last_restore, restore);
@@ -68,13 +69,33 @@ pub(crate) fn create(
     Ok(Response::RestoreCreated { id: state.last_restore })
 }
 
+pub(super) fn check_request_size(request_json: &str) -> Result<(), Response> {
+    if request_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
+        let message = format!(
+            "the restore request exceeds the limit of {} bytes",
+            limits::RESTORE_TEXT_MAX_BYTES
+        );
+        return Err(Response::refused(RejectionKind::Limit, message));
+    }
+    Ok(())
+}
+
 /// Whether one more restore may run, and may use these images.
-fn check_start(state: &State, of: &ReplicaSetId, uses: &BTreeMap<ReplicaSetId, PinnedImage>) -> Result<(), Response> {
+fn check_start(
+    state: &State,
+    of: &ReplicaSetId,
+    uses: &BTreeMap<ReplicaSetId, PinnedImage>,
+    following: Option<&Following>,
+) -> Result<(), Response> {
     for (set, PinnedImage { image, until }) in uses {
         check_image(image)?;
         retention::check_usable(state, set, image, *until)?;
     }
-    let is_running = |restore: &&Restore| restore.state == RestoreState::Running;
+    if let Some(following) = following {
+        return followers::check_room(state, of, following);
+    }
+
+    let is_running = |restore: &&Restore| restore.state == RestoreState::Running && restore.following.is_none();
     let running = state.restores.values().filter(is_running).count();
     if running >= limits::RESTORES_RUNNING_MAX {
         let message = format!("{running} restores are already running; wait for one of them");
@@ -104,7 +125,7 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
             return Err(Response::refused(RejectionKind::OutOfOrder, message));
         }
     }
-    check_start(state, &state.restores[&id].replica_set, uses)?;
+    check_start(state, &state.restores[&id].replica_set, uses, None)?;
     let restore = find(state, id)?;
     restore.state = RestoreState::Running;
     restore.error = None;
@@ -220,6 +241,11 @@ pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answe
             restore.cursor_json.clear();
             Ok(Response::Done)
         }
+        // This ends its alert.
+        RestoreState::Failed if restore.following.is_some() => {
+            restore.state = RestoreState::Cancelled;
+            Ok(Response::Done)
+        }
         RestoreState::Cancelled => Ok(Response::Done),
         RestoreState::Finished | RestoreState::Failed => Err(already_ended(id)),
     }
@@ -230,7 +256,7 @@ fn find(state: &mut State, id: u64) -> Result<&mut Restore, Response> {
     state.restores.get_mut(&id).ok_or_else(missing)
 }
 
-fn already_ended(id: u64) -> Response {
+pub(super) fn already_ended(id: u64) -> Response {
     Response::refused(RejectionKind::OutOfOrder, format!("restore {id} has already ended"))
 }
 

@@ -19,6 +19,7 @@ pub(crate) fn set_expiry_time(state: &mut State, from_ms: Option<i64>, to_ms: i6
     }
 
     state.expiry_time_ms = Some(to_ms);
+    super::followers::release_overdue(state);
     Ok(Response::Done)
 }
 

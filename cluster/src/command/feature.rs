@@ -36,6 +36,7 @@ impl Command {
             Command::RecordClockStep { .. } => Feature::ClockSteps,
             Command::SupplyKey(_) => Feature::KeyFiles,
             Command::SetExpiryTime { .. } => Feature::ExpiryTime,
+            Command::Follow(_) => Feature::Followers,
             _ => Feature::Format2,
         }
     }

@@ -6,6 +6,7 @@
 
 mod clock_jump;
 mod evaluate;
+mod followers;
 mod key_files;
 mod plan;
 mod problem;

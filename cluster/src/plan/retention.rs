@@ -27,7 +27,7 @@ use crate::state::State;
 pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> {
     let running = state.restores.values().filter(|r| r.state == RestoreState::Running);
     running
-        .filter_map(move |restore| restore.uses.get(set))
+        .flat_map(move |restore| restore.pinned(set))
         .chain(checkpoints::images(state, set))
 }
 

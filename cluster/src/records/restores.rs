@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use headwater_model::{ReplicaSetId, Ts, limits};
 use serde::{Deserialize, Serialize};
 
+use super::followers::Following;
 use super::replica_sets::ImageRef;
 use crate::text::shorten;
 
@@ -97,6 +98,9 @@ pub struct Restore {
     /// What it found when it read its target back, for users. From level 5 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_back_json: Option<String>,
+    /// Present if it follows the backup. From level 5 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub following: Option<Following>,
 }
 
 /// A restore that has read its target back. This record outlasts that of the restore.
@@ -117,6 +121,12 @@ pub struct VerifiedRestore {
 }
 
 impl Restore {
+    /// The images of a replica set that it keeps from expiry while it runs.
+    pub fn pinned<'a>(&'a self, set: &ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> + use<'a> {
+        let ahead = self.following.as_ref().and_then(|following| following.ahead.get(set));
+        self.uses.get(set).into_iter().chain(ahead)
+    }
+
     /// The present progress, which its owner changes and reports.
     pub fn progress(&self) -> RestoreProgress {
         RestoreProgress {

@@ -253,6 +253,7 @@ pub fn every_kind() -> Vec<(&'static str, Command)> {
         },
         Command::History(StoreName::First, HistoryCommand::Issue { token: 7 }),
         Command::History(StoreName::Copy("unknown".to_owned()), HistoryCommand::Reclaim),
+        crate::followers::start(9, Default::default()),
         Command::SupplyKey(crate::key_files::supplied(1, "ef")),
         Command::SetExpiryTime {
             from_ms: None,
@@ -355,10 +356,11 @@ fn name(command: &Command) -> &'static str {
         Command::RecordClockStep { .. } => NAMES[77],
         Command::SupplyKey(_) => NAMES[78],
         Command::SetExpiryTime { .. } => NAMES[79],
+        Command::Follow(_) => NAMES[80],
     }
 }
 
-pub const NAMES: [&str; 80] = [
+pub const NAMES: [&str; 81] = [
     "AddDeployment",
     "RemoveDeployment",
     "SetDeploymentActive",
@@ -439,4 +441,5 @@ pub const NAMES: [&str; 80] = [
     "RecordClockStep",
     "SupplyKey",
     "SetExpiryTime",
+    "Follow",
 ];

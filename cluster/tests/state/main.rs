@@ -10,6 +10,7 @@ mod checkpoints;
 mod clocks;
 mod deployments;
 mod every_kind;
+mod followers;
 mod golden;
 mod grooms;
 mod integrity;

@@ -64,6 +64,7 @@ impl StatusViews {
             backup: Some(health),
             warnings: warnings::of_deployment(&state, name, &replica_sets),
             leaving: None,
+            followers: Vec::new(),
             replica_sets,
             filter: deployment.filter.clone().unwrap_or_default(),
         })

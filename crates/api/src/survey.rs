@@ -224,6 +224,7 @@ impl StatusViews {
                 troubles: health.troubles,
                 filter: state.filter_of(name).cloned().unwrap_or_default(),
                 warnings: Vec::new(),
+                followers: Vec::new(),
             }
         });
         let mut deployments: Vec<_> = deployments.collect();

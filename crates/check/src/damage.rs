@@ -225,12 +225,18 @@ async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Res
     let blocks: Arc<dyn Blocks> = Arc::new(set.repository.blocks().read_stored().await?);
     let mut survey = Survey::new(blocks, |id| if lost.contains(&id) { Known::Lost } else { Known::Whole });
     let state = set.state()?;
-    let is_restored = |restore: &Restore| restore.state == RestoreState::Running && restore.uses.contains_key(&set.id);
+    let living = living_images(&state, &set.id);
+    // A follower runs for months, mostly on images that are looked at anyway.
+    let is_restored = |restore: &Restore| {
+        let mut pinned = restore.pinned(&set.id);
+        restore.state == RestoreState::Running
+            && pinned.any(|image| !living.contains_key(&(image.incarnation, image.name.clone())))
+    };
     let mut affected = Affected {
         is_unsure: state.restores.values().any(is_restored) || checkpoints::images(&state, &set.id).is_some(),
         ..Affected::default()
     };
-    for ((incarnation, name), needed) in living_images(&state, &set.id) {
+    for ((incarnation, name), needed) in living {
         // An image with an unreadable manifest is a finding of its own.
         let Some(image) = manifest(set, incarnation, &name)
             .await

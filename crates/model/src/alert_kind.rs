@@ -151,6 +151,8 @@ kinds! {
         "a second copy lags, fails or is damaged";
     CopyEnded = "copy_ended", Warning, Cluster, Stores,
         "no daemon has a second copy in its settings any more";
+    FollowerBehind = "follower_behind", Warning, Deployment, InText,
+        "a restore that follows the backup lags, is paused or has failed";
     KeyFileOutdated = "key_file_outdated", Warning, Cluster, Keys,
         "a key file of a daemon has an outdated API key";
     ClockJumped = "clock_jumped", Warning, Cluster, Clock,

@@ -146,6 +146,7 @@ features! {
         Rows: "Each row of a search for changes has an id, by which an undo selects it.",
         UnreadableAccounts: "Accounts and settings that the agent may not read are left out.",
         SkippedCollections: "A restore can bring only accounts and settings.",
+        Followers: "A restore can follow the backup, until a user promotes its target.",
     }
 }
 

@@ -4,6 +4,7 @@
 //! the Settings in `config`.
 
 pub mod disk;
+pub mod followers;
 pub mod memory;
 pub mod requests;
 

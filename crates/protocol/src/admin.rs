@@ -115,6 +115,9 @@ pub struct DeploymentView {
     /// In the answer that changes the filter: the collections that leave the backup, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving: Option<String>,
+    /// Its followers that run or have failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub followers: Vec<crate::follow::FollowerView>,
 }
 
 /// The state of a backup, with the reasons.
@@ -515,6 +518,9 @@ pub struct DeploymentStatus {
     /// What may be a mistake although the backup works; one sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Its followers that run or have failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub followers: Vec<crate::follow::FollowerView>,
 }
 
 /// The nodes of the cluster, as seen by the node that answers.

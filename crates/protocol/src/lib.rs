@@ -19,6 +19,7 @@ pub mod comparison;
 pub mod copies;
 pub mod diagnosis;
 pub mod error;
+pub mod follow;
 pub mod frame;
 pub mod incidents;
 pub mod integrity;

@@ -10,6 +10,7 @@ use headwater_model::{Feature, KeyRole, Level, NamespaceFilter};
 use crate::access::CreateKey;
 use crate::admin::{AddDeployment, ChangeSource, ClusterView, Destination, RestoreOrder, RestoreRequest, Topology};
 use crate::copies::ReclaimRequest;
+use crate::follow::PromotionRequest;
 use crate::integrity::{Acknowledge, CheckRequest, VerificationRequest};
 use crate::past::{ChangesRequest, DefinitionsRequest, DiffRequest, QueryRequest, RewindRequest, VersionsRequest};
 use crate::read_back::ReadBackReport;
@@ -79,7 +80,8 @@ impl ClusterView {
 
 /// For these, a daemon that seems to be down counts too. It may still get the request, and then restore raw or unchecked data, or
 /// replace collections. And daemons of 0.4.0 store a yearly retention at once, which an older one could not read when it returns.
-const HARMFUL_IF_UNKNOWN: [Feature; 5] = [
+const HARMFUL_IF_UNKNOWN: [Feature; 6] = [
+    Feature::Followers,
     Feature::NoExpiry,
     Feature::RestoreRules,
     Feature::ReadBack,
@@ -107,6 +109,7 @@ unchanged! {
     ExpectedPurges { patterns }
     GroomRequest { dry_run }
     HoldRequest { at, reason }
+    PromotionRequest { at, uri, restore, source_lost, verify, rules }
     QueryRequest { namespace, at, filter, projection, sort, collation, limit, count, canonical, options }
     ReadBackReport { verdict, target_version, read_ms, documents, collections_read, collections_differing, collections, unchecked }
     ReclaimRequest { copy, force }
@@ -216,6 +219,7 @@ impl Request for RestoreRequest {
             rules,
             replace_in_source: _,
             verify,
+            follow,
         } = self;
 
         let renames_sets = matches!(to, Destination::Dbpath(Topology::Cluster(hosts)) if !hosts.sets.is_empty());
@@ -248,6 +252,7 @@ impl Request for RestoreRequest {
                 Feature::RulesVersion2,
             )
             .when(*verify, "--verify", Feature::ReadBack)
+            .when(follow.is_some(), "--follow", Feature::Followers)
             .when(*skip_collections, "--skip-collections", Feature::SkippedCollections)
             .when(
                 renames_sets,

@@ -6,6 +6,7 @@ use headwater_model::{DeploymentName, Incarnation, ReplicaSetId, SnapshotId, Ts}
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Behind, Position, RestoreRules, RulesView};
+use crate::follow::{FollowOptions, FollowerView};
 use crate::read_back::{Provenance, ReadBackReport};
 
 /// The point in time to restore.
@@ -175,6 +176,9 @@ pub struct RestoreRequest {
     /// for the plan first, and check that it has `verify`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verify: bool,
+    /// Makes the restore a follower, which keeps moving its target to newer points in time. A daemon before 0.5.0 ignores this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow: Option<FollowOptions>,
 }
 
 impl RestoreRequest {
@@ -198,6 +202,7 @@ impl RestoreRequest {
             rules: None,
             replace_in_source: false,
             verify: false,
+            follow: None,
         }
     }
 }
@@ -449,4 +454,7 @@ pub struct RestoreView {
     /// With `verify`: what was read back. Missing until the restore has a verdict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<ReadBackReport>,
+    /// With `follow`: where the target stands. Such a restore runs until its promotion, and `plan.at` moves with the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follower: Option<FollowerView>,
 }

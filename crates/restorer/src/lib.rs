@@ -35,7 +35,7 @@ pub mod fallback;
 pub mod hidden;
 mod history;
 pub mod inventory;
-mod losses;
+pub mod losses;
 pub mod materialize;
 pub mod members;
 mod not_restorable;
@@ -68,13 +68,16 @@ pub use members::{Members, Names};
 pub use open::{old_cluster, source_of};
 pub use planner::{PlanProgress, plan};
 pub use request::load_settings;
+pub use rules::long::whole_request;
 pub use stored::{StoredRequest, stored_lists, stored_request};
 pub use subject::Subject;
 
 /// The restore that this one waits for. The restores of one replica set run one after the other.
 pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {
     let to_a_server = |id: u64, restore: &Restore| {
-        restore.state == State::Running && stored_request(id, restore).is_ok_and(|kept| !kept.request.to.is_streamed())
+        restore.state == State::Running
+            && restore.following.is_none()
+            && stored_request(id, restore).is_ok_and(|kept| !kept.request.to.is_streamed())
     };
     let has_begun = |restore: &Restore| !restore.cursor_json.is_empty() || restore.error.is_some();
     let waiting = state
@@ -123,5 +126,6 @@ pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, RequestError> 
         ended: restore.ended_ms.map(rfc3339),
         seconds: seconds(restore),
         verification: read_back::stored_report(restore)?,
+        follower: None,
     })
 }

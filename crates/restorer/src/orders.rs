@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headwater_cluster::command::PinnedImage;
+use headwater_cluster::followers::{FollowCommand, Following};
 use headwater_cluster::retention::check_usable;
 use headwater_cluster::{Command, ControlError, Level, Response, Restore, State};
 use headwater_model::{DeploymentName, Feature, ReplicaSetId};
@@ -91,6 +92,15 @@ impl Orders {
 
     /// Records a restore. An order that is repeated with the same token returns the same restore.
     pub fn start(&self, order: RestoreOrder) -> BoxFuture<'_, Result<RestoreView, RequestError>> {
+        self.start_as(order, None)
+    }
+
+    /// The same with the record of a follower, if the order is for one.
+    pub fn start_as(
+        &self,
+        order: RestoreOrder,
+        following: Option<Following>,
+    ) -> BoxFuture<'_, Result<RestoreView, RequestError>> {
         Box::pin(async move {
             let request = self.admitted(&order.request)?;
 
@@ -102,7 +112,7 @@ impl Orders {
             let token = order.token.unwrap_or_else(|| self.ctx.host.entropy.number());
             retry_if_expired(|| async {
                 let plan = self.plan_to_start(&request).await?;
-                create(&self.ctx, token, plan).await
+                create(&self.ctx, token, plan, following.clone()).await
             })
             .await
         })
@@ -126,7 +136,7 @@ impl Orders {
     }
 
     /// The request as every daemon of the cluster would carry it out.
-    fn admitted(&self, request: &RestoreRequest) -> Result<RestoreRequest, RequestError> {
+    pub fn admitted(&self, request: &RestoreRequest) -> Result<RestoreRequest, RequestError> {
         self.ctx.known(&self.name)?;
         for_oldest_node(self.ctx.control.state().level, request.clone())
     }
@@ -258,18 +268,35 @@ fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreVi
 }
 
 /// Puts a planned restore into the control state. It belongs to the replica set, or to the config servers.
-async fn create(ctx: &NodeContext, token: u64, plan: FixedPlan) -> Result<RestoreView, RequestError> {
+async fn create(
+    ctx: &NodeContext,
+    token: u64,
+    plan: FixedPlan,
+    following: Option<Following>,
+) -> Result<RestoreView, RequestError> {
     let FixedPlan { mut kept, uses } = plan;
     let request = kept.request.clone();
     long::move_to_store(ctx, &mut kept).await?;
 
     let request_json = serde_json::to_string(&kept).map_err(RequestError::invalid)?;
-    let command = Command::CreateRestore {
-        token,
-        set: kept.view.replica_set.clone(),
-        request_json,
-        created_ms: ctx.host.clock.now_ms(),
-        uses: uses.clone(),
+    let set = kept.view.replica_set.clone();
+    let created_ms = ctx.host.clock.now_ms();
+    let command = match following.map(Box::new) {
+        None => Command::CreateRestore {
+            token,
+            set,
+            request_json,
+            created_ms,
+            uses: uses.clone(),
+        },
+        Some(following) => Command::Follow(FollowCommand::Start {
+            token,
+            set,
+            request_json,
+            created_ms,
+            uses: uses.clone(),
+            following,
+        }),
     };
     let Response::RestoreCreated { id } = submit_pinning(ctx, command, &uses).await? else {
         return Err(RequestError::internal("the restore was not given a number"));

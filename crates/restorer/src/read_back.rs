@@ -13,7 +13,7 @@ use headwater_restore::read_back::shortened;
 use crate::stored::{StoredRequest, stored_request};
 
 /// Where the data of a restore come from, for its plan.
-pub(crate) fn provenance(ctx: &NodeContext, at: Position, source_version: &str) -> Provenance {
+pub fn provenance(ctx: &NodeContext, at: Position, source_version: &str) -> Provenance {
     let age_seconds = ctx.now_ms() / 1000 - i64::from(at.t);
     Provenance {
         store: Some(ctx.tuning.store_uris.0.clone()),
@@ -46,7 +46,7 @@ pub async fn record_of_directories(
 }
 
 /// Records a report. `epoch` is that of the owner, if it has read the target itself.
-pub(crate) async fn record(
+pub async fn record(
     ctx: &NodeContext,
     id: u64,
     epoch: Option<Epoch>,

@@ -71,7 +71,10 @@ impl RestoreActor {
     }
 
     fn is_ours(&self, restore: &Restore) -> bool {
-        restore.replica_set == self.set.id && restore.state == RestoreState::Running && !is_streamed(restore)
+        restore.replica_set == self.set.id
+            && restore.state == RestoreState::Running
+            && restore.following.is_none()
+            && !is_streamed(restore)
     }
 
     /// Removes temporary data of restores that ended on another node or between two attempts.

@@ -31,8 +31,10 @@ pub struct LimitExceeded {
 /// Judges a control state.
 pub fn state(state: &State) -> Result<(), LimitExceeded> {
     let running = state.restores.values().filter(|r| r.state == RestoreState::Running);
+    let (followers, running): (Vec<_>, Vec<_>) = running.partition(|r| r.following.is_some());
+    within("followers that run", followers.len(), limits::followers::RUNNING_MAX)?;
     let open = state.alerts.values().filter(|alert| alert.ended_ms.is_none()).count();
-    within("restores that run", running.count(), limits::RESTORES_RUNNING_MAX)?;
+    within("restores that run", running.len(), limits::RESTORES_RUNNING_MAX)?;
     within(
         "restores that are remembered",
         state.restores.len(),

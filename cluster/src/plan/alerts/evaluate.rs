@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
 use super::stores::{self, StoreSafety};
-use super::{clock_jump, key_files};
+use super::{clock_jump, followers, key_files};
 use crate::plan::history;
 use crate::plan::placement::NodeHealth;
 use crate::queries::{holds, sharding};
@@ -164,6 +164,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     found.extend(history::problems(state));
     found.extend(clock_jump::problem(state, inputs.leader_now_ms.unwrap_or(now_ms)));
     found.extend(key_files::problems(state));
+    found.extend(followers::problems(state, limits.oplog_behind_s, now_ms));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);

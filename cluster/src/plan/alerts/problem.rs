@@ -135,6 +135,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
         | AlertKind::StoreUnsafe
         | AlertKind::CopyBehind
         | AlertKind::CopyEnded
+        | AlertKind::FollowerBehind
         | AlertKind::KeyFileOutdated
         | AlertKind::ClockJumped
         | AlertKind::ChannelFailing

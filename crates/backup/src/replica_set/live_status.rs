@@ -106,6 +106,7 @@ struct Inner {
     /// See [`LiveStatus::restarted`].
     restarted: Option<Instant>,
     applied: Option<(Incarnation, Optime)>,
+    watched: Option<(Incarnation, Optime)>,
     /// When something last waited for an oplog entry.
     entries_awaited: Option<Instant>,
     memtable_bytes: usize,
@@ -239,6 +240,18 @@ impl LiveStatus {
     pub fn applied(&self, incarnation: Incarnation) -> Option<Optime> {
         self.lock()
             .applied
+            .and_then(|(of, at)| (of == incarnation).then_some(at))
+    }
+
+    /// Records that every loss that shows up to this position has its hold.
+    pub fn set_watched(&self, incarnation: Incarnation, until: Optime) {
+        self.lock().watched = Some((incarnation, until));
+    }
+
+    /// How far this incarnation has been watched for losses.
+    pub fn watched(&self, incarnation: Incarnation) -> Option<Optime> {
+        self.lock()
+            .watched
             .and_then(|(of, at)| (of == incarnation).then_some(at))
     }
 

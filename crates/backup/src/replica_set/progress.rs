@@ -13,6 +13,9 @@ pub struct BackupPosition {
     pub tip: Option<Optime>,
     /// Whether an agent reads the source right now.
     pub is_streamed: bool,
+    /// How far the head has looked for losses, and recorded them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watched: Option<Optime>,
 }
 
 impl ReplicaSetContext {
@@ -22,6 +25,7 @@ impl ReplicaSetContext {
         Ok(BackupPosition {
             tip: self.tip(record.incarnation).await?,
             is_streamed: self.live_status.last_report().is_streamed(),
+            watched: self.live_status.watched(record.incarnation),
         })
     }
 }

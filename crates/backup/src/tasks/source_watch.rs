@@ -35,6 +35,7 @@ struct Event {
 /// Watches the changes that a head applies.
 pub struct SourceWatch {
     set: Arc<ReplicaSetContext>,
+    incarnation: Incarnation,
     losses: HeadLosses,
     clock: ClockWatch,
     /// The position of the head when it was opened.
@@ -55,6 +56,7 @@ impl SourceWatch {
         let losses = HeadLosses::new(set.ctx.tuning.loss, head);
         let mut watch = SourceWatch {
             set,
+            incarnation,
             losses,
             clock: ClockWatch::new(incarnation, head.applied().ts),
             began: head.applied().ts,
@@ -177,6 +179,9 @@ impl SourceWatch {
                 break;
             }
             self.events.remove(0);
+        }
+        if self.events.is_empty() {
+            self.set.live_status.set_watched(self.incarnation, head.applied());
         }
         self.clock.record(&self.set).await;
     }

@@ -63,11 +63,7 @@ pub(crate) async fn move_to_store(ctx: &NodeContext, stored: &mut StoredRequest)
 }
 
 /// The stored request of a restore, with all its rules.
-pub(crate) async fn whole_request(
-    ctx: &NodeContext,
-    id: u64,
-    restore: &Restore,
-) -> Result<StoredRequest, RequestError> {
+pub async fn whole_request(ctx: &NodeContext, id: u64, restore: &Restore) -> Result<StoredRequest, RequestError> {
     let mut stored = stored_request(id, restore)?;
     let Some(name) = &stored.rules_object else {
         return Ok(stored);

@@ -36,6 +36,12 @@ impl Trial<'_> {
         };
         let set = RuleSet::new(self.rules, &outline.source.collections(), &outline.chosen, origin)
             .map_err(RequestError::invalid)?;
+        if self.request.follow.is_some() && !set.followed().is_empty() {
+            return Err(RequestError::invalid(
+                "--follow cannot filter the files of GridFS, since a change of a file would decide about its unchanged chunks; \
+                 keep all files, or leave their two collections out with --ns-exclude",
+            ));
+        }
 
         let wanted = &set.tried() | further;
         if wanted.is_empty() {

@@ -1,0 +1,40 @@
+//! The commands of followers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headwater_model::{Epoch, ReplicaSetId, Ts};
+use serde::{Deserialize, Serialize};
+
+use crate::records::followers::{Following, Promotion, Standing};
+use crate::records::restores::{PinnedImage, RestoreProgress};
+
+/// A change of a follower. `id` is the number of its restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum FollowCommand {
+    /// Records a restore like `CreateRestore`, and cancels an earlier one that has the same mark.
+    Start {
+        token: u64,
+        set: ReplicaSetId,
+        request_json: String,
+        created_ms: i64,
+        uses: BTreeMap<ReplicaSetId, PinnedImage>,
+        following: Box<Following>,
+    },
+    /// Records the owner's progress, and keeps the images that the target needs now.
+    Report {
+        id: u64,
+        epoch: Epoch,
+        standing: Standing,
+        progress: Box<RestoreProgress>,
+    },
+    /// Lets a follower pass these losses, and lets a failed one run again.
+    Resume { id: u64, losses: BTreeSet<Ts> },
+    /// Orders a promotion, also of a follower that has failed or was cancelled.
+    Promote {
+        id: u64,
+        promotion: Promotion,
+        /// The request, with the plan of the promotion.
+        request_json: String,
+    },
+}
