@@ -93,7 +93,17 @@ pub struct Candidates {
 impl Candidates {
     /// Adds two states that were not read from yet. `None` stands for a collection that does not exist.
     pub fn add(&mut self, states: [Option<Lookup<'_>>; 2]) {
-        let tables = states.iter().flatten().flat_map(|state| &state.tables);
+        // A fork shares its older tables with the head that it came from.
+        let shared = match &states {
+            [Some(old), Some(new)] => old
+                .tables
+                .iter()
+                .zip(&new.tables)
+                .take_while(|(old, new)| std::ptr::eq(**old, **new))
+                .count(),
+            _ => 0,
+        };
+        let tables = states.iter().flatten().flat_map(|state| &state.tables[shared..]);
         let records = tables.flat_map(|table| Table::from(table, None));
         self.in_memory
             .extend(records.map(|(key, _)| Bytes::copy_from_slice(key)));

@@ -4,6 +4,7 @@ mod count;
 mod coverage;
 mod doubts;
 mod effects;
+mod fork;
 mod jobs;
 mod repairs;
 mod stepwise;

@@ -7,6 +7,7 @@ pub mod disk;
 pub mod followers;
 pub mod memory;
 pub mod requests;
+pub mod steps;
 
 /// One mebibyte.
 pub const MIB: usize = 1 << 20;

@@ -28,6 +28,9 @@ pub struct Namespace {
 }
 
 impl Namespace {
+    /// The database in which the target of a follower has its mark. A restored mark would let the copy pass for that target.
+    pub const FOLLOWER_DATABASE: &str = "headwater_follow";
+
     /// Joins database and collection.
     pub fn new(db: impl Into<String>, coll: impl Into<String>) -> Self {
         Namespace {

@@ -1,5 +1,7 @@
 //! A deployment at one instant, read by name and by key. A sharded cluster shows what its routers would show.
 
+mod records;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,6 +20,8 @@ use headwater_protocol::past::PastLine;
 use headwater_query::KeyRange;
 
 use super::{Lines, unreadable};
+
+pub use records::{NewRecords, PartRecords};
 
 /// A deployment at one instant.
 pub struct Dataset {
@@ -60,9 +64,9 @@ impl Part {
 
 impl Dataset {
     /// One replica set.
-    pub fn of_replica_set(at: Ts, data: PointInTimeData) -> Dataset {
+    pub fn of_replica_set(at: Ts, data: impl Into<Arc<PointInTimeData>>) -> Dataset {
         let mut dataset = Dataset::empty(at);
-        dataset.add(Arc::new(data), Namespace::is_backed_up);
+        dataset.add(data.into(), Namespace::is_backed_up);
         dataset
     }
 
@@ -122,7 +126,7 @@ impl Dataset {
     }
 
     /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
-    pub(super) async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
+    pub async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
         self.require_complete(name)?;
         let mut sum = Count {
             is_exact: true,

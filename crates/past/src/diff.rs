@@ -16,9 +16,12 @@ use super::dataset::{ByKey, Dataset, Part};
 use super::{Lines, json, unreadable};
 
 /// A document that differs; at least one instant has it.
-pub(super) struct Difference {
+pub struct Difference {
+    /// Its key.
     pub key: DocumentKey,
+    /// The document at the first instant.
     pub before: Option<Bytes>,
+    /// The document at the second instant.
     pub after: Option<Bytes>,
 }
 
@@ -47,7 +50,7 @@ impl Difference {
 }
 
 /// The differences of one collection, in the order of keys. A document that only moved to another shard is none.
-pub(super) struct Differences<'a> {
+pub struct Differences<'a> {
     candidates: Candidates,
     /// The next candidates, whose blocks `prefetch` reads.
     upcoming: UpcomingKeys,
@@ -60,6 +63,7 @@ pub(super) struct Differences<'a> {
 }
 
 impl<'a> Differences<'a> {
+    /// Compares the collections that have this name.
     pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, RequestError> {
         let (old, new) = (from.parts(name), to.parts(name));
         let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
@@ -97,6 +101,7 @@ impl<'a> Differences<'a> {
         !self.found.is_empty()
     }
 
+    /// The next document that differs.
     pub async fn next(&mut self) -> Result<Option<Difference>, RequestError> {
         while self.found.is_empty()
             && let Some(key) = self.next_candidate().await?

@@ -35,7 +35,7 @@ pub mod scan;
 pub mod search;
 pub mod selector;
 pub mod source_diff;
-mod spool;
+pub mod spool;
 pub mod stretches;
 pub mod undo;
 pub mod versions;

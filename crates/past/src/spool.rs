@@ -9,19 +9,19 @@ use headwater_protocol::error::RequestError;
 use headwater_store::blocks::Blocks;
 
 /// A sort key and a value.
-pub(super) type Row = (Bytes, Bytes);
+pub type Row = (Bytes, Bytes);
 
 /// Memory of a row beside its bytes: two handles and two allocations.
 const ROW_OVERHEAD: usize = 128;
 
 /// Takes rows in any order. Rows with equal keys keep their order.
-pub(super) struct Spool {
+pub struct Spool {
     sorted: Sorted,
     bytes: usize,
 }
 
 /// Rows that can be read in the order of their keys, any number of times.
-pub(super) struct Sorted {
+pub struct Sorted {
     scratch: Arc<dyn Blocks>,
     runs: Vec<Vec<BlockId>>,
     /// The last run, which stays in memory.
@@ -29,6 +29,7 @@ pub(super) struct Sorted {
 }
 
 impl Spool {
+    /// A spool without rows.
     pub fn new(scratch: &Arc<dyn Blocks>) -> Spool {
         Spool {
             sorted: Sorted {
@@ -40,6 +41,7 @@ impl Spool {
         }
     }
 
+    /// Adds a row.
     pub async fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), RequestError> {
         self.bytes += key.capacity() + value.capacity() + ROW_OVERHEAD;
         self.sorted.rows.push((key.into(), value.into()));
@@ -65,6 +67,7 @@ impl Spool {
         Ok(())
     }
 
+    /// Ends the input.
     pub fn finish(mut self) -> Sorted {
         self.sorted.rows.sort_by(|a, b| a.0.cmp(&b.0));
         self.sorted
@@ -72,6 +75,7 @@ impl Spool {
 }
 
 impl Sorted {
+    /// Reads from the first row on.
     pub fn read(&self) -> Rows<'_> {
         Rows {
             scratch: &self.scratch,
@@ -85,7 +89,7 @@ impl Sorted {
 
 /// Merges the runs.
 #[derive(Clone)]
-pub(super) struct Rows<'a> {
+pub struct Rows<'a> {
     scratch: &'a Arc<dyn Blocks>,
     /// The unread blocks of each run, and the rest of its current one.
     runs: Vec<(std::slice::Iter<'a, BlockId>, Bytes)>,
@@ -136,6 +140,7 @@ impl Rows<'_> {
         })
     }
 
+    /// The next row.
     pub async fn next(&mut self) -> Result<Option<Row>, RequestError> {
         self.next_with(&[]).await
     }

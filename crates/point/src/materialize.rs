@@ -4,6 +4,7 @@
 //! documents of user collections. Plans and name patterns use it, and a restore of some collections learns from it for which
 //! UUIDs it has to replay the oplog.
 
+mod advance;
 mod detached;
 mod rows;
 mod stand_in;
@@ -176,6 +177,8 @@ pub enum Extent {
     /// All collections.
     #[default]
     Everything,
+    /// Like `Everything`, but no collection is counted.
+    Uncounted,
     /// These collections, and those whose documents define something: views, accounts, settings, routing tables, search
     /// indexes. All others are only counted, which takes no memory and a fraction of the time; their documents cannot
     /// be read.
@@ -263,7 +266,7 @@ async fn materialize_unboxed(
     let is_counted = matches!(extent, Extent::Everything | Extent::Only(_));
     let mut skips = Skips::default();
     let mut head = match extent {
-        Extent::Everything => Head::open(blocks.clone(), image).await?,
+        Extent::Everything | Extent::Uncounted => Head::open(blocks.clone(), image).await?,
         Extent::Keys(keys, unneeded) => {
             skips = unneeded;
             let mut head = Head::open(blocks.clone(), image).await?;
@@ -306,6 +309,18 @@ async fn materialize_unboxed(
     head.trim_capped(0).await?;
     // A scan refers to the changes in memory until it ends. Flush them first, so that long scans hold little.
     flush_memtable(&mut head, &blocks).await?;
+    let collections = describe_all(&head, is_counted).await?;
+    Ok(PointInTimeData {
+        head,
+        collections,
+        source_version,
+        undecided,
+        spawn: None,
+        stand_in: None,
+    })
+}
+
+async fn describe_all(head: &Head, is_counted: bool) -> Result<Vec<PointInTimeCollection>, MaterializeError> {
     let (mut collections, mut known_indexes) = (Vec::new(), BTreeMap::new());
     for collection in head.collections() {
         let count = if is_counted {
@@ -319,15 +334,7 @@ async fn materialize_unboxed(
         one.indexes = Arc::clone(known_indexes.entry(key).or_insert(one.indexes));
         collections.push(one);
     }
-    drop(known_indexes);
-    Ok(PointInTimeData {
-        head,
-        collections,
-        source_version,
-        undecided,
-        spawn: None,
-        stand_in: None,
-    })
+    Ok(collections)
 }
 
 async fn apply(head: &mut Head, reader: OplogReader, until: Ts) -> Result<(), MaterializeError> {
@@ -376,17 +383,22 @@ async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<O
 /// Flushes and compacts a head whose changes in memory have reached their budget.
 pub async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
     if head.memtable_bytes() >= limits::MEMTABLE_BUDGET_BYTES {
-        let blocks = head.blocks();
-        flush_memtable(head, &blocks).await?;
-        // The head is read once, which merges its layers anyway.
-        for job in head
-            .plan_compaction_of_new_layers()
-            .into_iter()
-            .filter(CompactionJob::must_shrink)
-        {
-            let done = job.run(blocks.clone()).await?;
-            head.finish_compaction(done);
-        }
+        flush_and_compact(head).await?;
+    }
+    Ok(())
+}
+
+async fn flush_and_compact(head: &mut Head) -> Result<(), HeadError> {
+    let blocks = head.blocks();
+    flush_memtable(head, &blocks).await?;
+    // The head is read once, which merges its layers anyway.
+    for job in head
+        .plan_compaction_of_new_layers()
+        .into_iter()
+        .filter(CompactionJob::must_shrink)
+    {
+        let done = job.run(blocks.clone()).await?;
+        head.finish_compaction(done);
     }
     Ok(())
 }

@@ -124,6 +124,8 @@ pub struct Selection {
     with_settings: bool,
     /// Whether the patterns only choose accounts.
     skips_collections: bool,
+    /// See [`Selection::allowing_unmatched`].
+    pub(crate) allows_unmatched: bool,
     /// What the backup has.
     backed_up: NamespaceFilter,
 }
@@ -155,6 +157,7 @@ impl Selection {
             },
             with_settings: false,
             skips_collections: false,
+            allows_unmatched: false,
             backed_up: NamespaceFilter::default(),
         })
     }
@@ -167,6 +170,14 @@ impl Selection {
     /// Sets whether the settings of the server are restored although no pattern names them.
     pub fn with_settings(self, with_settings: bool) -> Self {
         Selection { with_settings, ..self }
+    }
+
+    /// Lets patterns and rules match nothing. A follower outlives the collections that they were written for.
+    pub fn allowing_unmatched(self) -> Self {
+        Selection {
+            allows_unmatched: true,
+            ..self
+        }
     }
 
     /// Restricts the selection to what the filter of the backup keeps.

@@ -31,6 +31,7 @@ pub(crate) mod documents;
 mod error;
 pub mod features;
 mod finish;
+mod guard;
 mod outcomes;
 mod pending_indexes;
 mod preflight;
@@ -63,8 +64,10 @@ use tokio::time::Instant;
 use crate::reconcile::{Written, reconcile};
 
 pub use address::stray_database;
+pub use create_items::NO_COLLECTION;
 pub use cursor::{Cursor, Stage};
 pub use error::LoadError;
+pub use guard::{Guard, takes_transactions};
 pub use pending_indexes::build_indexes;
 pub use preflight::{PredictedError, predict_errors};
 pub use prepare::source_fcv;

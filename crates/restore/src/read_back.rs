@@ -18,13 +18,15 @@ use crate::load::{LoadError, Target};
 
 /// The digest of the documents of one collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Digest {
+pub struct Digest {
     /// Whether the order counts. Only a capped collection promises one.
     pub is_ordered: bool,
+    /// The number of documents, and their sum.
     pub content: ContentDigest,
 }
 
 impl Digest {
+    /// The digest of no documents.
     pub fn new(is_ordered: bool) -> Digest {
         Digest {
             is_ordered,
@@ -32,6 +34,7 @@ impl Digest {
         }
     }
 
+    /// Adds the next document.
     pub fn add(&mut self, document: &[u8]) {
         let fingerprint = Layout::Indexed.fingerprint(document);
         if self.is_ordered {
@@ -60,7 +63,7 @@ impl Digest {
 }
 
 /// Reads every document of a collection, and returns how they differ from those that were sent.
-pub(crate) async fn compare(target: &Target, data: &DataCollection, sent: Digest) -> Result<Option<String>, LoadError> {
+pub async fn compare(target: &Target, data: &DataCollection, sent: Digest) -> Result<Option<String>, LoadError> {
     let found = target.retrying(|| read(target, data, sent.is_ordered)).await;
     let found = found.map_err(|error| target.error(&format!("find in {}", data.name), &error))?;
     Ok(sent.difference(&found))

@@ -72,7 +72,7 @@ fn base_of(id: &SnapshotId, snapshot: &Snapshot, image: &ImageRef) -> Base {
 
 /// The base for an image that is kept for a restore. If it belongs to a checkpoint, it counts as an image of the
 /// checkpoint time; otherwise oplog up to that time would be needed.
-pub(super) fn base_of_restore(set: &ReplicaSetContext, image: &ImageRef) -> Result<Base, RequestError> {
+pub fn base_of_restore(set: &ReplicaSetContext, image: &ImageRef) -> Result<Base, RequestError> {
     let state = set.state()?;
     let mut snapshots = state.snapshots_of(&set.id);
     let snapshot = snapshots.find(|(_, snapshot)| snapshot.image.as_ref() == Some(image));

@@ -67,8 +67,9 @@ pub use inventory::{bases, inventory, oplog_range, undamaged};
 pub use members::{Members, Names};
 pub use open::{old_cluster, source_of};
 pub use planner::{PlanProgress, plan};
-pub use request::load_settings;
+pub use request::{chosen_by, load_settings, selection};
 pub use rules::long::whole_request;
+pub use rules::validators::report as report_validators;
 pub use stored::{StoredRequest, stored_lists, stored_request};
 pub use subject::Subject;
 

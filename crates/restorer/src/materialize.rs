@@ -175,7 +175,8 @@ async fn image(set: &ReplicaSetContext, base: &Base) -> Result<Image, RequestErr
     Image::decode(&bytes).map_err(RequestError::internal)
 }
 
-fn materialize_refusal(fault: MaterializeError) -> RequestError {
+/// The error of a replay, for users.
+pub fn materialize_refusal(fault: MaterializeError) -> RequestError {
     match fault {
         MaterializeError::Oplog(e) => e.into(),
         MaterializeError::Head(e) => head_error(e),

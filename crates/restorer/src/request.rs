@@ -53,7 +53,16 @@ fn check_skipping(request: &RestoreRequest) -> Result<(), RequestError> {
 
 /// The parts of the source that are restored, and their new names.
 pub async fn chosen(source: &dyn Source, request: &RestoreRequest) -> Result<Chosen, RequestError> {
-    let selection = selection(request)?.within(source.filter());
+    chosen_by(source, request, selection(request)?).await
+}
+
+/// The same with a selection that the caller has adjusted.
+pub async fn chosen_by(
+    source: &dyn Source,
+    request: &RestoreRequest,
+    selection: Selection,
+) -> Result<Chosen, RequestError> {
+    let selection = selection.within(source.filter());
     let Views {
         views,
         unreadable,

@@ -63,6 +63,21 @@ impl Canonical {
         Canonical(options.chain(indexes).collect())
     }
 
+    /// Each option that does not have its default, by its name.
+    pub fn options(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.of_kind("option")
+    }
+
+    /// Each index, by its name.
+    pub fn indexes(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.of_kind("index")
+    }
+
+    fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let entries = self.0.iter().filter(move |(key, _)| key.0 == kind);
+        entries.map(|((_, name), value)| (&name[..], &value[..]))
+    }
+
     /// Which of `options` and `indexes` differ.
     pub fn differing_parts(&self, other: &Canonical) -> Vec<&'static str> {
         let differs = |kind: &str| {

@@ -198,7 +198,9 @@ pub fn choose(
         .extract_if(.., |_, item| is_of_accounts(item))
         .map(|(_, item)| item)
         .collect();
-    must_match(selection, &offered.keys().collect::<Vec<_>>())?;
+    if !selection.allows_unmatched {
+        must_match(selection, &offered.keys().collect::<Vec<_>>())?;
+    }
     let mut settings: Vec<_> = offered.extract_if(.., |_, item| item.kind == Kind::Settings).collect();
 
     let unfinished = offered.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
@@ -365,6 +367,7 @@ fn role(collection: &PointInTimeCollection) -> Option<Kind> {
         return Some(Kind::TimeSeries);
     }
     match (db.as_str(), coll.as_str()) {
+        (Namespace::FOLLOWER_DATABASE, _) => None,
         ("admin", "system.users") => Some(Kind::Users),
         ("admin", "system.roles") => Some(Kind::Roles),
         ("admin", "system.version") => Some(Kind::AuthSchema),

@@ -103,7 +103,9 @@ impl RuleSet {
     ) -> Result<RuleSet, String> {
         let patterns = Result::<Vec<_>, _>::from_iter(rules.rules.iter().map(|rule| Pattern::new(&rule.ns)));
         let patterns = patterns.map_err(|e| e.to_string())?;
-        require_matches(&patterns, all)?;
+        if !chosen.selection.allows_unmatched {
+            require_matches(&patterns, all)?;
+        }
 
         let has_documents = |item: &&Item| matches!(item.kind, Kind::Collection | Kind::TimeSeries);
         let items = Vec::from_iter(chosen.items.iter().filter(has_documents));

@@ -31,17 +31,49 @@ impl Ruled {
     /// Reads the capped collections with masks once: their pseudonyms may be longer than the values, and a target must make room.
     pub async fn new(source: Arc<dyn Source>, rules: RuleSet) -> Result<Ruled, SourceError> {
         let masked = rules.masked();
-        let ruled = Ruled {
-            source,
-            rules,
-            tallies: Mutex::default(),
-        };
+        let ruled = Ruled::unmeasured(source, rules);
         for one in ruled.source.collections() {
             if one.is_capped() && masked.contains(&one.uuid) {
                 ruled.tried_whole(one.uuid).await?;
             }
         }
         Ok(ruled)
+    }
+
+    /// Reads nothing, so the sizes of capped collections are those before the masks.
+    pub fn unmeasured(source: Arc<dyn Source>, rules: RuleSet) -> Ruled {
+        Ruled {
+            source,
+            rules,
+            tallies: Mutex::default(),
+        }
+    }
+
+    /// Whether the rules may change or leave out a document of this collection.
+    pub fn affects(&self, uuid: CollectionUuid) -> bool {
+        let applied = self.rules.collections.get(&uuid);
+        applied.is_some_and(|applied| !matches!(applied.action, Action::Keep))
+    }
+
+    /// What the rules make of one document; `None` if they leave it out. Chunks do not follow their files here.
+    pub fn document(&self, uuid: CollectionUuid, doc: Bytes) -> Result<Option<Bytes>, SourceError> {
+        let Some(tried) = self.untried(uuid) else {
+            return Ok((!self.affects(uuid)).then_some(doc));
+        };
+        let applied = tried.applied;
+        let mut reader = RuledRows {
+            of: self,
+            uuid,
+            is_from_start: false,
+            rows: Box::new(NoRows),
+            kept_files: None,
+            tried,
+        };
+
+        let row = Row { key: Bytes::new(), doc };
+        let mut kept = reader.filter(vec![row]).map_err(|_| error(&applied.name, FAILED))?;
+        reader.rewrite(&mut kept).map_err(|why| error(&applied.name, &why))?;
+        Ok(kept.pop().map(|row| row.doc))
     }
 
     fn untried(&self, uuid: CollectionUuid) -> Option<Tried<'_>> {

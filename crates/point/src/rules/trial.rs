@@ -69,6 +69,11 @@ impl Ruled {
         Ok(warnings.chain(self.counts(&all)).collect())
     }
 
+    /// Fails if the rules are strict, and the definitions alone raise a doubt about them.
+    pub fn check_definitions(&self) -> Result<(), SourceError> {
+        self.doubts(&[]).map(drop).map_err(SourceError::Rule)
+    }
+
     fn doubts(&self, all: &[Tried<'_>]) -> Result<Doubts, String> {
         let mut doubts = Doubts::of(all);
         doubts.settled.splice(..0, self.rules.doubts.iter().cloned());

@@ -131,7 +131,9 @@ impl Load<'_> {
 
     /// Drops the temporary collection, also one that an earlier attempt left.
     async fn forget(&self, way: &Way) -> Result<(), LoadError> {
-        self.drop_collection(&Namespace::new(DATABASE, way.passed_in)).await
+        self.target
+            .drop_collection(&Namespace::new(DATABASE, way.passed_in))
+            .await
     }
 }
 

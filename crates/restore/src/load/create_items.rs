@@ -13,10 +13,10 @@ use headwater_point::naming::{BUCKETS, Item, Kind};
 use super::create::{self, CreatePlan, without_collation_version};
 use super::schedule::aside;
 use super::target::{ExistingItem, code, error_code, majority};
-use super::{Load, LoadError, Stage};
+use super::{Load, LoadError, Stage, Target};
 
 /// What a view reads just before it is dropped, in place of the buckets of a series.
-pub(super) const NO_COLLECTION: &str = "headwater-nothing";
+pub const NO_COLLECTION: &str = "headwater-nothing";
 
 /// How many `create` commands of an earlier attempt may still arrive and take the name.
 const LATE_CREATES: u32 = 3;
@@ -164,14 +164,14 @@ impl Load<'_> {
     /// Drops what has a name, and the buckets that the item would have under it.
     pub(super) async fn drop(&self, item: &Item, name: &Namespace) -> Result<(), LoadError> {
         if self.prepare_drop(name).await? {
-            self.drop_collection(name).await?;
+            self.target.drop_collection(name).await?;
         }
         if *name == item.to {
             self.outcomes.record_absence(name);
         }
         // The server drops the buckets together with their view. Only those without a view are left.
         if item.kind == Kind::TimeSeries && !self.there(item, name).await?.is_empty() {
-            self.drop_collection(&item.data_of(name)).await?;
+            self.target.drop_collection(&item.data_of(name)).await?;
         }
         Ok(())
     }
@@ -189,31 +189,6 @@ impl Load<'_> {
         match self.target.try_run(&name.db, &command).await {
             Err(e) if error_code(&e).is_none() => Err(self.target.error(&format!("collMod of {name}"), &e)),
             changed => Ok(changed.is_ok()),
-        }
-    }
-
-    pub(super) async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadError> {
-        let drop_of = |name: &Namespace| doc! { "drop": &name.coll, "writeConcern": majority() };
-        let mut dropped = self.target.try_run(&name.db, &drop_of(name)).await;
-
-        // MongoDB 6.0 cannot drop the stored functions, but it can rename them.
-        let is_illegal = dropped
-            .as_ref()
-            .is_err_and(|error| error_code(error) == Some(code::ILLEGAL_OPERATION));
-        if is_illegal && name.coll == "system.js" {
-            let aside = aside(name);
-            let rename = doc! {
-                "renameCollection": name.to_string(), "to": aside.to_string(), "dropTarget": true, "writeConcern": majority(),
-            };
-            self.target.run("admin", &rename).await?;
-            dropped = self.target.try_run(&name.db, &drop_of(&aside)).await;
-        }
-
-        match dropped {
-            Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
-                Err(self.target.error(&format!("drop of {name}"), &e))
-            }
-            _ => Ok(()),
         }
     }
 
@@ -271,6 +246,34 @@ impl Load<'_> {
                 self.target.try_run(&name.db, &command).await.map_err(|e| fault(&e))
             }
             (result, _) => result.map_err(|e| fault(&e)),
+        }
+    }
+}
+
+impl Target {
+    /// Drops a collection or view, if it exists.
+    pub async fn drop_collection(&self, name: &Namespace) -> Result<(), LoadError> {
+        let drop_of = |name: &Namespace| doc! { "drop": &name.coll, "writeConcern": majority() };
+        let mut dropped = self.try_run(&name.db, &drop_of(name)).await;
+
+        // MongoDB 6.0 cannot drop the stored functions, but it can rename them.
+        let is_illegal = dropped
+            .as_ref()
+            .is_err_and(|error| error_code(error) == Some(code::ILLEGAL_OPERATION));
+        if is_illegal && name.coll == "system.js" {
+            let aside = aside(name);
+            let rename = doc! {
+                "renameCollection": name.to_string(), "to": aside.to_string(), "dropTarget": true, "writeConcern": majority(),
+            };
+            self.run("admin", &rename).await?;
+            dropped = self.try_run(&name.db, &drop_of(&aside)).await;
+        }
+
+        match dropped {
+            Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
+                Err(self.error(&format!("drop of {name}"), &e))
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -102,7 +102,8 @@ impl Cursor {
         self.stages.get(&to.to_string())
     }
 
-    pub(super) fn set(&mut self, to: &Namespace, stage: Stage) {
+    /// Records how far a collection is. A load does only what that leaves.
+    pub fn set(&mut self, to: &Namespace, stage: Stage) {
         self.stages.insert(to.to_string(), stage);
     }
 
@@ -124,12 +125,13 @@ impl Cursor {
         self.stages.contains_key(name)
     }
 
-    pub(super) fn leave_out(&mut self, what: String, why: String) {
+    /// Records that the target has rejected a definition, so that no load tries it again.
+    pub fn leave_out(&mut self, what: String, why: String) {
         self.left_out.insert(what, why);
     }
 
     /// What the target refused, with the reason.
-    pub(super) fn left_out(&self) -> &BTreeMap<String, String> {
+    pub fn left_out(&self) -> &BTreeMap<String, String> {
         &self.left_out
     }
 

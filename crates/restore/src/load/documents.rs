@@ -16,7 +16,7 @@ use super::create::CreatePlan;
 use super::cursor::{Arrived, ReadBack, Watermark};
 use super::data_collection::DataCollection;
 use super::target::{code, first_batch, is_unreadable, majority, may_have_had_an_effect};
-use super::{Load, LoadError, Stage, advice};
+use super::{Load, LoadError, Stage, advice, takes_transactions};
 use crate::read_back::{self, Digest};
 
 impl Load<'_> {
@@ -137,16 +137,34 @@ impl Load<'_> {
         is_capped: bool,
         batch: Batch,
     ) -> Result<Arrived, LoadError> {
+        match &self.target.guard {
+            Some(guard) if takes_transactions(item) => {
+                guard.insert(&making.data, &batch.documents, self.resumed).await?
+            }
+            _ => self.write(item, making, is_capped, &batch).await?,
+        }
+
+        let documents = batch.documents.len() as u64;
+        Ok(Arrived {
+            number: batch.number,
+            last_key: batch.last_key,
+            documents,
+            bytes: batch.bytes,
+            sum: batch.sum,
+        })
+    }
+
+    async fn write(&self, item: &Item, making: &CreatePlan, is_capped: bool, batch: &Batch) -> Result<(), LoadError> {
         let to = &making.data;
         let name = &to.name;
         let unusable = |e: bson::error::Error| SourceError::malformed(name, e);
         let command = batch::insert(to, &batch.documents).map_err(unusable)?;
         let ours = self.resumed && !is_capped;
-        let (mut reply, mut repeated) = self.insert(to, &batch, &command, ours).await?;
+        let (mut reply, mut repeated) = self.insert(to, batch, &command, ours).await?;
         if has_mixed_schema(&reply) {
             self.allow_mixed_schema(&making.name).await?;
             // The first attempt inserted the other buckets of the batch.
-            (reply, _) = self.insert(to, &batch, &command, true).await?;
+            (reply, _) = self.insert(to, batch, &command, true).await?;
             repeated = true;
         }
         // A resumed load writes a capped collection from the beginning. So documents that exist already come from another daemon,
@@ -189,14 +207,7 @@ impl Load<'_> {
                 }
             }
         }
-        let documents = batch.documents.len() as u64;
-        Ok(Arrived {
-            number: batch.number,
-            last_key: batch.last_key,
-            documents,
-            bytes: batch.bytes,
-            sum: batch.sum,
-        })
+        Ok(())
     }
 
     /// Sends a batch. Also returns whether an earlier attempt may have written some of it.

@@ -79,6 +79,11 @@ impl Features {
         }
     }
 
+    /// Whether commands take `collectionUUID`, and the writes of users can be blocked.
+    pub fn guards_writes(self) -> bool {
+        self.compatibility >= (6, 0)
+    }
+
     /// Whether buckets and encrypted collections can be renamed at all. 6.0.16 is the oldest server on which that was seen.
     pub fn renames_guarded(self) -> bool {
         (self.program, self.patch) >= ((6, 0), 16)

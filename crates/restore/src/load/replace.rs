@@ -54,7 +54,7 @@ impl Load<'_> {
         for state in item.state_collections() {
             if self.settings.drop && self.survey.stale_state.contains(&state) {
                 self.ledger.confirm_ownership().await?;
-                self.drop_collection(&state).await?;
+                self.target.drop_collection(&state).await?;
             }
         }
         Ok(())

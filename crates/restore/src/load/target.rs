@@ -17,7 +17,7 @@ use mongodb::{Client, Cursor};
 use super::address::LazyConnection;
 use super::data_collection::DataCollection;
 use super::documents::number;
-use super::{address, advice, withheld};
+use super::{Guard, address, advice, withheld};
 use crate::load::error::LoadError;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
@@ -87,6 +87,7 @@ pub mod code {
 pub struct Target {
     pub(super) connection: Arc<LazyConnection>,
     pub(crate) transport: Option<Arc<dyn TargetTransport>>,
+    pub(super) guard: Option<Arc<dyn Guard>>,
     shown: String,
     listener: Listener,
     is_waited_for: bool,
@@ -141,10 +142,12 @@ pub struct TargetInfo {
 
 /// A collection or view that exists at a target.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ExistingItem {
+pub struct ExistingItem {
+    /// Its name within the database.
     pub name: String,
     /// `collection`, `view` or `timeseries`.
     pub kind: String,
+    /// Its options.
     pub options: Option<Document>,
     /// In hexadecimal.
     pub uuid: Option<String>,
@@ -153,17 +156,27 @@ pub(super) struct ExistingItem {
 impl Target {
     /// Reads the connection string; nothing is sent yet. `connections` is how many commands may run at once.
     pub async fn new(uri: &str, connections: u32) -> Result<Target, LoadError> {
-        Target::reached_within("", uri, connections, SELECTION).await
+        Target::reached_within("", uri, connections, SELECTION, None).await
     }
 
     /// The same in a daemon, where each deployment has a share of the threads that read certificate files.
     pub async fn of(deployment: &DeploymentName, uri: &str, connections: u32) -> Result<Target, LoadError> {
-        Target::reached_within(deployment.as_str(), uri, connections, SELECTION).await
+        Target::reached_within(deployment.as_str(), uri, connections, SELECTION, None).await
+    }
+
+    /// The same under an application name, by which its sessions can be found at the server.
+    pub async fn named(
+        deployment: &DeploymentName,
+        uri: &str,
+        connections: u32,
+        app_name: String,
+    ) -> Result<Target, LoadError> {
+        Target::reached_within(deployment.as_str(), uri, connections, SELECTION, Some(app_name)).await
     }
 
     /// A target that is only read, for a plan: failures are reported soon, and nothing is retried.
     pub async fn connect_to_inspect(deployment: &DeploymentName, uri: &str) -> Result<Target, LoadError> {
-        let target = Target::reached_within(deployment.as_str(), uri, 1, SELECTION_TO_LOOK).await?;
+        let target = Target::reached_within(deployment.as_str(), uri, 1, SELECTION_TO_LOOK, None).await?;
         Ok(Target {
             is_waited_for: false,
             ..target
@@ -175,9 +188,11 @@ impl Target {
         uri: &str,
         connections: u32,
         selection: Duration,
+        app_name: Option<String>,
     ) -> Result<Target, LoadError> {
         let shown = redact::uri(uri);
         let mut options = address::read(uri).await.map_err(|detail| LoadError::Uri { detail })?;
+        options.app_name = app_name.or(options.app_name);
         options.app_name.get_or_insert_with(|| "headwater restore".to_owned());
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
@@ -190,6 +205,7 @@ impl Target {
         Ok(Target {
             connection: Arc::new(connection),
             transport: None,
+            guard: None,
             shown,
             listener,
             is_waited_for: true,
@@ -267,7 +283,7 @@ impl Target {
     }
 
     /// Runs a command that is only a precaution; `None` if the server rejects it.
-    pub(crate) async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadError> {
+    pub async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadError> {
         match self.try_run(db, command).await {
             Ok(reply) => Ok(Some(reply)),
             Err(e) if error_code(&e).is_some() && !is_passing(&e) => Ok(None),
@@ -299,7 +315,7 @@ impl Target {
     }
 
     /// The collections and views with these names.
-    pub(super) async fn there(&self, db: &str, names: &[&str]) -> Result<Vec<ExistingItem>, LoadError> {
+    pub async fn there(&self, db: &str, names: &[&str]) -> Result<Vec<ExistingItem>, LoadError> {
         let names: Vec<_> = names.iter().copied().map(Bson::from).collect();
         let command = doc! { "listCollections": 1, "filter": { "name": { "$in": names } } };
         let listed = self
@@ -342,7 +358,7 @@ impl Target {
     }
 
     /// Whether a collection has no documents.
-    pub(super) async fn is_empty(&self, data: &DataCollection) -> Result<bool, LoadError> {
+    pub async fn is_empty(&self, data: &DataCollection) -> Result<bool, LoadError> {
         let find = doc! { "find": &data.name.coll, "limit": 1, "singleBatch": true, "projection": { "_id": 1 } };
         let reply = self.run(&data.name.db, &data.reading(find)).await?;
         Ok(first_batch(&reply).next().is_none())
@@ -371,7 +387,7 @@ impl Target {
     }
 
     /// Runs a command, and retries it after temporary errors. Any other error of the server is a fault.
-    pub(crate) async fn run(&self, db: &str, command: &Document) -> Result<Document, LoadError> {
+    pub async fn run(&self, db: &str, command: &Document) -> Result<Document, LoadError> {
         let what = command.keys().next().cloned().unwrap_or_default();
         self.try_run(db, command).await.map_err(|e| self.error(&what, &e))
     }
@@ -383,10 +399,11 @@ impl Target {
     }
 
     /// Runs a raw command. Also returns whether an earlier attempt may have had an effect.
-    pub(crate) async fn run_raw(&self, db: &str, command: &RawDocumentBuf) -> Result<(Document, bool), Error> {
+    pub async fn run_raw(&self, db: &str, command: &RawDocumentBuf) -> Result<(Document, bool), Error> {
         let mut patience = self.patience();
         loop {
-            let mut outcome = self.send(db, without_time_limit(command.clone())).await;
+            let admitted = self.admitted(db, without_time_limit(command.clone())).await?;
+            let mut outcome = self.send(db, admitted).await;
             if self.withholds_messages
                 && let Ok(reply) = &mut outcome
             {

@@ -5,7 +5,7 @@ use headwater_protocol::admin::WARNING;
 use headwater_restore::load::{LoadError, Loaded, Target};
 
 /// Adds them to the result of a load. Where the target would reject their updates, version 2 counts the restore as incomplete.
-pub(crate) async fn report(rules: &RuleSet, target: &Target, loaded: &mut Loaded) -> Result<(), LoadError> {
+pub async fn report(rules: &RuleSet, target: &Target, loaded: &mut Loaded) -> Result<(), LoadError> {
     let mut warnings = Vec::new();
     for validator in &rules.validators {
         let to = &validator.to;

@@ -1,0 +1,12 @@
+//! What one step of a follower may hold in memory, and send at once.
+
+use super::MIB;
+
+/// A step ends early once its changes take this much. As much again may be left of earlier steps.
+pub const CHANGES_BYTES: usize = 32 * MIB;
+/// The least share of one shard, so that the only busy one of many does not force tiny steps.
+pub const CHANGES_OF_MEMBER_MIN_BYTES: usize = 4 * MIB;
+/// The changes of this many steps are flushed together, since a lookup visits a table for each.
+pub const STEPS_IN_MEMORY: u32 = 64;
+/// The transactions that run at once, as many as the writers of a restore.
+pub const WRITERS: usize = 4;

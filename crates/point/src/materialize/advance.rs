@@ -1,0 +1,74 @@
+//! Derives a later instant from an open one, at the cost of the oplog between them.
+
+use std::sync::Arc;
+
+use headwater_head::{ApplyError, Head};
+use headwater_model::Ts;
+use headwater_store::oplog_store::OplogStore;
+
+use super::{MaterializeError, PointInTimeData, Prepared, Undecided, decide, describe_all, flush_and_compact};
+
+impl PointInTimeData {
+    /// The instant `until`, or the earlier one at which the changes take `budget` bytes, with its position. The changes stay in
+    /// memory, for [`Head::tables_since`]. This instant must have the documents of all collections.
+    pub async fn advanced(
+        &self,
+        oplog: &Arc<OplogStore>,
+        until: Ts,
+        prepared: Prepared,
+        budget: usize,
+    ) -> Result<(PointInTimeData, Ts), MaterializeError> {
+        let mut head = self.head.fork().ok_or(ApplyError::Broken)?;
+        let reached = apply_within(&mut head, oplog, until, budget).await?;
+        let undecided = match prepared {
+            Prepared::AtCommitTime => decide(&mut head, oplog, reached).await?,
+            Prepared::AtEntry => None,
+        };
+
+        head.trim_capped(0).await?;
+        head.freeze();
+        Ok((self.with_head(head, undecided).await?, reached))
+    }
+
+    /// The same instant with its changes in scratch storage.
+    pub async fn flushed(&self) -> Result<PointInTimeData, MaterializeError> {
+        let mut head = self.head.fork().ok_or(ApplyError::Broken)?;
+        flush_and_compact(&mut head).await?;
+        self.with_head(head, self.undecided).await
+    }
+
+    async fn with_head(&self, head: Head, undecided: Option<Undecided>) -> Result<PointInTimeData, MaterializeError> {
+        let collections = describe_all(&head, false).await?;
+        Ok(PointInTimeData {
+            head,
+            collections,
+            source_version: self.source_version.clone(),
+            undecided,
+            spawn: self.spawn.clone(),
+            stand_in: None,
+        })
+    }
+}
+
+async fn apply_within(
+    head: &mut Head,
+    oplog: &Arc<OplogStore>,
+    until: Ts,
+    budget: usize,
+) -> Result<Ts, MaterializeError> {
+    let most = head.memtable_bytes().saturating_add(budget);
+    let mut entries = oplog.read(head.applied()).entries(head.applied().ts, until);
+    while let Some(slice) = entries.next().await? {
+        for entry in slice {
+            let at = head.apply(entry)?;
+            if head.memtable_bytes() >= most {
+                return Ok(at.ts);
+            }
+        }
+    }
+
+    match entries.early_end() {
+        Some(tip) => Err(MaterializeError::OplogEnds { tip, until }),
+        None => Ok(until),
+    }
+}
