@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 /// Which crate may use which, according to `[dependencies]`. Dependencies of tests are not checked.
-const CRATES: [(&str, &[&str]); 35] = [
+const CRATES: [(&str, &[&str]); 36] = [
     ("model", &[]),
     ("host", &["model"]),
     ("oplog", &["model"]),
@@ -55,6 +55,13 @@ const CRATES: [(&str, &[&str]); 35] = [
         "restorer",
         &[
             "backup", "cluster", "head", "host", "model", "mongo", "node", "oplog", "point", "protocol", "restore",
+            "store",
+        ],
+    ),
+    (
+        "follow",
+        &[
+            "backup", "cluster", "head", "host", "model", "oplog", "past", "point", "protocol", "restore", "restorer",
             "store",
         ],
     ),
@@ -176,7 +183,9 @@ const FRAMEWORKS: [(&str, &[&str]); 17] = [
     ("sled", &["host"]),
     (
         "mongodb",
-        &["agent", "mongo", "past", "restore", "store", "testkit", "tests"],
+        &[
+            "agent", "follow", "mongo", "past", "restore", "store", "testkit", "tests",
+        ],
     ),
     ("object_store", &["store", "simulation"]),
     ("ring", &["store", "tests", "wire"]),

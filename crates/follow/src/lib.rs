@@ -1,1 +1,26 @@
-//! Keeps a target at a recent point in time of a backup.
+//! Keeps a target at a recent point in time of a backup, and promotes it to an ordinary database. Begin with [`Follower`].
+//!
+//! * `mark`: where a target stands; `owned`: what the follower has created there; `plan`: what a step does with each name. All pure.
+//! * `point`: a point in time as the target should have it; `points` opens one, or derives it from the one before.
+//! * `step` moves the target: `documents` writes what has changed, and `loading` hands whole collections to the loader.
+//! * `promotion` ends the following.
+//! * `standby`: the commands for the target, and the fence before them.
+
+mod documents;
+mod error;
+mod follower;
+mod loading;
+mod mark;
+mod owned;
+mod plan;
+mod point;
+mod points;
+mod promotion;
+mod standby;
+mod step;
+
+pub use error::FollowError;
+pub use follower::{Follower, Watcher, check_request};
+pub use mark::{Claim, Lineage, Mark, Order, Phase, Position};
+pub use promotion::Promoted;
+pub use standby::Standby;

@@ -1,0 +1,283 @@
+//! A follower: the claim of one target, and the choice of its next step.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use headwater_backup::replica_set::scratch::{remove_scratch, scratch};
+use headwater_model::Ts;
+use headwater_model::limits::steps;
+use headwater_protocol::admin::{DAYS_AGO, Destination, RestoreRequest};
+use headwater_protocol::error::RequestError;
+use headwater_restore::load::{Settings, predict_errors, source_fcv};
+use headwater_restorer::Subject;
+use headwater_store::blocks::Blocks;
+
+use crate::error::FollowError;
+use crate::loading;
+use crate::mark::{Claim, Mark, Order, Phase};
+use crate::owned::Owned;
+use crate::point::Point;
+use crate::points::Points;
+use crate::standby::{Claimed, Ledger, Standby};
+use crate::step::Step;
+
+/// Hears what a follower is busy with.
+pub trait Watcher: Send + Sync {
+    /// It begins some work, such as `loading shop.orders`.
+    fn doing(&self, activity: &str);
+
+    /// The documents and bytes that the present load has written.
+    fn loaded(&self, documents: u64, bytes: u64);
+}
+
+impl Watcher for () {
+    fn doing(&self, _: &str) {}
+
+    fn loaded(&self, _: u64, _: u64) {}
+}
+
+/// Rejects the options that a follower cannot honour.
+pub fn check_request(request: &RestoreRequest) -> Result<(), RequestError> {
+    let rules = request.rules.iter().flat_map(|rules| &rules.rules);
+    let mut filters = rules.flat_map(|rule| rule.filter.iter().chain(&rule.spare));
+    let is_relative = |filter: &String| {
+        filter
+            .split(DAYS_AGO)
+            .skip(1)
+            .any(|rest| rest.trim_start().starts_with('('))
+    };
+
+    let message = if !matches!(request.to, Destination::Uri(_)) {
+        "--follow needs a running replica set; pass --to-uri"
+    } else if request.drop {
+        "a follower touches only what it has created; omit --drop, and drop those collections yourself"
+    } else if request.skip_damaged {
+        "a follower never takes damage for a deletion; omit --skip-damaged"
+    } else if request.skip_collections {
+        "--skip-collections leaves nothing to follow; omit it"
+    } else if request.allow_older_target {
+        "a follower needs a target of the same or a newer version; omit --allow-older-target"
+    } else if filters.any(is_relative) {
+        "a follower looks only at documents that change, so DaysAgo() would keep old ones; write a fixed date"
+    } else {
+        return Ok(());
+    };
+    Err(RequestError::invalid(message))
+}
+
+/// Moves one target. After any error but [`FollowError::NotYet`], and after a dropped call, it must be replaced.
+pub struct Follower {
+    pub(crate) target: Claimed,
+    pub(crate) ledger: Ledger,
+    pub(crate) watcher: Arc<dyn Watcher>,
+    /// The point at which the last step has ended, while it is open.
+    pub(crate) point: Option<Point>,
+    order: Order,
+    scratch: Arc<dyn Blocks>,
+    /// The steps whose changes `point` holds in memory.
+    unflushed_steps: u32,
+    /// The source's feature compatibility version that the target was last found to take.
+    accepted_version: Option<String>,
+    has_blocked_writes: bool,
+    remarks: Vec<String>,
+}
+
+async fn empty_scratch(subject: &Subject, order: &Order) -> Result<Arc<dyn Blocks>, FollowError> {
+    remove_scratch(&subject.anchor().ctx, order.record).await;
+    Ok(scratch(subject.anchor(), order.record).await?)
+}
+
+impl Follower {
+    /// Claims a target, which the caller has found to be no source. No other process writes to it from then on.
+    pub async fn take_over(
+        standby: Standby,
+        subject: &Subject,
+        order: Order,
+        claim: Claim,
+        watcher: Arc<dyn Watcher>,
+    ) -> Result<Follower, FollowError> {
+        check_request(&order.request)?;
+        let new = Mark::new(&order, subject.anchor().id.clone(), subject.is_cluster());
+        let (target, ledger) = standby.claim(&new, claim).boxed().await?;
+        let scratch = empty_scratch(subject, &order).await?;
+        Ok(Follower {
+            target,
+            ledger,
+            watcher,
+            point: None,
+            order,
+            scratch,
+            unflushed_steps: 0,
+            accepted_version: None,
+            has_blocked_writes: false,
+            remarks: Vec::new(),
+        })
+    }
+
+    /// The mark as it is stored.
+    pub fn mark(&self) -> &Mark {
+        &self.ledger.mark
+    }
+
+    /// Where the last complete step has ended.
+    pub fn at(&self) -> Option<Ts> {
+        self.mark().at.as_ref().map(|at| at.ts)
+    }
+
+    /// How the target differs from the source, each as `what: why`.
+    pub fn left_out(&self) -> Vec<String> {
+        let of_backup = self.point.iter().flat_map(|point| point.chosen.left_out.clone());
+        self.ledger
+            .owned
+            .values()
+            .flat_map(Owned::omissions)
+            .chain(of_backup)
+            .collect()
+    }
+
+    /// What the loads of the last step had to say.
+    pub fn remarks(&self) -> &[String] {
+        &self.remarks
+    }
+
+    /// Finishes the open step, or takes one towards `goal`, which may lie in the past. A step can end before `goal`.
+    pub async fn advance(&mut self, subject: &Subject, goal: Ts) -> Result<(), FollowError> {
+        if self.mark().phase == Phase::Completing {
+            return Err(FollowError::Promoting);
+        }
+        if self.mark().blocks_writes && !self.has_blocked_writes {
+            self.target.block_writes().await?;
+            self.has_blocked_writes = true;
+        }
+        if self.at() == Some(goal) && self.mark().to.is_none() {
+            return Ok(());
+        }
+        self.step(subject, goal).boxed().await
+    }
+
+    pub(crate) fn points<'a>(&'a self, subject: &'a Subject) -> Points<'a> {
+        Points {
+            subject,
+            order: &self.order,
+            scratch: &self.scratch,
+        }
+    }
+
+    pub(crate) async fn step(&mut self, subject: &Subject, goal: Ts) -> Result<(), FollowError> {
+        self.watcher.doing("reading the backup");
+        self.limit_memory(subject).boxed().await?;
+        if self.point.is_none()
+            && let Some(at) = &self.ledger.mark.at
+        {
+            self.point = self.points(subject).reopen(at, None).boxed().await?;
+        }
+
+        if self.mark().to.is_some() {
+            if self.repeat(subject).boxed().await? {
+                return Ok(());
+            }
+            // The target is somewhere between two points, so only digests can tell what it has.
+            self.point = None;
+        }
+
+        let to = self.points(subject).towards(self.point.as_ref(), goal).boxed().await?;
+        if let Some(doubt) = to.doubts.first()
+            && !self.ledger.owned.is_empty()
+        {
+            return Err(FollowError::NotYet(doubt.clone()));
+        }
+        self.move_to(subject, to, false).boxed().await
+    }
+
+    /// Repeats the open step; `false` if the backup no longer allows that.
+    async fn repeat(&mut self, subject: &Subject) -> Result<bool, FollowError> {
+        let Some(position) = &self.ledger.mark.to else {
+            return Ok(true);
+        };
+        let Some(to) = self.points(subject).reopen(position, self.point.as_ref()).await? else {
+            return Ok(false);
+        };
+
+        match self.move_to(subject, to, true).boxed().await {
+            Err(FollowError::Backup(why)) => {
+                tracing::warn!(
+                    restore = self.order.record,
+                    "the follower cannot finish its step: {why}"
+                );
+                Ok(false)
+            }
+            moved => moved.map(|()| true),
+        }
+    }
+
+    async fn move_to(&mut self, subject: &Subject, to: Point, is_repeated: bool) -> Result<(), FollowError> {
+        self.require_version(&to).await?;
+        let step = Step {
+            target: &self.target,
+            watcher: &*self.watcher,
+            scratch: &self.scratch,
+            from: self.point.as_ref(),
+            to: &to,
+            number: self.ledger.mark.step + u64::from(!is_repeated),
+            is_repeated,
+            checks_all: self.ledger.mark.phase == Phase::Promoting,
+        };
+        let outcome = step.run(&mut self.ledger).await;
+
+        let has_expired = self
+            .point
+            .iter()
+            .chain([&to])
+            .any(|point| self.points(subject).has_expired_image(point));
+        self.remarks = match outcome {
+            Err(FollowError::Backup(_)) if has_expired => {
+                return Err(FollowError::Interrupted(
+                    "an image expired while it was read; the next attempt reads another".to_owned(),
+                ));
+            }
+            outcome => outcome?,
+        };
+        self.point = Some(to);
+        self.unflushed_steps += 1;
+        Ok(())
+    }
+
+    /// Stops before a point at which the source is newer than the target. The loader would reject it, and so would a promotion.
+    async fn require_version(&mut self, point: &Point) -> Result<(), FollowError> {
+        let version = source_fcv(&*point.source).await?;
+        if version != self.accepted_version {
+            predict_errors(
+                &*point.source,
+                &loading::nothing(),
+                &self.target.guarded,
+                &Settings::new(&point.version),
+            )
+            .boxed()
+            .await?;
+            self.accepted_version = version;
+        }
+        Ok(())
+    }
+
+    /// Moves the changes of earlier steps to scratch storage. Once a newer image has them, it frees that too.
+    async fn limit_memory(&mut self, subject: &Subject) -> Result<(), FollowError> {
+        let Some(point) = &self.point else { return Ok(()) };
+        let points = self.points(subject);
+        let bytes: usize = point
+            .members
+            .values()
+            .map(|member| member.data.head().memtable_bytes())
+            .sum();
+        let is_full = bytes >= steps::CHANGES_BYTES || self.unflushed_steps >= steps::STEPS_IN_MEMORY;
+
+        if (is_full || points.has_expired_image(point)) && points.has_newer_image(point).await {
+            self.point = None;
+            self.scratch = empty_scratch(subject, &self.order).await?;
+            self.unflushed_steps = 0;
+        } else if is_full && let Some(flushed) = points.flushed(point).await? {
+            self.point = Some(flushed);
+            self.unflushed_steps = 0;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,193 @@
+//! Hands whole collections, and the building of indexes, to the loader of ordinary restores.
+
+use async_trait::async_trait;
+use headwater_point::naming::Chosen;
+use headwater_restore::load::{Cursor, Loaded, Observer, Settings, Stage, Step as LoadStep, load};
+use tokio::sync::Mutex;
+
+use crate::error::FollowError;
+use crate::follower::Watcher;
+use crate::owned::{Owned, State};
+use crate::point::Point;
+use crate::standby::{Claimed, Ledger, Update};
+
+/// Loads all that the ledger has as [`State::Loading`], from its cursor on. Returns remarks for users.
+pub(crate) async fn load_new(
+    target: &Claimed,
+    ledger: &mut Ledger,
+    point: &Point,
+    watcher: &dyn Watcher,
+) -> Result<Vec<String>, FollowError> {
+    let step = ledger.mark.step;
+    let mut chosen = nothing();
+    for (name, followed) in &point.followed {
+        if ledger
+            .owned
+            .get(name)
+            .is_some_and(|owned| owned.state == State::Loading(step))
+        {
+            chosen.items.push(followed.item.clone());
+        }
+    }
+    match &chosen.items[..] {
+        [] => return Ok(Vec::new()),
+        [only] => watcher.doing(&format!("loading {}", only.to)),
+        [first, others @ ..] => watcher.doing(&format!("loading {} and {} more", first.to, others.len())),
+    }
+
+    // The loader widens a capped collection that holds more than its bounds.
+    for item in &mut chosen.items {
+        if let Some(data) = &mut item.data
+            && data.is_capped()
+        {
+            let (digest, bytes) = point.measure(data).await?;
+            data.documents = digest.content.documents;
+            data.bytes = bytes;
+        }
+    }
+
+    let cursor = ledger.cursor.clone();
+    let saver = CursorSaver {
+        target,
+        point,
+        watcher,
+        ledger: Mutex::new(ledger),
+    };
+    let loaded = load(
+        &*point.source,
+        &chosen,
+        &target.guarded,
+        &Settings::new(&point.version),
+        cursor,
+        &saver,
+    )
+    .await;
+    let ledger = saver.ledger.into_inner();
+    point.require_unique_ids()?;
+    let mut remarks = loaded?.remarks;
+    if ledger.mark.at.is_none()
+        && let Some(ruled) = &point.ruled
+    {
+        remarks.extend(ruled.conclude().await?);
+    }
+
+    let mut update = Update {
+        cursor: Some(Cursor::default()),
+        ..Update::default()
+    };
+    for item in &chosen.items {
+        let mut owned = ledger.owned[&item.to].clone();
+        owned.state = State::Loaded(step);
+        owned.note_omissions(ledger.cursor.left_out());
+        if owned.shape.form.is_view() && owned.state != State::Rejected {
+            owned.identity = target.identify(&owned.name, owned.shape.form).await?;
+        }
+        update.owned.push(owned);
+    }
+    ledger.save(target, update).await?;
+    Ok(remarks)
+}
+
+/// A choice without items, for which the loader does not remark on the other collections of the target.
+pub(crate) fn nothing() -> Chosen {
+    let mut chosen = Chosen::default();
+    chosen.skip_collections();
+    chosen
+}
+
+/// Does all that a load does after the documents, which the collections in `owned` have already. Notes what the target rejects.
+pub(crate) async fn complete(
+    target: &Claimed,
+    point: &Point,
+    chosen: &Chosen,
+    owned: &mut [Owned],
+) -> Result<Loaded, FollowError> {
+    let mut cursor = Cursor::default();
+    for one in owned.iter() {
+        let stage = if one.shape.form.is_view() || one.state == State::Rejected {
+            Stage::Done { documents: 0, bytes: 0 }
+        } else {
+            Stage::Counted {
+                documents: 0,
+                bytes: 0,
+                uuid: one.identity.clone(),
+            }
+        };
+        cursor.set(&one.name, stage);
+        for (what, why) in &one.left_out {
+            cursor.leave_out(what.clone(), why.clone());
+        }
+    }
+
+    let last = LastCursor::default();
+    let loaded = load(
+        &*point.source,
+        chosen,
+        &target.guarded,
+        &Settings::new(&point.version),
+        cursor,
+        &last,
+    )
+    .await?;
+    let cursor = last.0.into_inner();
+    for one in owned {
+        one.note_omissions(cursor.left_out());
+    }
+    Ok(loaded)
+}
+
+/// Stores the cursor at the target, with the UUID of each collection that the load has created.
+struct CursorSaver<'a> {
+    target: &'a Claimed,
+    point: &'a Point,
+    watcher: &'a dyn Watcher,
+    ledger: Mutex<&'a mut Ledger>,
+}
+
+#[async_trait]
+impl Observer for CursorSaver<'_> {
+    async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
+        // A load that resumed behind a repeated `_id` would not notice it.
+        self.point.require_unique_ids().map_err(|error| error.to_string())?;
+
+        let mut ledger = self.ledger.lock().await;
+        let mut update = Update {
+            cursor: Some(cursor.clone()),
+            ..Update::default()
+        };
+        for owned in ledger.owned.values() {
+            if let Some(Stage::Documents { uuid, .. }) = cursor.stage(&owned.name)
+                && *uuid != owned.identity
+            {
+                let created = Owned {
+                    identity: uuid.clone(),
+                    ..owned.clone()
+                };
+                self.target.bind(&created);
+                update.owned.push(created);
+            }
+        }
+        ledger
+            .save(self.target, update)
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    fn progress(&self, _: LoadStep, documents: u64, bytes: u64) {
+        self.watcher.loaded(documents, bytes);
+    }
+}
+
+/// For work that is repeated from its beginning after an interruption.
+#[derive(Default)]
+struct LastCursor(Mutex<Cursor>);
+
+#[async_trait]
+impl Observer for LastCursor {
+    async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
+        self.0.lock().await.clone_from(cursor);
+        Ok(())
+    }
+
+    fn progress(&self, _: LoadStep, _: u64, _: u64) {}
+}

@@ -1,0 +1,256 @@
+//! A point in time as the target should have it: selected, renamed, and after the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headwater_model::{Namespace, NamespaceFilter, ReplicaSetId, Ts};
+use headwater_past::dataset::Dataset;
+use headwater_point::materialize::PointInTimeData;
+use headwater_point::naming::{Chosen, Item};
+use headwater_point::plan::Base;
+use headwater_point::routing::catalog::{Catalog, Part, Resolved};
+use headwater_point::routing::{Merged, Repeats};
+use headwater_point::rules::{Origin, RuleSet, Ruled};
+use headwater_point::skipping::Skipped;
+use headwater_point::source::{PointInTimeCollection, Source};
+use headwater_protocol::admin::RestoreRequest;
+use headwater_restore::expiry::without_expiry;
+use headwater_restore::read_back::Digest;
+use headwater_restorer::{chosen_by, selection};
+
+use crate::error::FollowError;
+use crate::mark::{Lineage, Position};
+use crate::owned::Shape;
+
+/// An index with this option rejects new duplicates, although its collection may hold some.
+pub(crate) const PREPARE_UNIQUE: &str = "prepareUnique";
+
+/// One replica set at a position.
+#[derive(Clone)]
+pub(crate) struct Member {
+    pub data: Arc<PointInTimeData>,
+    /// The image whose blocks it reads.
+    pub base: Base,
+    pub until: Ts,
+    pub lineage: Lineage,
+}
+
+pub(crate) type Members = BTreeMap<ReplicaSetId, Member>;
+
+/// The whole backup at a position.
+pub(crate) enum Opened {
+    Set(Arc<PointInTimeData>),
+    Cluster(Catalog<PointInTimeData>),
+}
+
+/// A collection or view as the target has it until the promotion.
+pub(crate) struct Followed {
+    pub item: Item,
+    pub shape: Shape,
+}
+
+pub(crate) struct Point {
+    pub position: Position,
+    pub members: Members,
+    /// The documents by key, before the rules.
+    pub dataset: Dataset,
+    /// The documents in their order, after the rules.
+    pub source: Arc<dyn Source>,
+    pub ruled: Option<Arc<Ruled>>,
+    /// The version of the backup's servers.
+    pub version: String,
+    /// What a restore would write.
+    pub chosen: Chosen,
+    /// By the names at the target.
+    pub followed: BTreeMap<Namespace, Followed>,
+    /// Why a collection of a cluster may be missing here although it exists.
+    pub doubts: Vec<String>,
+    filter: NamespaceFilter,
+    uncopied: BTreeSet<Namespace>,
+    repeated_ids: Skipped,
+}
+
+impl Point {
+    pub async fn new(ts: Ts, members: Members, opened: Opened, request: &RestoreRequest) -> Result<Point, FollowError> {
+        let repeated_ids = Skipped::of(request);
+        let mut source: Arc<dyn Source> = match &opened {
+            Opened::Set(data) => data.clone(),
+            Opened::Cluster(catalog) => Arc::new(Merged::new(
+                &as_sources(catalog),
+                Repeats::LeftOut(repeated_ids.clone()),
+            )),
+        };
+        let chosen = chosen_by(&*source, request, selection(request)?.allowing_unmatched()).await?;
+        let collections = source.collections();
+
+        let (Opened::Set(first) | Opened::Cluster(Catalog { config: first, .. })) = &opened;
+        let version = first.source_version().to_owned();
+        let mut doubts = Vec::new();
+        let dataset = match opened {
+            Opened::Set(data) => Dataset::of_replica_set(ts, data),
+            Opened::Cluster(catalog) => {
+                require_complete(&catalog, &chosen, ts)?;
+                doubts.clone_from(&catalog.doubts);
+                Dataset::of_cluster(ts, catalog)
+            }
+        };
+
+        let mut ruled = None;
+        if let Some(rules) = &request.rules {
+            let origin = Origin {
+                version: &version,
+                seconds: ts.seconds(),
+            };
+            let set = RuleSet::new(rules, &collections, &chosen, origin).map_err(FollowError::Rejected)?;
+            if !set.followed().is_empty() {
+                let message = "a follower cannot filter GridFS, since chunks are written before their file; \
+                               leave it out with --ns-exclude, or give it a rule without a filter";
+                return Err(FollowError::Rejected(message.to_owned()));
+            }
+            repeated_ids.ignore_filtered(set.filters());
+
+            let with_rules = Arc::new(Ruled::unmeasured(source, set));
+            with_rules.check_definitions()?;
+            source = with_rules.clone();
+            ruled = Some(with_rules);
+        }
+
+        let lineages = members
+            .iter()
+            .map(|(id, member)| (id.clone(), member.lineage))
+            .collect();
+        let partial = collections.iter().filter(|one| one.is_partial);
+        let uncopied = partial.map(|one| one.namespace.as_users_see().into_owned()).collect();
+        Ok(Point {
+            position: Position { ts, lineages },
+            followed: followed(&chosen)?,
+            filter: source.filter(),
+            members,
+            dataset,
+            source,
+            ruled,
+            version,
+            chosen,
+            doubts,
+            uncopied,
+            repeated_ids,
+        })
+    }
+
+    /// Whether the backup would lack this name of the source even if it existed.
+    pub fn withholds(&self, name: &Namespace) -> bool {
+        !self.filter.includes(name) || self.uncopied.contains(&*name.as_users_see())
+    }
+
+    pub fn has_rule(&self, data: &PointInTimeCollection) -> bool {
+        self.ruled.as_ref().is_some_and(|ruled| ruled.affects(data.uuid))
+    }
+
+    /// What the target gets of the documents that have one key.
+    pub fn restored(&self, data: &PointInTimeCollection, documents: Vec<Bytes>) -> Result<Option<Bytes>, FollowError> {
+        let mut kept = Vec::new();
+        for document in documents {
+            match &self.ruled {
+                Some(ruled) => kept.extend(ruled.document(data.uuid, document)?),
+                None => kept.push(document),
+            }
+        }
+        if kept.len() > 1 {
+            return Err(FollowError::Backup(format!(
+                "two shards have documents of {} with the same _id at {}, and a replica set takes only one; \
+                 delete one at the source, or choose an earlier point in time",
+                data.namespace, self.position.ts
+            )));
+        }
+        Ok(kept.pop())
+    }
+
+    /// Fails if a reader of [`Point::source`] has met one `_id` on two shards.
+    pub fn require_unique_ids(&self) -> Result<(), FollowError> {
+        match self.repeated_ids.lines().pop() {
+            Some(line) => Err(FollowError::Backup(format!("the target cannot take the {line}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads a whole collection, and returns its digest and its bytes.
+    pub async fn measure(&self, data: &PointInTimeCollection) -> Result<(Digest, u64), FollowError> {
+        let mut digest = Digest::new(data.is_capped());
+        let mut bytes = 0;
+        let mut rows = self.source.rows(data.uuid, None).await?;
+        loop {
+            let batch = rows.next_batch().await?;
+            self.require_unique_ids()?;
+            if batch.is_empty() {
+                return Ok((digest, bytes));
+            }
+            for row in batch {
+                digest.add(&row.doc);
+                bytes += row.doc.len() as u64;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// The collections and views without the options by which the target would delete or reject documents of the backup.
+fn followed(chosen: &Chosen) -> Result<BTreeMap<Namespace, Followed>, FollowError> {
+    let mut followed = BTreeMap::new();
+    for mut item in without_expiry(chosen.clone()).items {
+        if let Some(data) = &mut item.data {
+            data.change_indexes(|indexes| indexes.iter_mut().for_each(|index| _ = index.remove(PREPARE_UNIQUE)));
+        }
+        if let Some(shape) = Shape::of(&item)? {
+            followed.insert(item.to.clone(), Followed { item, shape });
+        }
+    }
+    Ok(followed)
+}
+
+fn require_complete(catalog: &Catalog<PointInTimeData>, chosen: &Chosen, ts: Ts) -> Result<(), FollowError> {
+    for data in chosen.items.iter().filter_map(|item| item.data.as_ref()) {
+        let name = &data.namespace;
+        if let Some(why) = catalog.collections.get(name).and_then(|one| one.incomplete.as_ref()) {
+            return Err(FollowError::NotYet(format!("{name} is incomplete at {ts}: {why}")));
+        }
+    }
+    Ok(())
+}
+
+/// The same catalog as [`Merged`] takes it.
+fn as_sources(catalog: &Catalog<PointInTimeData>) -> Catalog<dyn Source> {
+    let source = |data: &Arc<PointInTimeData>| -> Arc<dyn Source> { data.clone() };
+    let part = |part: &Part<PointInTimeData>| Part {
+        shard: part.shard.clone(),
+        data: source(&part.data),
+        collection: part.collection.clone(),
+    };
+    let resolved = |one: &Resolved<PointInTimeData>| Resolved {
+        definition: one.definition.clone(),
+        table: one.table.clone(),
+        parts: one.parts.iter().map(part).collect(),
+        incomplete: one.incomplete.clone(),
+    };
+
+    Catalog {
+        config: source(&catalog.config),
+        routing: catalog.routing.clone(),
+        held: catalog
+            .held
+            .iter()
+            .map(|(name, data)| (name.clone(), source(data)))
+            .collect(),
+        shards: catalog
+            .shards
+            .iter()
+            .map(|(name, data)| (name.clone(), source(data)))
+            .collect(),
+        collections: catalog
+            .collections
+            .iter()
+            .map(|(name, one)| (name.clone(), resolved(one)))
+            .collect(),
+        doubts: catalog.doubts.clone(),
+    }
+}

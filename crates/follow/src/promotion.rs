@@ -1,0 +1,228 @@
+//! Makes a target an ordinary database. Every part can be repeated, and the mark goes last.
+
+use bson::doc;
+use futures::FutureExt;
+use headwater_model::Ts;
+use headwater_point::naming::{Item, Kind};
+use headwater_point::source::PointInTimeCollection;
+use headwater_protocol::read_back::{CollectionReadBack, ReadBackReport, ReadBackVerdict};
+use headwater_restore::load::Loaded;
+use headwater_restore::read_back::{self, Findings};
+use headwater_restorer::{Subject, report_validators};
+use tokio::time::Instant;
+
+use crate::error::FollowError;
+use crate::follower::Follower;
+use crate::loading;
+use crate::mark::{Mark, Phase};
+use crate::owned::{Owned, State};
+use crate::point::{PREPARE_UNIQUE, Point};
+use crate::standby::{Update, Verdict};
+use crate::step::concurrently;
+
+/// The result of a promotion.
+#[derive(Clone, Debug)]
+pub struct Promoted {
+    /// The point in time of the target. It is the goal, unless an interrupted promotion had settled on another.
+    pub at: Ts,
+    /// `false` if the verification has found a difference. The next promotion then loads those collections again.
+    pub is_promoted: bool,
+    /// How the target differs from the source, each as `what: why`.
+    pub left_out: Vec<String>,
+    /// What else users should know.
+    pub remarks: Vec<String>,
+    /// What was read back.
+    pub verification: Option<ReadBackReport>,
+}
+
+impl Follower {
+    /// Brings the target to `goal`, and ends the following.
+    pub async fn promote(&mut self, subject: &Subject, goal: Ts, verify: bool) -> Result<Promoted, FollowError> {
+        if self.mark().phase != Phase::Completing {
+            self.enter(Phase::Promoting, None).await?;
+            // Even a step of no length finds the collections that are missing or condemned.
+            self.step(subject, goal).boxed().await?;
+            while self.at() != Some(goal) {
+                self.step(subject, goal).boxed().await?;
+            }
+        }
+        let point = self.take_point(subject).boxed().await?;
+        let at = point.position.ts;
+
+        if self.mark().phase != Phase::Completing {
+            let verification = if verify {
+                Some(self.verify(&point).boxed().await?)
+            } else {
+                None
+            };
+            if verification
+                .as_ref()
+                .is_some_and(|report| report.verdict == ReadBackVerdict::Differs)
+            {
+                let remark = "the target is not promoted; the same command loads the collections that differ again";
+                return Ok(Promoted {
+                    at,
+                    is_promoted: false,
+                    left_out: self.left_out(),
+                    remarks: vec![remark.to_owned()],
+                    verification,
+                });
+            }
+            self.enter(Phase::Completing, verification).await?;
+        }
+
+        let Loaded {
+            mut left_out,
+            mut remarks,
+            ..
+        } = self.complete(&point).boxed().await?;
+        let verification = self.mark().verification.clone();
+        if at != goal {
+            remarks.insert(
+                0,
+                format!("the target stays at {at}, where an interrupted promotion had switched expiry on"),
+            );
+        }
+        if verify && verification.is_none() {
+            left_out.push("the verification: an interrupted promotion without it had switched expiry on".to_owned());
+        }
+
+        if self.mark().blocks_writes {
+            self.target.allow_writes().await?;
+        }
+        self.target.remove_mark().await?;
+        Ok(Promoted {
+            at,
+            is_promoted: true,
+            left_out,
+            remarks,
+            verification,
+        })
+    }
+
+    async fn enter(&mut self, phase: Phase, verification: Option<ReadBackReport>) -> Result<(), FollowError> {
+        let mark = Some(Mark {
+            phase,
+            verification,
+            ..self.mark().clone()
+        });
+        self.ledger
+            .save(
+                &self.target,
+                Update {
+                    mark,
+                    ..Update::default()
+                },
+            )
+            .await
+    }
+
+    async fn take_point(&mut self, subject: &Subject) -> Result<Point, FollowError> {
+        if self.point.is_none()
+            && let Some(at) = &self.ledger.mark.at
+        {
+            self.point = self.points(subject).reopen(at, None).await?;
+        }
+        let message = "an interrupted promotion has settled on a point in time that this store lacks; use the \
+                       store with which it began";
+        self.point.take().ok_or_else(|| FollowError::Backup(message.to_owned()))
+    }
+
+    /// Reads every document back, and condemns the collections that differ.
+    async fn verify(&mut self, point: &Point) -> Result<ReadBackReport, FollowError> {
+        self.watcher.doing("verifying");
+        let began = Instant::now();
+        let mut reading = Vec::new();
+        for (name, followed) in &point.followed {
+            if let Some(data) = &followed.item.data
+                && self.ledger.owned[name].state != State::Rejected
+            {
+                reading.push(self.read_back(point, &followed.item, data).boxed());
+            }
+        }
+
+        let mut findings = Findings::default();
+        let mut update = Update::default();
+        for (owned, found) in concurrently(reading).await? {
+            update.owned.push(owned);
+            findings.collections.push(found);
+        }
+        findings.collections.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+        findings.versions.insert(self.target.version().to_owned());
+        findings.read_ms = began.elapsed().as_millis() as u64;
+        findings.unchecked = self.kept();
+
+        self.ledger.save(&self.target, update).await?;
+        Ok(read_back::shortened(findings.report()))
+    }
+
+    async fn read_back(
+        &self,
+        point: &Point,
+        item: &Item,
+        data: &PointInTimeCollection,
+    ) -> Result<(Owned, CollectionReadBack), FollowError> {
+        let (digest, _) = point.measure(data).await?;
+        let difference = read_back::compare(&self.target.guarded, &self.target.plan_of(item).data, digest).await?;
+
+        let mut owned = self.ledger.owned[&item.to].clone();
+        if difference.is_some() {
+            owned.state = State::Condemned;
+        }
+        let found = CollectionReadBack {
+            namespace: item.to.to_string(),
+            member: None,
+            documents: digest.content.documents,
+            difference,
+        };
+        Ok((owned, found))
+    }
+
+    /// A line for each collection that the backup has stopped showing.
+    fn kept(&self) -> Vec<String> {
+        let kept = self.ledger.owned.values().filter(|owned| owned.state == State::Kept);
+        kept.flat_map(Owned::omissions).collect()
+    }
+
+    /// Adds what a follower holds back, and reconciles the target with the plan of a restore.
+    async fn complete(&self, point: &Point) -> Result<Loaded, FollowError> {
+        self.watcher.doing("completing the definitions");
+        let mut owned = Vec::new();
+        let mut arming = Vec::new();
+        for item in &point.chosen.items {
+            let Some(one) = self.ledger.owned.get(&item.to) else {
+                continue;
+            };
+            if one.state != State::Rejected {
+                self.target.bind(one);
+                arming.push(self.arm_indexes(item).boxed());
+            }
+            owned.push(one.clone());
+        }
+        concurrently(arming).await?;
+
+        let mut loaded = loading::complete(&self.target, point, &point.chosen, &mut owned).await?;
+        loaded.left_out.extend(self.kept());
+        if let Some(ruled) = &point.ruled {
+            report_validators(&ruled.rules, &self.target.guarded, &mut loaded).await?;
+        }
+        Ok(loaded)
+    }
+
+    /// Gives indexes their expiry and `prepareUnique`. One that cannot change in place is dropped, so that the loader builds it.
+    async fn arm_indexes(&self, item: &Item) -> Result<(), FollowError> {
+        for index in self.target.plan_of(item).indexes {
+            for option in ["expireAfterSeconds", PREPARE_UNIQUE] {
+                let Some((name, value)) = index.get("name").zip(index.get(option)) else {
+                    continue;
+                };
+                let change = doc! { "index": { "name": name, option: value } };
+                // The index of a series also stores its definition as the user wrote it, which `collMod` leaves behind.
+                if item.kind == Kind::TimeSeries || self.target.modify(&item.to, change).await? != Verdict::Accepted {
+                    self.target.drop_index(&item.to, name.clone()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

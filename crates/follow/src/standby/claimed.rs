@@ -1,0 +1,293 @@
+//! The commands for a target that this process has claimed. Whatever has returned is on a majority of its members.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bson::raw::cstr;
+use bson::{Bson, Document, doc};
+use bytes::Bytes;
+use headwater_model::owner::Role;
+use headwater_model::{Namespace, Ts};
+use headwater_point::definitions;
+use headwater_point::naming::{Item, Kind};
+use headwater_restore::load::create::{CreatePlan, making};
+use headwater_restore::load::data_collection::DataCollection;
+use headwater_restore::load::features::Features;
+use headwater_restore::load::target::{code, error_code, majority};
+use headwater_restore::load::{NO_COLLECTION, Target, takes_transactions};
+
+use super::Standby;
+use super::commands::{Batch, Update, by_id, id_of};
+use super::fence::{Failure, Fence, Verdict, count_in, error_of};
+use crate::error::FollowError;
+use crate::owned::{Form, Owned, encoded, fingerprint};
+
+const INDEX_NOT_FOUND: i32 = 27;
+
+/// A target with a fence before its writes.
+pub(crate) struct Claimed {
+    standby: Standby,
+    fence: Arc<Fence>,
+    features: Features,
+    /// The connection that checks the claim before each write.
+    pub guarded: Target,
+}
+
+fn is_clustered(item: &Item) -> bool {
+    item.kind == Kind::TimeSeries || item.data.as_ref().is_some_and(|data| data.is_clustered())
+}
+
+impl Claimed {
+    pub(super) fn new(standby: Standby, fence: Fence) -> Claimed {
+        let fence = Arc::new(fence);
+        Claimed {
+            features: Features::of(&standby.about),
+            guarded: standby.target.clone().guarded_by(fence.clone()),
+            standby,
+            fence,
+        }
+    }
+
+    pub fn version(&self) -> &str {
+        &self.standby.about.version
+    }
+
+    /// How this server gets an item.
+    pub fn plan_of(&self, item: &Item) -> CreatePlan {
+        making(item, &item.to, self.features)
+    }
+
+    pub(super) async fn save(&self, update: &Update) -> Result<(), FollowError> {
+        let commands = update.commands(&self.standby.marks)?;
+        if commands.is_empty() {
+            return Ok(());
+        }
+        self.fence.require(&commands).await
+    }
+
+    /// A cluster time at which a reader sees all writes so far.
+    pub async fn cluster_time(&self) -> Result<Option<Ts>, FollowError> {
+        let hello = self.guarded.run("admin", &doc! { "hello": 1 }).await?;
+        let last = hello
+            .get_document("lastWrite")
+            .and_then(|last| last.get_document("opTime"));
+        Ok(last.and_then(|last| last.get_timestamp("ts")).ok().map(Ts::from))
+    }
+
+    /// The [`Owned::identity`] of what has a name; `None` if the name is free.
+    pub async fn identify(&self, name: &Namespace, form: Form) -> Result<Option<String>, FollowError> {
+        let buckets = Role::Buckets.of(name);
+        let mut names = vec![name.coll.as_str()];
+        if form == Form::TimeSeries {
+            names.push(&buckets.coll);
+        }
+
+        let listed = self.guarded.there(&name.db, &names).await?;
+        if let Some(uuid) = listed.iter().find_map(|one| one.uuid.clone()) {
+            return Ok(Some(uuid));
+        }
+        let Some(view) = listed.into_iter().next() else {
+            return Ok(None);
+        };
+        Ok(Some(fingerprint(&encoded(&view.options.unwrap_or_default())?)))
+    }
+
+    /// Whether a name has what an interrupted load may have created without recording it: a view, or an empty collection.
+    pub async fn is_blank(&self, owned: &Owned) -> Result<bool, FollowError> {
+        let listed = self.guarded.there(&owned.name.db, &[&owned.name.coll]).await?;
+        if listed.iter().any(|one| one.kind == "view") {
+            return Ok(owned.shape.form.is_view());
+        }
+        Ok(self
+            .guarded
+            .is_empty(&DataCollection::ordinary(owned.name.clone()))
+            .await?)
+    }
+
+    /// Lets all further commands for a collection name its UUID, where the server allows that.
+    pub fn bind(&self, owned: &Owned) {
+        let is_allowed = self.features.guards_writes()
+            && owned.shape.form == Form::Collection
+            && !owned.name.coll.starts_with("system.");
+        if is_allowed && let Some(Ok(uuid)) = owned.identity.as_ref().map(hex::decode) {
+            self.fence.uuids.lock().insert(owned.name.clone(), uuid);
+        }
+    }
+
+    /// Drops a collection or view, unless it is gone or another has its name.
+    pub async fn drop_owned(&self, owned: &Owned) -> Result<(), FollowError> {
+        let name = &owned.name;
+        let mut parts = vec![name.clone()];
+        match owned.shape.form {
+            // An interrupted drop can leave the buckets without their view.
+            Form::TimeSeries => parts.push(Role::Buckets.of(name)),
+            Form::ViewOnBuckets if self.identify(name, Form::View).await?.is_none() => {
+                // Older servers would drop the buckets with it.
+                let detach = doc! { "collMod": &name.coll, "viewOn": NO_COLLECTION, "pipeline": [] };
+                self.unless_missing(name, detach).await?;
+                self.guarded.drop_collection(name).await?;
+            }
+            _ => {}
+        }
+
+        self.bind(owned);
+        for part in parts {
+            // After a lost reply, the second attempt fails for its UUID.
+            if self.has(owned).await?
+                && let Err(error) = self.guarded.drop_collection(&part).await
+                && self.has(owned).await?
+            {
+                return Err(error.into());
+            }
+        }
+        self.fence.uuids.lock().remove(name);
+        Ok(())
+    }
+
+    async fn has(&self, owned: &Owned) -> Result<bool, FollowError> {
+        Ok(owned.identity.is_some() && self.identify(&owned.name, owned.shape.form).await? == owned.identity)
+    }
+
+    pub async fn drop_index(&self, of: &Namespace, index: Bson) -> Result<(), FollowError> {
+        self.unless_missing(of, doc! { "dropIndexes": &of.coll, "index": index })
+            .await
+    }
+
+    async fn unless_missing(&self, name: &Namespace, mut command: Document) -> Result<(), FollowError> {
+        command.insert("writeConcern", majority());
+        match self.guarded.try_run(&name.db, &command).await {
+            Err(error) if !matches!(error_code(&error), Some(INDEX_NOT_FOUND | code::NAMESPACE_NOT_FOUND)) => {
+                Err(error_of(&self.guarded, &format!("a change of {name}"), &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs `collMod`.
+    pub async fn modify(&self, name: &Namespace, changes: Document) -> Result<Verdict, FollowError> {
+        let mut command = doc! { "collMod": &name.coll, "writeConcern": majority() };
+        command.extend(changes);
+        match self.guarded.try_run(&name.db, &command).await {
+            Ok(_) => Ok(Verdict::Accepted),
+            Err(error) if error_code(&error) == Some(INDEX_NOT_FOUND) => {
+                Ok(Verdict::Rejected("the index is missing".to_owned()))
+            }
+            Err(error) => Failure::of_error(&self.guarded, &format!("collMod of {name}"), &error).verdict(),
+        }
+    }
+
+    /// Gives some options the values that an item has, or their defaults.
+    pub async fn set_options(&self, item: &Item, names: &BTreeSet<String>) -> Result<Verdict, FollowError> {
+        let mut values = doc! {
+            "validator": {},
+            "validationLevel": "strict",
+            "validationAction": "error",
+            "changeStreamPreAndPostImages": { "enabled": false },
+        };
+        values.extend(self.plan_of(item).create.unwrap_or_default());
+        let changes = Document::from_iter(values.into_iter().filter(|(name, _)| names.contains(name)));
+        self.modify(&item.to, changes).await
+    }
+
+    /// Whether [`Claimed::read`] finds several documents without a scan.
+    pub fn reads_lists(item: &Item) -> bool {
+        !is_clustered(item)
+    }
+
+    /// The documents with the `_id`s of these, as many as one reply holds.
+    pub async fn read(&self, from: &DataCollection, like: &[Bytes]) -> Result<Vec<Bytes>, FollowError> {
+        let ids = like
+            .iter()
+            .map(|document| id_of(document))
+            .collect::<Result<Vec<_>, _>>()?;
+        let filter = match &ids[..] {
+            [only] => by_id(only.clone()),
+            _ => doc! { "_id": { "$in": ids } },
+        };
+        let find = from.reading(doc! {
+            "find": &from.name.coll,
+            "filter": filter,
+            "batchSize": like.len() as i32 + 1,
+            "singleBatch": true,
+            "readConcern": { "level": "local" },
+            "maxTimeMS": 0,
+        });
+
+        let found = self.guarded.documents(&from.name.db, find).await;
+        let found = found.map_err(|error| error_of(&self.guarded, &format!("find in {}", from.name), &error))?;
+        Ok(found.into_iter().map(|document| document.into_bytes().into()).collect())
+    }
+
+    /// A rejected batch has no effect if the item takes transactions. Otherwise a part of it may be written.
+    pub async fn write(&self, item: &Item, to: &DataCollection, batch: &Batch) -> Result<Verdict, FollowError> {
+        let commands = batch.commands(to, is_clustered(item))?;
+        if takes_transactions(item) && !commands.is_empty() {
+            return self.fence.transact(&commands).await;
+        }
+
+        let concern = definitions::encode(&majority()).map_err(FollowError::unreadable)?;
+        for mut command in commands {
+            command.body.append(cstr!("writeConcern"), concern.clone());
+            let failure = match self.guarded.run_raw(&command.db, &command.body).await {
+                Ok((reply, false)) => Failure::of_reply(&reply, &command),
+                // The documents of the first attempt would look like a reason to reload.
+                Ok((_, true)) => Some(
+                    FollowError::Interrupted(format!("the connection was lost during a write to {}", to.name)).into(),
+                ),
+                Err(error) => Some(Failure::of_error(
+                    &self.guarded,
+                    &format!("a write to {}", to.name),
+                    &error,
+                )),
+            };
+            if let Some(failure) = failure {
+                return failure.verdict();
+            }
+        }
+        Ok(Verdict::Accepted)
+    }
+
+    /// The number of documents by the server's statistics.
+    pub async fn count(&self, name: &Namespace) -> Result<u64, FollowError> {
+        Ok(count_in(
+            &self.guarded.run(&name.db, &doc! { "count": &name.coll }).await?,
+        ))
+    }
+
+    /// Keeps the writes of applications out.
+    pub async fn block_writes(&self) -> Result<(), FollowError> {
+        self.fence.require(&[]).await?;
+        self.set_write_block(true).await?;
+
+        // Nobody else would lift a block that stops the follower too, or that has arrived after a promotion.
+        let checked = self.fence.require(&[]).await;
+        let is_harmful = match &checked {
+            Err(FollowError::Rejected(_)) => true,
+            Err(FollowError::Fenced) => self.standby.mark().await?.is_none(),
+            _ => false,
+        };
+        if is_harmful {
+            self.set_write_block(false).await?;
+        }
+        checked
+    }
+
+    pub async fn allow_writes(&self) -> Result<(), FollowError> {
+        self.fence.require(&[]).await?;
+        self.set_write_block(false).await
+    }
+
+    async fn set_write_block(&self, is_blocked: bool) -> Result<(), FollowError> {
+        self.guarded
+            .run("admin", &doc! { "setUserWriteBlockMode": 1, "global": is_blocked })
+            .await?;
+        Ok(())
+    }
+
+    /// Removes the mark with the fences, so that no follower writes again.
+    pub async fn remove_mark(&self) -> Result<(), FollowError> {
+        self.fence.require(&[]).await?;
+        // The guard would reject the second attempt after a lost reply.
+        Ok(self.standby.target.drop_collection(&self.standby.marks).await?)
+    }
+}

@@ -1,0 +1,387 @@
+//! Moves a target from one point in time to another.
+//!
+//! Order, and what breaks if it is changed:
+//! 1. All is decided by reading. A foreign collection or a damaged replacement thus stops the step while the target is still whole.
+//! 2. The mark gets `to`. After an interruption the same step is repeated: one to a later point would miss what changed back.
+//! 3. Indexes that the end lacks are dropped, since they could reject its documents. Then the documents are written.
+//! 4. Collections are dropped, and new ones loaded. The ledger has each name before it is created, and until it is gone.
+//! 5. New indexes are built, which the old documents might not have fitted.
+//! 6. The mark gets `at`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use headwater_model::Namespace;
+use headwater_model::limits::steps::WRITERS;
+use headwater_point::source::PointInTimeCollection;
+use headwater_restore::load::Cursor;
+use headwater_restore::read_back;
+use headwater_store::blocks::Blocks;
+
+use crate::documents::{Setback, Writer};
+use crate::error::FollowError;
+use crate::follower::Watcher;
+use crate::loading;
+use crate::mark::Mark;
+use crate::owned::{Form, Owned, State};
+use crate::plan::{self, Action, Changes, Facts, Wanted};
+use crate::point::Point;
+use crate::standby::{Claimed, Ledger, Update};
+
+/// One attempt at a step.
+pub(crate) struct Step<'a> {
+    pub target: &'a Claimed,
+    pub watcher: &'a dyn Watcher,
+    pub scratch: &'a Arc<dyn Blocks>,
+    /// `None` if nothing is known of the target's documents.
+    pub from: Option<&'a Point>,
+    pub to: &'a Point,
+    pub number: u64,
+    pub is_repeated: bool,
+    /// Whether it also looks for the collections that have not changed.
+    pub checks_all: bool,
+}
+
+/// What becomes of a name, and its entry in the ledger meanwhile.
+struct Decision {
+    name: Namespace,
+    action: Action,
+    owned: Option<Owned>,
+}
+
+/// Runs several at once. After an error none is started, but none is abandoned either: its write could arrive in the next attempt.
+pub(crate) async fn concurrently<T>(work: Vec<BoxFuture<'_, Result<T, FollowError>>>) -> Result<Vec<T>, FollowError> {
+    let mut waiting = work.into_iter();
+    let mut running = FuturesUnordered::from_iter(waiting.by_ref().take(WRITERS));
+    let mut done = Vec::new();
+    while let Some(result) = running.next().await {
+        match result {
+            Ok(one) => done.push(one),
+            Err(error) => {
+                while running.next().await.is_some() {}
+                return Err(error);
+            }
+        }
+        running.extend(waiting.next());
+    }
+    Ok(done)
+}
+
+fn foreign(name: &Namespace) -> FollowError {
+    FollowError::Rejected(format!(
+        "the target has a {name} that the follower has not created, and it is left as it is; rename or drop it there"
+    ))
+}
+
+impl Step<'_> {
+    /// Returns remarks for users.
+    pub async fn run(&self, ledger: &mut Ledger) -> Result<Vec<String>, FollowError> {
+        let decisions = self.decide_all(ledger).await?;
+        let actions = self.begin(ledger, decisions).await?;
+        self.change_all(ledger, &actions).await?;
+        self.drop_condemned(ledger).await?;
+        self.claim_names(ledger).await?;
+        let remarks = loading::load_new(self.target, ledger, self.to, self.watcher)
+            .boxed()
+            .await?;
+        let owned = self.build_indexes(ledger).await?;
+
+        let read_at = self.target.cluster_time().await?;
+        let mark = Mark {
+            at: Some(self.to.position.clone()),
+            to: None,
+            read_at,
+            ..ledger.mark.clone()
+        };
+        ledger
+            .save(
+                self.target,
+                Update {
+                    mark: Some(mark),
+                    owned,
+                    ..Update::default()
+                },
+            )
+            .await?;
+        Ok(remarks)
+    }
+
+    fn data(&self, name: &Namespace) -> Option<&PointInTimeCollection> {
+        self.to.followed.get(name)?.item.data.as_ref()
+    }
+
+    fn changes(&self, name: &Namespace) -> Changes {
+        let Some((from, new)) = self.from.zip(self.data(name)) else {
+            return Changes::Unknown;
+        };
+        let old = from.followed.get(name).and_then(|old| old.item.data.as_ref());
+        if old.is_none_or(|old| old.uuid != new.uuid || old.namespace != new.namespace) {
+            return Changes::Unknown;
+        }
+        match self.to.dataset.records_since(&from.dataset, &new.namespace) {
+            Some(records) if records.is_empty() => Changes::None,
+            Some(_) => Changes::Records,
+            None => Changes::Differences,
+        }
+    }
+
+    /// What the backup and the ledger alone ask for.
+    fn planned(&self, name: &Namespace, owned: Option<&Owned>) -> Action {
+        let shape = self.to.followed.get(name).map(|followed| &followed.shape);
+        let wanted = match shape {
+            Some(shape) => Wanted::Defined(shape),
+            None if owned.is_some_and(|owned| self.to.withholds(&owned.from)) => Wanted::Unknown,
+            None => Wanted::Nothing,
+        };
+        let action = plan::action(Facts {
+            owned,
+            wanted,
+            changes: self.changes(name),
+            is_capped: self.data(name).is_some_and(PointInTimeCollection::is_capped),
+            has_rule: self.data(name).is_some_and(|data| self.to.has_rule(data)),
+            step: self.number,
+            is_repeated: self.is_repeated,
+        });
+
+        let is_unchanged = action == Action::Redefine && owned.map(|owned| &owned.shape) == shape;
+        if is_unchanged && !self.checks_all {
+            Action::Nothing
+        } else {
+            action
+        }
+    }
+
+    async fn decide_all(&self, ledger: &Ledger) -> Result<Vec<Decision>, FollowError> {
+        let mut deciding = Vec::new();
+        for name in BTreeSet::from_iter(ledger.owned.keys().chain(self.to.followed.keys())) {
+            let owned = ledger.owned.get(name);
+            let action = self.planned(name, owned);
+            if !matches!(action, Action::Nothing | Action::ContinueLoad) {
+                deciding.push(self.decide(name.clone(), action, owned.cloned()).boxed());
+            }
+        }
+        let decisions = concurrently(deciding).await?;
+
+        // A renamed collection is dropped under one name, and loaded under another.
+        let drops = decisions.iter().any(|one| one.action == Action::Drop);
+        for Decision { name, action, .. } in &decisions {
+            if *action == Action::Reload || drops && *action == Action::Load {
+                self.require_readable(name).await?;
+            }
+        }
+        Ok(decisions)
+    }
+
+    /// The target may have the last copy of documents that the backup has lost.
+    async fn require_readable(&self, name: &Namespace) -> Result<(), FollowError> {
+        if let Some(data) = self.data(name) {
+            self.watcher.doing(&format!("checking the backup of {name}"));
+            self.to.measure(data).await?;
+        }
+        Ok(())
+    }
+
+    async fn require_free(&self, name: &Namespace) -> Result<(), FollowError> {
+        match self.target.identify(name, self.to.followed[name].shape.form).await? {
+            Some(_) => Err(foreign(name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Corrects a planned action by what the target has.
+    async fn decide(&self, name: Namespace, mut action: Action, owned: Option<Owned>) -> Result<Decision, FollowError> {
+        let Some(mut owned) = owned else {
+            self.require_free(&name).await?;
+            return Ok(Decision {
+                name,
+                action,
+                owned: None,
+            });
+        };
+
+        if action != Action::Keep {
+            let found = self.target.identify(&name, owned.shape.form).await?;
+            if found.is_some() && matches!(owned.state, State::Loading(_)) && self.target.is_blank(&owned).await? {
+                owned.identity.clone_from(&found);
+            }
+            match found {
+                _ if action == Action::Drop => {}
+                None if owned.shape.form == Form::ViewOnBuckets => {}
+                None => action = Action::Reload,
+                found if found == owned.identity => self.target.bind(&owned),
+                Some(_) => return Err(foreign(&name)),
+            }
+        }
+
+        if action == Action::Compare {
+            action = if self.is_equal(&name).await? {
+                Action::Redefine
+            } else {
+                Action::Reload
+            };
+            owned.state = State::Loaded(self.number);
+        }
+
+        match action {
+            Action::Keep => owned.state = State::Kept,
+            Action::Drop | Action::Reload => owned.state = State::Condemned,
+            _ => {
+                let wanted = &self.to.followed[&name].shape;
+                owned.shape.options.doubt(&wanted.options);
+                owned.shape.indexes.doubt(&wanted.indexes);
+            }
+        }
+        Ok(Decision {
+            name,
+            action,
+            owned: Some(owned),
+        })
+    }
+
+    async fn is_equal(&self, name: &Namespace) -> Result<bool, FollowError> {
+        let Some(data) = self.data(name) else { return Ok(false) };
+        self.watcher.doing(&format!("comparing {name} with the backup"));
+        let (digest, _) = self.to.measure(data).await?;
+        let collection = self.target.plan_of(&self.to.followed[name].item).data;
+        Ok(read_back::compare(&self.target.guarded, &collection, digest)
+            .await?
+            .is_none())
+    }
+
+    async fn begin(
+        &self,
+        ledger: &mut Ledger,
+        decisions: Vec<Decision>,
+    ) -> Result<BTreeMap<Namespace, Action>, FollowError> {
+        let mut update = Update::default();
+        if !self.is_repeated {
+            update.mark = Some(Mark {
+                step: self.number,
+                to: Some(self.to.position.clone()),
+                ..ledger.mark.clone()
+            });
+            update.cursor = Some(Cursor::default());
+        }
+
+        let mut actions = BTreeMap::new();
+        for decision in decisions {
+            update.owned.extend(decision.owned);
+            actions.insert(decision.name, decision.action);
+        }
+        ledger.save(self.target, update).await?;
+        Ok(actions)
+    }
+
+    async fn change_all(&self, ledger: &mut Ledger, actions: &BTreeMap<Namespace, Action>) -> Result<(), FollowError> {
+        self.watcher.doing("writing changes");
+        let mut changing = Vec::new();
+        for (name, action) in actions {
+            if matches!(
+                action,
+                Action::Redefine | Action::ApplyRecords | Action::CopyDifferences
+            ) {
+                changing.push(self.change_or_condemn(ledger.owned[name].clone(), *action).boxed());
+            }
+        }
+        let owned = concurrently(changing).await?;
+        ledger
+            .save(
+                self.target,
+                Update {
+                    owned,
+                    ..Update::default()
+                },
+            )
+            .await
+    }
+
+    async fn change_or_condemn(&self, mut owned: Owned, action: Action) -> Result<Owned, FollowError> {
+        match self.change(&owned, action).boxed().await {
+            Ok(()) => owned.shape.options = self.to.followed[&owned.name].shape.options.clone(),
+            Err(Setback::Error(error)) => return Err(error),
+            Err(Setback::Reload(why)) => {
+                tracing::info!(collection = %owned.name, "the follower loads a collection again: {why}");
+                self.require_readable(&owned.name).await?;
+                owned.state = State::Condemned;
+            }
+        }
+        Ok(owned)
+    }
+
+    async fn change(&self, owned: &Owned, action: Action) -> Result<(), Setback> {
+        let wanted = &self.to.followed[&owned.name];
+        for index in owned.shape.indexes.differing(&wanted.shape.indexes) {
+            self.target.drop_index(&owned.name, index.into()).await?;
+        }
+        let options = owned.shape.options.differing(&wanted.shape.options);
+        if !options.is_empty() {
+            self.target.set_options(&wanted.item, &options).await?.or_reload()?;
+        }
+
+        let Some((from, data)) = self.from.zip(wanted.item.data.as_ref()) else {
+            return Ok(());
+        };
+        let records = self.to.dataset.records_since(&from.dataset, &data.namespace);
+        let writer = Writer::new(self.target, self.to, &wanted.item, data, self.scratch);
+        match (action, &records) {
+            (Action::Redefine, _) => Ok(()),
+            (Action::ApplyRecords, Some(records)) => writer.apply_records(records).await,
+            _ => writer.copy_differences(from).await,
+        }
+    }
+
+    async fn drop_condemned(&self, ledger: &mut Ledger) -> Result<(), FollowError> {
+        let mut update = Update::default();
+        for owned in ledger.owned.values() {
+            if owned.state == State::Condemned {
+                tracing::info!(collection = %owned.name, at = %self.to.position.ts, "the follower drops a \
+                                                                                     collection at its target");
+                self.target.drop_owned(owned).await?;
+                update.forgotten.push(owned.name.clone());
+            }
+        }
+        ledger.save(self.target, update).await
+    }
+
+    async fn claim_names(&self, ledger: &mut Ledger) -> Result<(), FollowError> {
+        let mut update = Update::default();
+        for (name, followed) in &self.to.followed {
+            if !ledger.owned.contains_key(name) {
+                // Hours may have passed since the decision.
+                self.require_free(name).await?;
+                update
+                    .owned
+                    .push(Owned::loading(&followed.item, &followed.shape, self.number));
+            }
+        }
+        ledger.save(self.target, update).await
+    }
+
+    /// Returns the new entries of the collections whose indexes have changed.
+    async fn build_indexes(&self, ledger: &Ledger) -> Result<Vec<Owned>, FollowError> {
+        let mut chosen = loading::nothing();
+        let mut changed = Vec::new();
+        for (name, wanted) in &self.to.followed {
+            let owned = &ledger.owned[name];
+            let indexes = owned.shape.indexes.differing(&wanted.shape.indexes);
+            if !indexes.is_empty() {
+                let mut owned = Owned {
+                    shape: wanted.shape.clone(),
+                    ..owned.clone()
+                };
+                indexes.iter().for_each(|index| owned.forget_omission_of(index));
+                changed.push(owned);
+                chosen.items.push(wanted.item.clone());
+            }
+        }
+
+        if let Some(first) = chosen.items.first() {
+            self.watcher.doing(&format!("building indexes of {}", first.to));
+            loading::complete(self.target, self.to, &chosen, &mut changed).await?;
+        }
+        Ok(changed)
+    }
+}
