@@ -16,6 +16,7 @@ mod deployment_name;
 mod doctor;
 mod examples;
 mod explain;
+mod follower;
 mod from_store;
 mod global;
 mod groom;
@@ -32,6 +33,7 @@ mod options;
 mod past;
 mod preview;
 mod progress;
+mod promote;
 mod quickstart;
 mod restore;
 mod restores;
@@ -167,6 +169,8 @@ enum Command {
     /// List, follow and cancel restores
     #[command(subcommand)]
     Restores(restores::Restores),
+    /// Make the target of a follower an ordinary database
+    Promote(promote::Promote),
     /// Build the indexes that a restored data directory lacks
     BuildIndexes(build_indexes::BuildIndexes),
     /// Move backups to another store, or recover an earlier state of a versioned bucket
@@ -295,6 +299,7 @@ fn run(cli: Cli) -> Outcome {
     }
     let store = match &cli.command {
         Command::Restore(restore) => restore.store(),
+        Command::Promote(promote) => promote.store(),
         Command::Open(open) => open.store(),
         Command::Query(query) => query.store(),
         Command::Timeline(timeline) => timeline.store(),
@@ -336,6 +341,7 @@ fn run(cli: Cli) -> Outcome {
             Some(outcome) => outcome,
             None => read(global, store, *restore, restore::Restore::run),
         },
+        Command::Promote(promote) => read(global, store, promote, promote::Promote::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
         Command::Key(key::Key::New(new)) => new.run(global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),

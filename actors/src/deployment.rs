@@ -1,6 +1,7 @@
 //! The actors of a deployment: its supervisor, and the children that it runs for each replica set that this node owns.
 
 mod check;
+mod follow;
 mod groom;
 mod oplog_apply;
 pub mod ownership;

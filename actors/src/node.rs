@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use headwater_cluster::Addresses;
 use headwater_cluster::alerts::{Alert, AlertInputs};
 use headwater_cluster::persistent_map::PersistentMap;
+use headwater_follow::daemon::Sources;
 use headwater_host::Lane;
 use headwater_host::real::TlsAcceptor;
 use headwater_node::context::NodeContext;
@@ -73,6 +74,8 @@ pub struct Duties {
     pub admit_keys: Upcall<Result<(), RequestError>>,
     /// Collects the state of all backups of the cluster.
     pub survey: Upcall<AlertInputs>,
+    /// Tells followers about the sources.
+    pub sources: Arc<dyn Sources>,
 }
 
 impl Node {

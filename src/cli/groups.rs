@@ -14,7 +14,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Inspect past data",
         &["timeline", "changes", "history", "diff", "query", "open"],
     ),
-    ("Restore", &["undo", "rewind", "restore", "restores", "build-indexes"]),
+    (
+        "Restore",
+        &["undo", "rewind", "restore", "restores", "promote", "build-indexes"],
+    ),
     ("Manage storage", &["hold", "trash", "groom", "store"]),
     ("Administer", &["cluster", "access", "key"]),
     ("Get help", &["explain", "support", "completions"]),

@@ -10,7 +10,7 @@ mod mongod_conf;
 mod private_build;
 mod private_read;
 pub mod receive;
-mod rules;
+pub mod rules;
 mod text;
 pub mod verdict;
 
@@ -30,6 +30,7 @@ use headwater_protocol::redact;
 use tokio::time::Instant;
 
 use crate::cli::deployment_name::Named;
+use crate::cli::follower::Following;
 use crate::cli::from_store::{FromStore, Wanted};
 use crate::cli::restore::archive::Sink;
 use crate::cli::uri::{self, Names, Target};
@@ -51,6 +52,7 @@ pub use text::warnings;
   headwater restore shop --at -15m --ns-include shop.orders --to-dir ./dump
   headwater restore shop --at latest --to-dbpath /var/lib/mongodb
   headwater restore shop --at latest --to-uri-file spare.uri
+  headwater restore shop --at latest --to-uri-file standby.uri --follow --block-writes
   headwater restore shop --at latest --to-dbpath ./drill --mongod --verify --output json
   headwater restore shop --at latest --to-uri mongodb://spare --store s3://backups/prod
   headwater restore shop --at latest --to-dbpath ./data --replica-set rs0 --member db1:27017,db2:27017,db3:27017
@@ -142,6 +144,8 @@ pub struct Restore {
     yes: bool,
     #[command(flatten)]
     rules: RuleOptions,
+    #[command(flatten)]
+    following: Following,
     #[command(flatten)]
     dbpath: Dbpath,
     #[command(flatten)]
@@ -245,6 +249,12 @@ impl Restore {
     pub async fn run(mut self, client: &Client, format: Format) -> Outcome {
         let began = Instant::now();
         self.require_verifiable()?;
+        if self.following.is_incomplete() {
+            return Err(CommandError::new(
+                Exit::Usage,
+                "--every, --delay and --block-writes need --follow",
+            ));
+        }
         let sink = self.sink();
         if let (Some(sink), false) = (&sink, self.dry_run) {
             sink.check()?;
@@ -413,7 +423,7 @@ impl Restore {
             rules,
             replace_in_source: self.rules.replace_in_source,
             verify: self.verify,
-            follow: None,
+            follow: self.following.options(),
         }
     }
 
@@ -446,8 +456,12 @@ impl Restore {
         };
         let protected = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
         let protected = protected.map_or(String::new(), |name| format!(", which is the source of {name}"));
+        let follows = self.following.options().map_or(
+            "",
+            |_| " Until you promote it, it also gets all later changes and drops.",
+        );
         let about = format!(
-            "This writes {} of {} to {name}{protected}.{drops}",
+            "This writes {} of {} to {name}{protected}.{drops}{follows}",
             at::text(&self.at.at),
             source.deployment
         );

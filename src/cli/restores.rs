@@ -6,7 +6,8 @@ use headwater_client::failure::Outcome;
 use headwater_point::naming::ASIDE;
 use headwater_protocol::admin::{RestoreState, RestoreView};
 
-use crate::cli::restore;
+use crate::cli::past::printable;
+use crate::cli::{follower, restore};
 use crate::output::{Format, bytes, pairs, table};
 use crate::restore_point;
 
@@ -27,12 +28,12 @@ pub enum Restores {
         /// Restore number
         id: u64,
     },
-    /// Follow a restore until it ends; the exit code is that of the restore
+    /// Follow a restore until it ends, or a follower until it is loaded; the exit code is that of the restore
     Wait {
         /// Restore number
         id: u64,
     },
-    /// Continue a failed restore where it stopped, and follow it
+    /// Continue a failed restore where it stopped, or let a paused follower pass a loss
     Resume {
         /// Restore number
         id: u64,
@@ -80,6 +81,14 @@ pub async fn of(client: &Client, id: u64) -> Outcome<RestoreView> {
 }
 
 fn state(view: &RestoreView) -> String {
+    match (&view.follower, view.state) {
+        (Some(follower), RestoreState::Running) if view.error.is_none() => {
+            return format!("{} ({})", follower.state.name(), printable(&view.step));
+        }
+        (Some(follower), RestoreState::Finished) => return follower.state.name().to_owned(),
+        _ => {}
+    }
+
     match view.state {
         RestoreState::Running if view.waits_for.is_some() => {
             format!("waiting for restore {}", view.waits_for.unwrap_or_default())
@@ -94,6 +103,8 @@ fn state(view: &RestoreView) -> String {
 
 fn done(view: &RestoreView) -> String {
     match view.state {
+        // The counts are those of the last load, and not of the target.
+        _ if view.follower.as_ref().is_some_and(|follower| follower.at.is_some()) => "-".to_owned(),
         RestoreState::Running => format!(
             "{} of about {}",
             bytes(view.bytes_done),
@@ -153,6 +164,7 @@ pub fn text(view: &RestoreView) -> String {
             .iter()
             .map(|rules| ("documents", rules.kind().to_owned())),
     );
+    facts.extend(follower::facts(view));
     facts.extend(view.error.clone().map(|why| (error, why)));
     facts.extend(restore::verdict::facts(view));
     facts.extend(view.plan.behind.iter().map(|behind| ("warning", behind.to_string())));
@@ -163,6 +175,10 @@ pub fn text(view: &RestoreView) -> String {
 }
 
 fn cancelled_text(view: &RestoreView) -> String {
+    if view.follower.is_some() {
+        return follower::cancelled_text(view);
+    }
+
     let to = &view.plan.to;
     format!(
         "Restore {} is cancelled. What it wrote to {to} stays there, with --drop in collections named {ASIDE}*: drop it, or restore again with --drop.",

@@ -15,7 +15,7 @@ use headwater_protocol::admin::{BackupState, DeploymentView, Phase, ReplicaSetSt
 use headwater_protocol::copies::CopyView;
 use headwater_protocol::integrity::AlertView;
 
-use crate::cli::complete;
+use crate::cli::{complete, follower};
 use crate::output::{Format, bytes, counted, seconds, table_with_minor};
 use crate::restore_point::short_position;
 
@@ -102,6 +102,12 @@ fn text(status: &StatusView) -> String {
     let of_store = status.replica_sets.iter().find_map(|set| set.store_warning.as_ref());
     out.extend(of_store.map(|text| format!("\nwarning: the store: {text}")));
     out.extend(status.copies.iter().map(copy_text));
+    out.extend(
+        status
+            .deployments
+            .iter()
+            .map(|one| follower::status_lines(&one.name, &one.followers)),
+    );
     for locks in &status.locks {
         out.push_str(&match &locks.until {
             Some(until) => format!(

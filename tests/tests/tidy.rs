@@ -61,8 +61,8 @@ const CRATES: [(&str, &[&str]); 36] = [
     (
         "follow",
         &[
-            "backup", "cluster", "head", "host", "model", "oplog", "past", "point", "protocol", "restore", "restorer",
-            "store",
+            "backup", "cluster", "head", "host", "model", "node", "oplog", "past", "point", "protocol", "restore",
+            "restorer", "store",
         ],
     ),
     (
@@ -90,15 +90,15 @@ const CRATES: [(&str, &[&str]); 36] = [
     (
         "actors",
         &[
-            "backup", "check", "cluster", "copy", "host", "model", "node", "peers", "protocol", "recovery", "restorer",
-            "store",
+            "backup", "check", "cluster", "copy", "follow", "host", "model", "node", "peers", "protocol", "recovery",
+            "restorer", "store",
         ],
     ),
     (
         "api",
         &[
-            "actors", "backup", "cluster", "config", "copy", "host", "model", "mongo", "node", "past", "peers",
-            "point", "protocol", "reader", "restore", "restorer", "store",
+            "actors", "backup", "cluster", "config", "copy", "follow", "host", "model", "mongo", "node", "past",
+            "peers", "point", "protocol", "reader", "restore", "restorer", "store",
         ],
     ),
     (

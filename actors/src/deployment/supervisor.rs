@@ -9,14 +9,17 @@ use actix::{Context, Handler};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use headwater_backup::replica_set::scratch::remove_scratch;
 use headwater_backup::tasks::retention::RetentionActor;
 use headwater_cluster::ReplicaSet;
+use headwater_follow::daemon::Sources;
 use headwater_host::{ExitReason, TaskEnded};
 use headwater_model::{DeploymentName, Epoch, Incarnation, ReplicaSetId};
 use headwater_node::work::{NextStep, Work, WorkError};
 use headwater_store::objects::StoreError;
 use tokio::time::Instant;
 
+use crate::deployment::follow::Followers;
 use crate::deployment::ownership::{Owned, Ownership};
 use crate::deployment::wanted::{ChildKind, wanted};
 use crate::tree::{ActorRef, ActorSlot, Child, ControlChanged, Role, Runner, Subject, Supervised};
@@ -32,6 +35,7 @@ const FENCING_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct DeploymentSupervisor {
     name: DeploymentName,
     ownership: Arc<Ownership>,
+    sources: Arc<dyn Sources>,
     slot: Arc<ActorSlot>,
     running: BTreeMap<ReplicaSetId, Running>,
     opening: BTreeSet<ReplicaSetId>,
@@ -40,24 +44,28 @@ pub(crate) struct DeploymentSupervisor {
     failures: BTreeMap<ReplicaSetId, (Instant, String)>,
     /// Whether the children have yet to hear of a change of the control state.
     is_changed: bool,
+    /// The followers whose temporary files are yet to be removed.
+    ended_followers: Vec<u64>,
 }
 
 impl Supervised for DeploymentSupervisor {
     const NAME: &'static str = "deployment supervisor";
     const ROLE: Role = Role::OfDeployment;
-    type Args = (DeploymentName, Arc<Ownership>);
+    type Args = (DeploymentName, Arc<Ownership>, Arc<dyn Sources>);
     type Shared = ();
 
-    async fn build((name, ownership): Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+    async fn build((name, ownership, sources): Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         Ok(DeploymentSupervisor {
             name,
             ownership,
+            sources,
             slot: slot.clone(),
             running: BTreeMap::new(),
             opening: BTreeSet::new(),
             opened: FuturesUnordered::new(),
             failures: BTreeMap::new(),
             is_changed: false,
+            ended_followers: Vec::new(),
         })
     }
 }
@@ -77,6 +85,7 @@ struct Running {
     owned: Arc<Owned>,
     incarnation: Incarnation,
     children: BTreeMap<ChildKind, Child>,
+    followers: Followers,
 }
 
 impl Running {
@@ -149,11 +158,15 @@ impl DeploymentSupervisor {
                 owned,
                 incarnation: record.incarnation,
                 children: BTreeMap::new(),
+                followers: Followers::default(),
             };
-            self.running
-                .entry(id.clone())
-                .or_insert_with(new)
-                .follow(record, is_active, &self.slot);
+            let running = self.running.entry(id.clone()).or_insert_with(new);
+            running.follow(record, is_active, &self.slot);
+
+            let ended = running
+                .followers
+                .reconcile(&state, &running.owned, &self.sources, &self.slot);
+            self.ended_followers.extend(ended);
         }
         self.is_changed = false;
     }
@@ -210,6 +223,9 @@ impl DeploymentSupervisor {
 impl Work for DeploymentSupervisor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.reconcile();
+        while let Some(id) = self.ended_followers.pop() {
+            remove_scratch(&self.ownership.member.ctx, id).await;
+        }
         let is_doubtful = |child: &Child| {
             child
                 .slot

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::restores;
 use headwater_cluster::{NodeId, RestoreState, State};
+use headwater_follow::daemon::{FollowActor, Sources};
 use headwater_host::Lane;
 use headwater_model::{DeploymentName, eviction, limits};
 use headwater_node::context::NodeContext;
@@ -77,7 +78,13 @@ impl LocalRestores {
 
     /// Keeps a restore that was created in the control state of `set`, and carries it out. Returns its number, or that of a
     /// request with the same token that was faster.
-    pub fn adopt(&self, id: u64, token: Option<u64>, set: Arc<ReplicaSetContext>) -> Result<u64, RequestError> {
+    pub fn adopt(
+        &self,
+        id: u64,
+        token: Option<u64>,
+        set: Arc<ReplicaSetContext>,
+        sources: Arc<dyn Sources>,
+    ) -> Result<u64, RequestError> {
         let (mut all, name) = (self.current(), set.id.deployment());
         if let Some(first) = all.iter().find(|local| local.has_token(name, token)) {
             return Ok(first.id);
@@ -86,18 +93,24 @@ impl LocalRestores {
         if let Some(displaced) = room_for(name, &known)? {
             all.remove(displaced);
         }
-        let is_streamed = set
-            .ctx
-            .control
-            .state()
-            .restores
-            .get(&id)
-            .is_some_and(restores::is_streamed);
-        let (subject, link) = (
-            Subject::Set(set.id.clone()),
-            ActorRef::<RestoreActor>::new(&self.ctx.host),
-        );
-        let _actor = (!is_streamed).then(|| self.tree.supervise(Lane::Data(all.len()), subject, &link, set.clone()));
+
+        let lane = Lane::Data(all.len());
+        let subject = Subject::Set(set.id.clone());
+        let host = &self.ctx.host;
+        let _actor = match set.ctx.control.state().restores.get(&id) {
+            Some(restore) if restores::is_streamed(restore) => None,
+            Some(restore) if restore.following.is_some() => {
+                let args = (set.clone(), id, sources);
+                Some(
+                    self.tree
+                        .supervise::<FollowActor>(lane, subject, &ActorRef::new(host), args),
+                )
+            }
+            _ => Some(
+                self.tree
+                    .supervise::<RestoreActor>(lane, subject, &ActorRef::new(host), set.clone()),
+            ),
+        };
         all.push(Local { id, token, set, _actor });
         Ok(id)
     }

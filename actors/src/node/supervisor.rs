@@ -141,7 +141,8 @@ impl NodeSupervisor {
         self.deployments.retain(|name, _| names.contains(name));
         for (turn, name) in names.into_iter().enumerate() {
             self.deployments.entry(name.clone()).or_insert_with(|| {
-                let (link, args) = (ActorRef::new(&ctx.host), (name.clone(), ownership.clone()));
+                let link = ActorRef::new(&ctx.host);
+                let args = (name.clone(), ownership.clone(), self.duties.sources.clone());
                 let child = tree.supervise(Lane::Data(turn), Subject::Deployment(name.clone()), &link, args);
                 (link, child)
             });

@@ -188,7 +188,7 @@ fn promote(state: &mut State, id: u64, promotion: Promotion, request_json: &str)
     match restore.state {
         RestoreState::Running | RestoreState::Finished if is_repeated => return Ok(Response::Done),
         RestoreState::Running if earlier.is_some_and(|earlier| earlier.has_arrived) => {
-            let message = format!("another promotion of the target is ending: see `headwater restores show {id}`");
+            let message = format!("restore {id} is completing another promotion of the target; wait for its end");
             return Err(Response::refused(RejectionKind::Conflict, message));
         }
         RestoreState::Running => {}

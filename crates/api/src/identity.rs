@@ -12,6 +12,7 @@ use headwater_backup::replica_set::progress::BackupPosition;
 use headwater_backup::replica_set::sessions::SessionSearch;
 use headwater_cluster::State;
 use headwater_cluster::sharding::Role;
+use headwater_follow::daemon::Likeness;
 use headwater_model::{DeploymentName, ReplicaSetId, limits};
 use headwater_node::context::NodeContext;
 use headwater_past::Lines;
@@ -83,29 +84,38 @@ impl SourceIdentity {
         Some(false)
     }
 
+    /// Compares a server with the sources of all deployments, beginning with `first`.
+    pub(crate) async fn compare(&self, target: &Target, server: &Server, first: &DeploymentName) -> Likeness {
+        let state = self.ctx.control.state();
+        let others = state.deployments.keys().filter(|name| *name != first);
+        let alike: Vec<_> = std::iter::once(first)
+            .chain(others)
+            .filter_map(|name| witness(&state, name, server))
+            .filter(|set| !has_other_members(&state, set, server))
+            .collect();
+
+        let asked = &alike[..alike.len().min(limits::SOURCES_ASKED_MAX)];
+        let mut answers = join_all(asked.iter().map(|set| self.is_source(set, target, server))).await;
+        answers.resize(alike.len(), None);
+
+        let with_answer = |wanted: Option<bool>| {
+            let sets = alike.iter().zip(&answers).filter(move |(_, answer)| **answer == wanted);
+            sets.map(|(set, _)| set.deployment().clone())
+        };
+        Likeness {
+            source_of: with_answer(Some(true)).next(),
+            undecided: with_answer(None).collect(),
+        }
+    }
+
     /// Adds to the plan of a restore which server answered, and whether it is the source of any deployment. Returns a deployment
     /// of which that is not known.
     pub(crate) async fn describe(&self, target: &Target, plan: &mut RestorePlanView) -> Option<DeploymentName> {
         let Ok(server) = target.server().await else {
             return Some(plan.replica_set.deployment().clone());
         };
-        let (state, own) = (self.ctx.control.state(), plan.replica_set.deployment().clone());
-        let others = state.deployments.keys().filter(|name| **name != own);
-        let alike = std::iter::once(&own).chain(others);
-        let alike = alike.filter_map(|name| witness(&state, name, &server));
-        let mut alike: Vec<_> = alike.filter(|set| !has_other_members(&state, set, &server)).collect();
-        let unasked = alike.split_off(alike.len().min(limits::SOURCES_ASKED_MAX));
-        let answers = join_all(alike.iter().map(|set| self.is_source(set, target, &server))).await;
-        let mut answers: Vec<_> = alike.iter().map(ReplicaSetId::deployment).zip(answers).collect();
-        answers.extend(unasked.iter().map(|set| (set.deployment(), None)));
-        let first = |wanted| {
-            answers
-                .iter()
-                .find(|(_, answer)| *answer == wanted)
-                .map(|(name, _)| *name)
-        };
-        let source_of = first(Some(true)).cloned();
-        if let (None, Some(name)) = (&source_of, first(None)) {
+        let Likeness { source_of, undecided } = self.compare(target, &server, plan.replica_set.deployment()).await;
+        if let (None, Some(name)) = (&source_of, undecided.first()) {
             let unchecked =
                 format!("whether the target is the source of {name}: it looks alike, and no agent can tell");
             plan.unchecked.push(unchecked);
@@ -117,7 +127,7 @@ impl SourceIdentity {
             source_of,
             ..server.view()
         });
-        first(None).cloned()
+        undecided.into_iter().next()
     }
 
     /// Rejects a server that takes no writes, and one that is not the source of the deployment, unless the user allows that.

@@ -13,6 +13,7 @@ mod cluster;
 mod copies;
 mod deployments;
 mod diagnosis;
+mod followers;
 mod holds;
 mod identity;
 mod keys;

@@ -90,6 +90,7 @@ impl MetricsPage {
         let state = self.ctx.control.state();
         if self.ctx.control.is_leader() {
             self.of_protection(&mut page);
+            self.of_followers(&mut page);
             let survey = self.status.survey(&state, None).await;
             for name in state.deployments.keys() {
                 let shown = survey.health(&state, name, self.ctx.now_ms()).state;
@@ -109,6 +110,41 @@ impl MetricsPage {
             }
         }
         page.text(&self.ctx.tuning.metrics.registry)
+    }
+
+    fn of_followers(&self, page: &mut Page) {
+        let state = self.ctx.control.state();
+        for (id, restore, _) in headwater_cluster::followers::current(&state) {
+            let Some(follower) = headwater_follow::daemon::view::of(&state, id, self.ctx.now_ms()) else {
+                continue;
+            };
+            let number = id.to_string();
+            let of = [
+                ("deployment", restore.replica_set.deployment().as_str()),
+                ("restore", number.as_str()),
+            ];
+
+            page.gauge(
+                "headwater_follower_held_up",
+                "1 while a follower has an error, is paused or is late; reported by the leader.",
+                &of,
+                f64::from(follower.held_up_by.is_some()),
+            );
+            if let Some((at, lag_seconds)) = follower.at.zip(follower.lag_seconds) {
+                page.gauge(
+                    "headwater_follower_timestamp_seconds",
+                    "The point in time of a follower's target; reported by the leader.",
+                    &of,
+                    f64::from(at.t),
+                );
+                page.gauge(
+                    "headwater_follower_lag_seconds",
+                    "The age of that point in time, which includes the delay; reported by the leader.",
+                    &of,
+                    lag_seconds as f64,
+                );
+            }
+        }
     }
 
     /// The second copies and the object locks.

@@ -10,6 +10,7 @@ use headwater_actors::node::failure_detector::Peers;
 use headwater_actors::node::local_restores::{LocalRestores, node_of};
 use headwater_cluster::restores::end_time;
 use headwater_cluster::{Command, Restore, State};
+use headwater_follow::daemon as followers;
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_node::context::NodeContext;
 use headwater_node::error::not_found;
@@ -49,6 +50,10 @@ impl Restores {
         name: &DeploymentName,
         request: &RestoreRequest,
     ) -> Result<RestorePlanView, RequestError> {
+        if request.follow.is_some() {
+            return followers::orders::plan(&self.orders(name), self, request).boxed().await;
+        }
+
         let mut view = self.orders(name).plan(request).await?;
         if self.peers.lack_majority() {
             view.remarks.push(WITHOUT_MAJORITY.to_owned());
@@ -67,6 +72,10 @@ impl Restores {
 
     /// Starts a restore to a running MongoDB, or prepares an archive.
     pub async fn start_restore(&self, name: &DeploymentName, order: RestoreOrder) -> Result<RestoreView, RequestError> {
+        if order.request.follow.is_some() {
+            return self.start_follower(name, order).await;
+        }
+
         let token = order.token;
         let is_repeated = ordered_before(&self.ctx.control.state(), name, &order).is_some();
 
@@ -81,12 +90,17 @@ impl Restores {
             None => return self.orders(name).start(order).await,
         };
         let view = local.orders(name).start(order).await?;
-        let set = local.ownership.to_read(&local.record(view.id)?.replica_set).await?;
-        self.restore(self.local.adopt(view.id, token, set)?).await
+        self.restore(local.carry_out_here(view.id, token).await?).await
+    }
+
+    /// Starts the actor of a restore in a private control state. Returns its number, or that of a faster order with its token.
+    pub(crate) async fn carry_out_here(&self, id: u64, token: Option<u64>) -> Result<u64, RequestError> {
+        let set = self.ownership.to_read(&self.record(id)?.replica_set).await?;
+        self.local.adopt(id, token, set, Arc::new(self.clone()))
     }
 
     /// This service over another control state.
-    fn over(&self, ctx: NodeContext) -> Restores {
+    pub(crate) fn over(&self, ctx: NodeContext) -> Restores {
         Restores {
             ownership: Arc::new(Ownership::of_nothing(ctx.clone())),
             ctx,
@@ -132,14 +146,20 @@ impl Restores {
             .states()
             .into_iter()
             .filter(|(id, _)| !state.restores.contains_key(id))
-            .map(|(id, own)| view_in(&own, id))
-            .chain(state.restores.iter().rev().map(|(id, _)| view_in(&state, *id)))
+            .map(|(id, own)| view_in(&own, id, self.ctx.now_ms()))
+            .chain(
+                state
+                    .restores
+                    .iter()
+                    .rev()
+                    .map(|(id, _)| view_in(&state, *id, self.ctx.now_ms())),
+            )
             .collect()
     }
 
     /// One restore.
     pub async fn restore(&self, id: u64) -> Result<RestoreView, RequestError> {
-        view_in(&self.keeper_of(id)?.ctx.control.state(), id)
+        view_in(&self.keeper_of(id)?.ctx.control.state(), id, self.ctx.now_ms())
     }
 
     /// Cancels a restore. What it has written stays in the target.
@@ -154,10 +174,11 @@ impl Restores {
     pub async fn resume_restore(&self, id: u64) -> Result<RestoreView, RequestError> {
         let keeper = self.keeper_of(id)?;
         let restore = keeper.record(id)?;
-        keeper
-            .orders(restore.replica_set.deployment())
-            .resume(id, &restore)
-            .await?;
+        let orders = keeper.orders(restore.replica_set.deployment());
+        match &restore.following {
+            Some(following) => followers::orders::resume(&orders, id, &restore, following).await?,
+            None => orders.resume(id, &restore).await?,
+        }
         self.restore(id).await
     }
 
@@ -210,10 +231,22 @@ impl Surroundings for Restores {
     }
 }
 
-fn view_in(state: &State, id: u64) -> Result<RestoreView, RequestError> {
+fn view_in(state: &State, id: u64, now_ms: i64) -> Result<RestoreView, RequestError> {
     let restore = state.restores.get(&id).ok_or_else(|| not_found("restore", id))?;
     let mut view = restores::view_of(id, restore)?;
     view.waits_for = restores::waits_for(state, id);
+    view.follower = followers::view::of(state, id, now_ms);
+    if let Some(at) = view
+        .follower
+        .as_ref()
+        .and_then(|follower| follower.at)
+        .filter(|at| *at != view.plan.at)
+    {
+        // The warnings of the plan were about another point in time.
+        view.plan.at = at;
+        view.plan.behind = None;
+        view.plan.time_doubt = None;
+    }
     view.plan
         .remarks
         .extend(node_of(id).map(|_| WITHOUT_MAJORITY.to_owned()));

@@ -137,6 +137,7 @@ pub async fn start(
         addresses: env.network.addresses().clone(),
         separate_stores,
         tls: env.tls,
+        sources: server.api.restores.clone(),
         admit_keys: Arc::new(move || {
             let (access, keys) = (access.clone(), options.keys.clone());
             let admitted = async move {

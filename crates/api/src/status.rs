@@ -64,7 +64,7 @@ impl StatusViews {
             backup: Some(health),
             warnings: warnings::of_deployment(&state, name, &replica_sets),
             leaving: None,
-            followers: Vec::new(),
+            followers: headwater_follow::daemon::view::of_deployment(&state, name, self.ctx.now_ms()),
             replica_sets,
             filter: deployment.filter.clone().unwrap_or_default(),
         })

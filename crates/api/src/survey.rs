@@ -224,7 +224,7 @@ impl StatusViews {
                 troubles: health.troubles,
                 filter: state.filter_of(name).cloned().unwrap_or_default(),
                 warnings: Vec::new(),
-                followers: Vec::new(),
+                followers: headwater_follow::daemon::view::of_deployment(&state, name, self.ctx.now_ms()),
             }
         });
         let mut deployments: Vec<_> = deployments.collect();

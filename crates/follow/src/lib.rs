@@ -5,7 +5,9 @@
 //! * `step` moves the target: `documents` writes what has changed, and `loading` hands whole collections to the loader.
 //! * `promotion` ends the following.
 //! * `standby`: the commands for the target, and the fence before them.
+//! * [`daemon`] runs followers: their orders, their actor, and their state for users.
 
+pub mod daemon;
 mod documents;
 mod error;
 mod follower;

@@ -16,6 +16,7 @@ use headwater_protocol::agent::Accepted;
 use headwater_protocol::copies::{ReclaimRequest, Reclaimed};
 use headwater_protocol::diagnosis::{Diagnosis, NodeReport};
 use headwater_protocol::error::RequestError;
+use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 use headwater_protocol::integrity::{
     Acknowledge, AlertView, ChannelTest, CheckQuery, CheckRequest, CheckStatus, CheckView, VerificationRequest,
 };
@@ -74,6 +75,7 @@ fn schemas() -> Map<String, Value> {
             PlanRequest,
             RestoreRequest,
             RestoreOrder,
+            PromotionRequest,
             ReadBackReport,
             QueryRequest,
             DefinitionsRequest,
@@ -109,6 +111,7 @@ fn schemas() -> Map<String, Value> {
             CheckView,
             RestorePlanView,
             RestoreView,
+            PromotionPlan,
             PastLine,
             AlertView,
             ChannelTest,

@@ -31,8 +31,7 @@ pub struct StoredRequest {
 }
 
 impl StoredRequest {
-    /// Shortens the plan, so that the control state has room for it.
-    pub fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
+    pub(super) fn new(request: RestoreRequest, view: RestorePlanView, whole: bool) -> Self {
         let rules = request.rules.as_ref().filter(|rules| rules.fit_into_record());
         let rules_bytes = rules.map_or(0, |rules| rules.encoded().len());
         let view = shortened(view, VIEW_KEPT_BYTES.saturating_sub(rules_bytes));

@@ -70,6 +70,7 @@ mod tests {
         for action in [
             "restore start",
             "restore archive",
+            "restore promote",
             "deployment add",
             "access create",
             "cluster drain",

@@ -7,15 +7,18 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_point::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::{RestoreState, RestoreView};
+use headwater_protocol::follow::FollowerState;
 
 use crate::cli::progress::Progress;
 use crate::cli::restore::verdict;
-use crate::cli::restores;
+use crate::cli::{follower, restores};
 use crate::signals;
 
 /// Pause between two looks at a running restore.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How many requests in a row may fail before the command stops following the restore: with the pause above, a minute.
+/// The same during a promotion, for which applications wait.
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How many requests in a row may fail before the command stops following the restore: with the usual pause, a minute.
 const LOOKS_THAT_MAY_FAIL: u32 = 120;
 
 /// The advice for a restore without a daemon, which nothing can resume.
@@ -43,9 +46,17 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
     let mut held_up_by = None;
     let mut is_wait_shown = false;
     loop {
+        let mut pause = POLL_INTERVAL;
         match restores::of(client, id).await {
             Ok(view) => {
                 failed = 0;
+                if view
+                    .follower
+                    .as_ref()
+                    .is_some_and(|follower| follower.state == FollowerState::Promoting)
+                {
+                    pause = PROMOTION_POLL_INTERVAL;
+                }
                 if view.state == RestoreState::Running && view.error != held_up_by {
                     let cancel = if client.is_of_own_process {
                         "retrying until this command is interrupted".to_owned()
@@ -78,7 +89,7 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
                 )));
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -89,6 +100,7 @@ fn is_transient(failure: &CommandError) -> bool {
 /// The result of a restore; `None` while it runs. One whose target differs is a result too, since its report is printed.
 pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
     match view.state {
+        RestoreState::Running if follower::is_standing_by(&view) => Some(Ok(view)),
         RestoreState::Running => None,
         RestoreState::Finished => Some(Ok(view)),
         RestoreState::Cancelled => Some(Err(CommandError::new(

@@ -3,7 +3,7 @@
 mod file;
 mod list;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_client::exit::Exit;
@@ -36,23 +36,28 @@ pub struct RuleOptions {
 impl RuleOptions {
     /// The rules of the request.
     pub fn read(&self) -> Outcome<Option<RestoreRules>> {
-        let Some(path) = &self.rules else {
-            let rule = |filter: &String| RestoreRule {
-                ns: "*".to_owned(),
-                filter: Some(filter.clone()),
-                ..RestoreRule::default()
-            };
-            return Ok(self.filter.as_ref().map(|filter| RestoreRules {
-                rules: vec![rule(filter)],
-                ..RestoreRules::default()
-            }));
-        };
-        let text = read_text(path).map_err(|e| file_error("read", path, &e))?;
-        file::parse(&text, path).map(Some).map_err(|why| {
-            CommandError::new(Exit::Usage, format!("{}: {why}", path.display()))
-                .help("nothing was restored; docs/guides/masking.md describes the file")
-        })
+        read(self.filter.as_ref(), self.rules.as_deref())
     }
+}
+
+/// The rules of `--filter` or `--rules`.
+pub fn read(filter: Option<&String>, file: Option<&Path>) -> Outcome<Option<RestoreRules>> {
+    let Some(path) = file else {
+        let rule = |filter: &String| RestoreRule {
+            ns: "*".to_owned(),
+            filter: Some(filter.clone()),
+            ..RestoreRule::default()
+        };
+        return Ok(filter.map(|filter| RestoreRules {
+            rules: vec![rule(filter)],
+            ..RestoreRules::default()
+        }));
+    };
+    let text = read_text(path).map_err(|e| file_error("read", path, &e))?;
+    file::parse(&text, path).map(Some).map_err(|why| {
+        CommandError::new(Exit::Usage, format!("{}: {why}", path.display()))
+            .help("nothing was restored; docs/guides/masking.md describes the file")
+    })
 }
 
 /// The rule of each collection, up to `most`; empty without rules.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use headwater_protocol::admin::{At, Destination, RestorePlanView, RestoreView, WARNING};
 
 use super::{Restore, addition, of, rules, search_commands, verdict};
+use crate::cli::follower;
 use crate::cli::past::printable;
 use crate::output::{bytes, pairs, seconds, table, warning};
 use crate::restore_point;
@@ -68,6 +69,11 @@ impl Restore {
             .iter()
             .map(|index| printable(&format!("{} of {}", index.name, index.namespace)));
         facts.extend(plan.rules.iter().map(|rules| ("documents", rules.kind().to_owned())));
+        facts.extend(
+            self.following
+                .options()
+                .map(|options| ("follows", follower::pace(options))),
+        );
         if plan.verify.is_some() {
             facts.push(("verify", "every document is read back from the target".to_owned()));
         }
@@ -115,6 +121,9 @@ impl Restore {
     }
 
     pub(super) fn done_text(&self, done: &RestoreView, took: Duration) -> String {
+        if follower::is_standing_by(done) {
+            return follower::started_text(done);
+        }
         if verdict::differs(done) {
             return crate::cli::restores::text(done);
         }

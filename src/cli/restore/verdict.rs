@@ -55,6 +55,8 @@ pub(super) fn require_equal(restore: &RestoreView) -> Outcome {
     let names: Vec<String> = differing.map(|one| printable(&one.name())).collect();
     let help = if restore.plan.to == "dbpath" {
         "start no server on this directory; check the disk, and restore into a new directory or with --to-uri"
+    } else if restore.follower.is_some() {
+        "make sure that nothing else writes to the target, and promote again, which reloads those collections"
     } else {
         "make sure that nothing else writes to the target, and restore again with --drop"
     };

@@ -8,7 +8,7 @@ use headwater_tests::released::List;
 /// Route, request and answer, by the names of [`crate::documents`]. Tests with a live daemon check them. Parameters of
 /// a query begin with `?`.
 #[rustfmt::skip]
-pub const ROUTES: [(&str, &str, &str); 83] = [
+pub const ROUTES: [(&str, &str, &str); 85] = [
     ("GET /", "", "a page"),
     ("GET /livez", "", "text"),
     ("GET /readyz", "", "text"),
@@ -38,6 +38,8 @@ pub const ROUTES: [(&str, &str, &str); 83] = [
     ("POST /api/v1/deployments/{name}/proof", "ProofRequest", "Check"),
     ("POST /api/v1/deployments/{name}/restores/plan", "RestoreRequest", "RestorePlan"),
     ("POST /api/v1/deployments/{name}/restores", "RestoreOrder", "Restore"),
+    ("POST /api/v1/deployments/{name}/promotions/plan", "PromotionRequest", "PromotionPlan"),
+    ("POST /api/v1/deployments/{name}/promotions", "PromotionRequest", "Restore"),
     ("GET /api/v1/restores", "", "list of Restore"),
     ("GET /api/v1/restores/{id}", "", "Restore"),
     ("POST /api/v1/restores/{id}/cancel", "", "Restore"),

@@ -23,12 +23,13 @@ pub(super) fn problems(state: &State, oplog_behind_s: u64, now_ms: i64) -> Vec<P
         };
 
         // Errors can quote documents, and an alert leaves the cluster.
+        let with_advice = |what: &str| format!("{what}: see `headwater restores show {id}`");
         let reason = if restore.state == RestoreState::Failed {
-            format!("it has stopped, and its target gets no more changes: see `headwater restores show {id}`")
+            with_advice("it has stopped, and its target gets no more changes")
         } else if let Some(pause) = following.pause(id, state, name) {
             pause
         } else if is_late {
-            format!("its target is behind, so a promotion may take long: see `headwater restores show {id}`")
+            with_advice("its target is behind, so a promotion may take long")
         } else {
             continue;
         };

@@ -52,6 +52,10 @@ impl Claimed {
         &self.standby.about.version
     }
 
+    pub async fn mark(&self) -> Result<Option<crate::Mark>, FollowError> {
+        self.standby.mark().await
+    }
+
     /// How this server gets an item.
     pub fn plan_of(&self, item: &Item) -> CreatePlan {
         making(item, &item.to, self.features)

@@ -1,6 +1,8 @@
 //! Restores and their archives.
 
+use headwater_model::Ts;
 use headwater_protocol::admin::{RestoreOrder, RestorePlanView, RestoreView};
+use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 use headwater_protocol::lists::{Namespaces, NamespacesRequest, PlanRequest};
 use headwater_protocol::read_back::ReadBackReport;
 
@@ -17,10 +19,12 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         post("/api/v1/deployments/{name}/namespaces", Restore, "namespaces", "Lists one page of the databases or collections of a point in time.", namespaces).not_audited(),
         post("/api/v1/deployments/{name}/restores/plan", Restore, "restore plan", "Shows what a restore would do. Nothing is written.", plan_restore).not_audited(),
         post("/api/v1/deployments/{name}/restores", Restore, "restore start", "Starts a restore.", start_restore),
+        post("/api/v1/deployments/{name}/promotions/plan", Restore, "restore promotion plan", "Shows what a promotion would do. Nothing is written.", plan_promotion).not_audited(),
+        post("/api/v1/deployments/{name}/promotions", Restore, "restore promote", "Orders that the target of a follower becomes an ordinary database. The returned restore ends when it is one.", promote),
         get("/api/v1/restores", View, "restores list", "Lists the restores.", restores),
         get("/api/v1/restores/{id}", View, "restores show", "Shows a restore.", restore),
         post("/api/v1/restores/{id}/cancel", Restore, "restore cancel", "Cancels a restore. What it has written stays at the target.", cancel_restore),
-        post("/api/v1/restores/{id}/resume", Restore, "restore resume", "Continues a failed restore where it stopped.", resume_restore),
+        post("/api/v1/restores/{id}/resume", Restore, "restore resume", "Continues a failed restore where it stopped, or lets a paused follower pass a loss.", resume_restore),
         post("/api/v1/restores/{id}/verification", Restore, "restore verdict", "Records what the caller has read back from the data directories of a restore with `verify`.", record_read_back),
         get("/api/v1/restores/{id}/archive", Restore, "restore archive", "Sends the archive of a restore to `archive`. An archive that fails on the way ends without its last chunk.", restore_archive),
     ]
@@ -96,6 +100,21 @@ async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<Resto
         about: view.plan.rules.is_some().then(|| format!("{} begun", named(&view))),
         ..Details::default()
     });
+    Ok(shown(&request, view))
+}
+
+async fn plan_promotion(request: Authorized, body: PromotionRequest) -> Answer<PromotionPlan> {
+    Ok(request
+        .api
+        .restores
+        .plan_promotion(&request.deployment()?, &body)
+        .await?)
+}
+
+async fn promote(request: Authorized, body: PromotionRequest) -> Answer<RestoreView> {
+    let view = request.api.restores.promote(&request.deployment()?, &body).await?;
+    let about = format!("promotion of {} ordered, at {}", named(&view), Ts::from(view.plan.at));
+    add_restore_to_audit(&request, &view, about);
     Ok(shown(&request, view))
 }
 

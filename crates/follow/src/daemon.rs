@@ -1,0 +1,42 @@
+//! Runs followers in a daemon. The rest of this crate moves a target; this module decides whether, when and where to.
+//!
+//! - [`orders`] starts and resumes a follower, and [`promotions`] orders its end.
+//! - `actor` takes the steps. `goal` chooses their points in time, and `setback` decides what follows an error.
+//! - `guard` keeps a follower away from protected sources.
+//! - `reporter` writes to the control state, and [`view`] shows that to users.
+
+mod actor;
+mod goal;
+mod guard;
+pub mod orders;
+pub mod promotions;
+mod reporter;
+mod setback;
+pub mod view;
+
+use async_trait::async_trait;
+use headwater_model::{DeploymentName, ReplicaSetId, Ts};
+use headwater_protocol::error::RequestError;
+use headwater_restore::load::{Server, Target};
+use headwater_restorer::orders::Surroundings;
+
+pub use actor::FollowActor;
+
+/// What a follower needs to know of the sources. Only their agents and owners can tell.
+#[async_trait]
+pub trait Sources: Surroundings {
+    /// Compares a server with the sources of all deployments, beginning with `first`.
+    async fn compare(&self, target: &Target, server: &Server, first: &DeploymentName) -> Likeness;
+
+    /// How far the owner of a replica set has looked for losses; `None` before its head is open.
+    async fn watched(&self, set: &ReplicaSetId) -> Result<Option<Ts>, RequestError>;
+}
+
+/// The sources that a server is, or may be.
+#[derive(Clone, Debug, Default)]
+pub struct Likeness {
+    /// The deployment whose agent has recognized it.
+    pub source_of: Option<DeploymentName>,
+    /// The deployments whose sources have the same names, and whose agents cannot tell.
+    pub undecided: Vec<DeploymentName>,
+}

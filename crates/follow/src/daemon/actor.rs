@@ -1,0 +1,379 @@
+//! The actor of one follower. Each has its own, so that it delays no other restore.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_backup::replica_set::ReplicaSetContext;
+use headwater_backup::replica_set::scratch::remove_scratch;
+use headwater_cluster::followers::{Following, MarkId, Promotion, Standing};
+use headwater_cluster::{Restore, RestoreState};
+use headwater_host::Backoff;
+use headwater_model::Ts;
+use headwater_node::work::{Gauge, NextStep, Progress, Work, WorkError};
+use headwater_protocol::admin::RestoreRequest;
+use headwater_protocol::error::RequestError;
+use headwater_restorer::{Subject, stored_request, whole_request};
+use tokio::time::Instant;
+
+use super::Sources;
+use super::goal::Horizon;
+use super::guard::{Guard, Purpose};
+use super::orders::{standing, uri_of};
+use super::reporter::Reporter;
+use super::setback::{Reaction, Setback, Setbacks};
+use crate::mark::Phase;
+use crate::{Claim, FollowError, Follower, Order, Promoted, Standby, Watcher};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const UNRECORDED: &str = "warning: the promotion was interrupted at its very end, and its report is lost; check that the \
+                          target has its data, accounts and settings";
+
+/// The actor that moves one target, and promotes it.
+pub struct FollowActor {
+    set: Arc<ReplicaSetContext>,
+    id: u64,
+    sources: Arc<dyn Sources>,
+    /// `None` while the follower does not run.
+    run: Option<Run>,
+}
+
+impl FollowActor {
+    /// Begins without memory: the order is in the control state, and the position is at the target.
+    pub fn new(set: Arc<ReplicaSetContext>, id: u64, sources: Arc<dyn Sources>) -> FollowActor {
+        FollowActor {
+            set,
+            id,
+            sources,
+            run: None,
+        }
+    }
+}
+
+impl Work for FollowActor {
+    async fn step(&mut self) -> Result<NextStep, WorkError> {
+        let state = self.set.state()?;
+        let restore = state
+            .restores
+            .get(&self.id)
+            .filter(|restore| restore.state == RestoreState::Running);
+        let Some((restore, following)) = restore.and_then(|restore| Some((restore, restore.following.as_ref()?)))
+        else {
+            self.run = None;
+            return Ok(NextStep::Idle);
+        };
+
+        let mut run = self.run.take().unwrap_or_else(|| Run::new(self, restore));
+        let mut changes = self.set.ctx.control.watch();
+        let ended = changes.wait_for(|state| {
+            state
+                .restores
+                .get(&self.id)
+                .is_none_or(|restore| restore.state != RestoreState::Running)
+        });
+        let pause = tokio::select! {
+            biased;
+            pause = Box::pin(run.step(restore, following)) => pause,
+            _ = ended => None,
+        };
+
+        if let Some(pause) = pause {
+            self.run = Some(run);
+            return Ok(NextStep::After(pause));
+        }
+        drop(run);
+        remove_scratch(&self.set.ctx, self.id).await;
+        Ok(NextStep::DONE)
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        // A target may build an index for hours, and a follower that stands still has its own alert.
+        Some(Box::new(|| Progress {
+            achieved: 0,
+            activity: None,
+        }))
+    }
+}
+
+/// A target that was checked and claimed.
+struct Session {
+    guard: Guard,
+    follower: Follower,
+}
+
+/// A follower, from its start or resumption to its end.
+struct Run {
+    set: Arc<ReplicaSetContext>,
+    id: u64,
+    sources: Arc<dyn Sources>,
+    reporter: Arc<Reporter>,
+    session: Option<Session>,
+    /// When the next turn is due. Every change of the control state wakes the actor, also its own reports.
+    due: Instant,
+    /// The promotion that the last turn knew. A new one is due at once.
+    promotion: Option<Promotion>,
+    /// A goal that could not be restored yet. The newest point of a busy cluster may always have an undecided transaction.
+    premature: Option<Ts>,
+    /// The phase in which the last turn has left the mark.
+    phase: Option<Phase>,
+    /// The result of the promotion, until the control state has it.
+    promoted: Option<Promoted>,
+    setbacks: Setbacks,
+    backoff: Backoff,
+}
+
+impl Run {
+    fn new(actor: &FollowActor, restore: &Restore) -> Run {
+        Run {
+            set: actor.set.clone(),
+            id: actor.id,
+            sources: actor.sources.clone(),
+            reporter: Arc::new(Reporter::new(actor.set.clone(), actor.id, restore)),
+            session: None,
+            due: Instant::now(),
+            promotion: None,
+            premature: None,
+            phase: None,
+            promoted: None,
+            setbacks: Setbacks::default(),
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+        }
+    }
+
+    /// Takes a turn if one is due. Returns the pause before the next, or `None` once the end of the follower is recorded.
+    async fn step(&mut self, restore: &Restore, following: &Following) -> Option<Duration> {
+        if let Some(promoted) = &self.promoted {
+            let recorded = self.reporter.finish(restore, following, promoted).await;
+            return recorded.is_err().then_some(BACKOFF_MIN);
+        }
+
+        let began = Instant::now();
+        let has_new_order = std::mem::replace(&mut self.promotion, following.promotion) != following.promotion;
+        if has_new_order || began >= self.due {
+            self.due = match self.turn(restore, following).await {
+                Ok(interval) => {
+                    self.setbacks = Setbacks::default();
+                    self.backoff.reset();
+                    began + interval
+                }
+                Err(setback) => {
+                    self.recover(restore, &setback).await?;
+                    Instant::now() + self.backoff.next_pause()
+                }
+            };
+        }
+        Some(self.due.saturating_duration_since(Instant::now()))
+    }
+
+    /// Reacts to an error. Returns `None` if that has ended the follower.
+    async fn recover(&mut self, restore: &Restore, setback: &Setback) -> Option<()> {
+        let error = setback.to_string();
+        if restore.error.as_ref() != Some(&error) {
+            tracing::warn!(restore = self.id, error, "a follower is held up");
+        }
+
+        let reaction = self.setbacks.react(setback, self.promotion, self.phase);
+        if reaction != Reaction::Wait {
+            self.session = None;
+        }
+
+        match reaction {
+            Reaction::Stop => return self.reporter.fail(error).await.is_err().then_some(()),
+            Reaction::Finish => {
+                self.promoted = self.promotion.map(|promotion| Promoted {
+                    at: promotion.at,
+                    is_promoted: true,
+                    left_out: restore.left_out.clone(),
+                    remarks: vec![UNRECORDED.to_owned()],
+                    verification: None,
+                });
+            }
+            Reaction::Wait | Reaction::Reconnect => {
+                self.reporter.set_error(Some(error));
+                // The next turn reports again.
+                _ = self.reporter.report(None).await;
+            }
+        }
+        Some(())
+    }
+
+    /// Checks the target, and takes at most one step. Returns the time from the start of this turn to that of the next.
+    async fn turn(&mut self, restore: &Restore, following: &Following) -> Result<Duration, Setback> {
+        let stored = stored_request(self.id, restore)?;
+        let subject = self.sources.open(self.set.id.deployment(), &stored.request).await?;
+        let mut session = match self.session.take() {
+            Some(session) => self.confirm(session).await?,
+            None => self.connect(&subject, restore, following).await?,
+        };
+
+        let follower = &mut session.follower;
+        let outcome = match following.promotion {
+            Some(promotion) => self
+                .promote(follower, &subject, promotion)
+                .await
+                .map(|()| Duration::ZERO),
+            None => self.follow(follower, &subject, following, stored.view.at.into()).await,
+        };
+        self.phase = Some(session.follower.mark().phase);
+        self.session = Some(session);
+        outcome
+    }
+
+    fn purpose(&self) -> Purpose {
+        self.promotion.map_or(Purpose::Following, |_| Purpose::Promotion)
+    }
+
+    async fn connect(
+        &self,
+        subject: &Subject,
+        restore: &Restore,
+        following: &Following,
+    ) -> Result<Session, FollowError> {
+        let ctx = &self.set.ctx;
+        let name = self.set.id.deployment();
+        let request = whole_request(ctx, self.id, restore).await?.request;
+
+        let mut guard = Guard::connect(ctx, name, uri_of(&request)?).await?;
+        guard.check(ctx, &*self.sources, self.purpose()).await?;
+        let standby = Standby::connect(&ctx.host, name, uri_of(&request)?).await?;
+
+        let epoch = self.set.record()?.1.epoch;
+        let claim = match (following.promotion, following.mark) {
+            (Some(_), _) => Claim::Promote,
+            (None, Some(_)) => Claim::Resume(epoch),
+            (None, None) => Claim::Begin(epoch),
+        };
+        let mark = following.mark.unwrap_or(MarkId {
+            restore: self.id,
+            created_ms: restore.created_ms,
+        });
+        let order = Order {
+            record: self.id,
+            restore: mark.restore,
+            created_ms: mark.created_ms,
+            blocks_writes: request.follow.is_some_and(|options| options.block_writes),
+            // Only the promotion reads back, and not each load.
+            request: RestoreRequest {
+                verify: false,
+                ..request
+            },
+        };
+
+        let follower = Follower::take_over(standby, subject, order, claim, self.reporter.clone()).await?;
+        Ok(Session { guard, follower })
+    }
+
+    /// Checks that the target is still ours. A follower that has nothing to write would otherwise show a point that is gone.
+    async fn confirm(&self, mut session: Session) -> Result<Session, FollowError> {
+        session
+            .guard
+            .check(&self.set.ctx, &*self.sources, self.purpose())
+            .await?;
+
+        let found = session.follower.target.mark().await?.ok_or(FollowError::NoMark)?;
+        let own = session.follower.mark();
+        if (found.epoch, &found.at) != (own.epoch, &own.at) {
+            return Err(FollowError::Fenced);
+        }
+        Ok(session)
+    }
+
+    /// Finishes an open step or the first load, or else moves the target as far as it may go.
+    async fn follow(
+        &mut self,
+        follower: &mut Follower,
+        subject: &Subject,
+        following: &Following,
+        first: Ts,
+    ) -> Result<Duration, Setback> {
+        let mark = follower.mark();
+        let (Some(at), None) = (&mark.at, &mark.to) else {
+            let goal = mark.to.as_ref().map_or(first, |to| to.ts);
+            self.announce(follower, goal).await?;
+            // No later point can take the place of this one.
+            return match self.advance(follower, subject, goal).await {
+                Err(Setback::Target(FollowError::NotYet(why))) => Err(FollowError::Backup(why).into()),
+                outcome => outcome.map(|()| Duration::ZERO),
+            };
+        };
+
+        let interval = Duration::from_secs(following.every_s);
+        let horizon = Horizon::read(&*self.sources, subject, following, at).await?;
+        let premature = self.premature.take().filter(|goal| *goal > at.ts);
+        let choose = || {
+            let state = self.set.ctx.control.state();
+            let loss = following.loss(&state, self.set.id.deployment());
+            let newest = horizon.goal(loss.map(|(_, hold)| hold));
+            newest.map(|newest| newest.min(premature.unwrap_or(newest)))
+        };
+
+        let goal = match choose() {
+            Ok(goal) => goal,
+            Err(obstacle) => {
+                self.rest(follower, obstacle.text()).await?;
+                return Ok(interval);
+            }
+        };
+        self.announce(follower, goal).await?;
+        // Only now this node surely knows the holds that the owners of other shards had placed.
+        if choose() != Ok(goal) {
+            return Ok(Duration::ZERO);
+        }
+
+        let outcome = self.advance(follower, subject, goal).await;
+        if premature.is_none() && matches!(outcome, Err(Setback::Target(FollowError::NotYet(_)))) {
+            self.premature = Some(goal);
+            self.reporter.report(Some(standing(follower.mark()))).await?;
+            return Ok(BACKOFF_MIN);
+        }
+        outcome?;
+        Ok(if follower.at() == Some(goal) {
+            interval
+        } else {
+            Duration::ZERO
+        })
+    }
+
+    /// Takes a step towards the point of a promotion. It completes the target only once the control state knows of the arrival.
+    async fn promote(
+        &mut self,
+        follower: &mut Follower,
+        subject: &Subject,
+        promotion: Promotion,
+    ) -> Result<(), Setback> {
+        if !promotion.has_arrived && follower.mark().phase != Phase::Completing {
+            self.announce(follower, promotion.at).await?;
+            return self.advance(follower, subject, promotion.at).await;
+        }
+
+        let promoting = follower.promote(subject, promotion.at, promotion.verify);
+        let promoted = self.reporter.during(promoting).await?;
+        tracing::info!(restore = self.id, at = %promoted.at, promoted = promoted.is_promoted, "a promotion has ended");
+        self.promoted = Some(promoted);
+        Ok(())
+    }
+
+    /// Records a goal before its first write. That keeps its images, and stops a former owner.
+    async fn announce(&self, follower: &Follower, goal: Ts) -> Result<(), RequestError> {
+        self.reporter.doing("reading the backup");
+        self.reporter
+            .report(Some(Standing {
+                to: Some(goal),
+                ..standing(follower.mark())
+            }))
+            .await
+    }
+
+    async fn advance(&self, follower: &mut Follower, subject: &Subject, goal: Ts) -> Result<(), Setback> {
+        self.reporter.during(follower.advance(subject, goal)).await?;
+        Ok(self.rest(follower, "waiting for the next step").await?)
+    }
+
+    /// Records where the target stands between two steps.
+    async fn rest(&self, follower: &Follower, why: &str) -> Result<(), RequestError> {
+        self.reporter.doing(why);
+        self.reporter.set_error(None);
+        self.reporter.set_lists(&follower.left_out(), follower.remarks());
+        self.reporter.report(Some(standing(follower.mark()))).await
+    }
+}

@@ -1,0 +1,204 @@
+//! Chooses the point in time of a promotion. A promotion is final, so `latest` is rejected wherever it could mean less than a
+//! user expects.
+
+use std::time::Duration;
+
+use headwater_cluster::Hold;
+use headwater_cluster::followers::{Following, age_s};
+use headwater_model::Ts;
+use headwater_protocol::admin::{At, Behind, EarlierLoss, RestoreRequest};
+use headwater_protocol::error::{RequestError, RequestErrorKind};
+use headwater_restorer::orders::Orders;
+use headwater_restorer::plan::plan_at;
+use headwater_restorer::present::Present;
+use headwater_restorer::{PlanProgress, Subject, losses};
+use tokio::time::{sleep, timeout};
+
+use crate::daemon::Sources;
+use crate::daemon::goal::watched;
+use crate::daemon::orders::conflict;
+use crate::mark::Phase;
+
+/// How long the agent of a lost source gets to send what it has read. By default it holds an entry for a second at most.
+const LAST_ENTRIES_WITHIN: Duration = Duration::from_secs(1);
+/// How long the heads get to look for losses in the last entries. A head that is stuck must not prevent a promotion.
+const WATCHED_WITHIN: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(25);
+
+/// A point in time, and what a user should know of it.
+#[derive(Default)]
+pub(super) struct Point {
+    pub at: Ts,
+    pub behind: Option<Behind>,
+    pub losses: Vec<EarlierLoss>,
+    pub doubt: Option<String>,
+}
+
+/// Resolves `request.at` for a target whose mark is in `phase`.
+pub(super) async fn choose(
+    orders: &Orders,
+    sources: &dyn Sources,
+    request: &RestoreRequest,
+    following: &Following,
+    phase: Phase,
+    is_source_lost: bool,
+) -> Result<Point, RequestError> {
+    let is_latest = request.at == At::Latest;
+    let fixed = following.at.filter(|_| phase == Phase::Completing);
+    if let Some(at) = fixed.filter(|_| is_latest) {
+        let doubt = "this finishes an interrupted promotion, whose point in time can no longer change";
+        return Ok(Point {
+            at,
+            doubt: Some(doubt.to_owned()),
+            ..Point::default()
+        });
+    }
+
+    let catching_up = sources.catch_up(&orders.name, request);
+    let present = if is_source_lost {
+        timeout(LAST_ENTRIES_WITHIN, catching_up).await.ok()
+    } else {
+        Some(catching_up.await)
+    };
+
+    let subject = sources.open(&orders.name, request).await?;
+    let mut point = resolve(&subject, request).await?;
+    if let Some(at) = fixed.filter(|at| *at != point.at) {
+        return Err(conflict(format!(
+            "an interrupted promotion has begun to switch expiry on, so the point in time can no longer change; finish it with `--at {at}`"
+        )));
+    }
+
+    if is_latest {
+        point.behind = behind(present.as_ref(), point.at, orders.ctx.now_ms());
+        if timeout(WATCHED_WITHIN, until_watched(sources, &subject, point.at)).await != Ok(true) {
+            point.doubt = Some("the last changes were not checked for a loss at the source".to_owned());
+        }
+
+        let state = orders.ctx.control.state();
+        let loss = following.loss(&state, &orders.name).map(|(_, hold)| hold);
+        judge_latest(&point, following.at, loss, is_source_lost)?;
+    }
+    point.losses = losses::before(&subject, &request.at, point.at);
+    Ok(point)
+}
+
+async fn resolve(subject: &Subject, request: &RestoreRequest) -> Result<Point, RequestError> {
+    // Only the whole plan shows whether a cluster can be restored. A replica set is spared that replay.
+    let (at, doubt) = if subject.is_cluster() {
+        let view = headwater_restorer::plan(subject, request, &PlanProgress::default())
+            .await?
+            .view;
+        (view.at.into(), view.time_doubt)
+    } else {
+        let (at, doubt) = subject.resolve_time(&request.at).await?;
+        (
+            plan_at(subject.anchor(), &at).await?.until,
+            doubt.map(|doubt| doubt.to_string()),
+        )
+    };
+    Ok(Point {
+        at,
+        doubt,
+        ..Point::default()
+    })
+}
+
+fn behind(present: Option<&Present>, at: Ts, now_ms: i64) -> Option<Behind> {
+    match present {
+        Some(present) => present.behind(at),
+        None => Some(Behind {
+            seconds: age_s(at, now_ms),
+            reason: "the source was declared lost".to_owned(),
+        }),
+    }
+}
+
+/// Waits until the heads have reached a position. Returns `false` if one cannot be asked, as with `--store`.
+async fn until_watched(sources: &dyn Sources, subject: &Subject, at: Ts) -> bool {
+    loop {
+        match watched(sources, subject).await {
+            Ok(until) if until < at => sleep(LOOK_EVERY).await,
+            answer => return answer.is_ok(),
+        }
+    }
+}
+
+/// Rejects a `latest` that needs a decision. `reached` is the target's point in time, and no user has accepted `loss`.
+fn judge_latest(
+    latest: &Point,
+    reached: Option<Ts>,
+    loss: Option<&Hold>,
+    is_source_lost: bool,
+) -> Result<(), RequestError> {
+    let at = latest.at;
+    if let Some(loss) = loss.filter(|loss| loss.at != at) {
+        return Err(conflict(format!(
+            "`latest` lies after a loss: {}. Choose `--at {}` for the last point in time before it, or `--at {at}` to accept it",
+            loss.reason.trim_end_matches('.'),
+            loss.at
+        )));
+    }
+    if let Some(reached) = reached.filter(|reached| *reached > at) {
+        return Err(conflict(format!(
+            "the target is at {reached}, but this backup ends earlier. Use a store that reaches further, or discard the \
+             target's later changes with `--at {at}`"
+        )));
+    }
+
+    match &latest.behind {
+        Some(behind) if !is_source_lost => {
+            let message =
+                format!("{behind}. Nothing was changed. If the source is gone, add --source-lost to promote at {at}");
+            Err(RequestError::new(RequestErrorKind::NotRestorable, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headwater_cluster::HoldCause;
+
+    use super::*;
+
+    fn second(number: u32) -> Ts {
+        Ts::new(number, 1)
+    }
+
+    #[test]
+    fn latest_settles_for_less_than_the_source_has_only_on_request() {
+        let mut latest = Point {
+            at: second(50),
+            ..Point::default()
+        };
+        assert_eq!(judge_latest(&latest, Some(second(50)), None, false), Ok(()));
+
+        latest.behind = behind(None, latest.at, 60_000);
+        let rejection = judge_latest(&latest, None, None, false).unwrap_err();
+        assert_eq!(rejection.kind, RequestErrorKind::NotRestorable);
+        assert_eq!(judge_latest(&latest, None, None, true), Ok(()));
+    }
+
+    #[test]
+    fn latest_neither_passes_a_loss_nor_takes_the_target_back() {
+        let latest = Point {
+            at: second(50),
+            ..Point::default()
+        };
+        let loss = Hold {
+            at: second(30),
+            window_hours: 24,
+            cause: HoldCause::Loss,
+            reason: "gone".to_owned(),
+            placed_ms: 0,
+            released_ms: None,
+        };
+
+        for reached in [20, 30, 40] {
+            let rejection = judge_latest(&latest, Some(second(reached)), Some(&loss), true).unwrap_err();
+            assert!(rejection.message.contains("`--at 30,1`"), "{}", rejection.message);
+        }
+        assert!(judge_latest(&latest, Some(second(51)), None, true).is_err());
+    }
+}

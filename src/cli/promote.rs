@@ -1,0 +1,156 @@
+//! `headwater promote`: makes the target of a follower an ordinary database.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use headwater_client::client::Client;
+use headwater_client::exit::Exit;
+use headwater_client::failure::{CommandError, Outcome};
+use headwater_model::{DeploymentName, redact};
+use headwater_protocol::admin::{At, RestoreView};
+use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
+
+use crate::cli::from_store::{FromStore, Wanted};
+use crate::cli::past::printable;
+use crate::cli::restore::{self, verdict};
+use crate::cli::{complete, deployment_name, restores, snapshot_id, typed, uri};
+use crate::confirm;
+use crate::output::{self, Format, pairs};
+use crate::restore_point::position;
+
+/// Make the target of a follower an ordinary database.
+#[derive(Debug, Args)]
+#[command(before_help = "Examples:
+  headwater promote shop --at latest --verify
+  headwater promote shop --at latest --source-lost
+  headwater promote shop --restore 7 --at 15:24
+  headwater promote shop --at latest --source-lost --to-uri-file standby.uri --store s3://backups/prod\n")]
+pub struct Promote {
+    /// Deployment that the target follows [default: the only one]
+    #[arg(add = complete::deployments())]
+    name: Option<DeploymentName>,
+    /// Point in time, as for a restore; it may be earlier than the target's
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = restore::point_in_time, add = complete::points_in_time())]
+    at: At,
+    /// Restore number of the follower [default: the only one]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["to_uri", "to_uri_file", "store", "config"])]
+    restore: Option<u64>,
+    /// Connection string of the target, which also works if no daemon knows the follower. Omit the password to be prompted
+    #[arg(long, value_name = "URI", value_parser = typed::text)]
+    to_uri: Option<String>,
+    /// Read --to-uri from this file; - for standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "to_uri")]
+    to_uri_file: Option<PathBuf>,
+    /// Let latest mean the end of the backup, although the source cannot confirm that it has no later writes
+    #[arg(long)]
+    source_lost: bool,
+    /// Read every document back first; if one differs, do not promote, and exit with code 9
+    #[arg(long)]
+    verify: bool,
+    /// The follower's --filter, if no daemon knows it any more
+    #[arg(long, value_name = "DOCUMENT", conflicts_with = "rules")]
+    filter: Option<String>,
+    /// The follower's --rules, if no daemon knows them any more
+    #[arg(long, value_name = "FILE", value_parser = typed::path())]
+    rules: Option<PathBuf>,
+    /// Show what would be done, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip the confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    from: FromStore,
+}
+
+impl Promote {
+    /// The store that the command reads by itself, if it names one.
+    pub fn store(&self) -> Option<Wanted> {
+        self.from.wanted(self.name.as_ref())
+    }
+
+    /// Runs the command.
+    pub async fn run(self, client: &Client, format: Format) -> Outcome {
+        let name = deployment_name::or_only(client, self.name.clone()).await?;
+        let request = self.request(client, &name).await?;
+        let path = format!("/api/v1/deployments/{name}/promotions");
+
+        // With --yes nobody reads the plan, and the applications are waiting.
+        if self.dry_run || !self.yes {
+            let plan: PromotionPlan = client.post(&format!("{path}/plan"), &request).await?;
+            if self.dry_run {
+                return format.print(&plan, plan_text);
+            }
+            if format == Format::Table {
+                output::remark(&plan_text(&plan));
+            }
+
+            let hosts = redact::hosts(&plan.target);
+            let about = format!("This makes {hosts} an ordinary database, which can never follow {name} again.");
+            confirm::typed(&about, &hosts, false)?;
+        }
+
+        // `latest` is resolved again, so it has the writes that came during the confirmation.
+        let ordered: RestoreView = restore::planned(async || client.post_idempotent(&path, &request).await).await?;
+        let mut done = restore::follow(client, ordered.id)
+            .await
+            .map_err(|error| match error.exit {
+                Exit::Interrupted if !client.is_of_own_process => error,
+                _ => error
+                    .help("the target may not be ready for applications; fix any cause, and run this command again"),
+            })?;
+        done.plan.behind = ordered.plan.behind;
+        done.plan.time_doubt = ordered.plan.time_doubt;
+
+        format.print(&done, done_text)?;
+        restore::complete(&done)
+    }
+
+    async fn request(&self, client: &Client, name: &DeploymentName) -> Outcome<PromotionRequest> {
+        let mut uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri.clone())?;
+        // A variable that was set for another command must not overrule --restore.
+        if uri.is_none() && self.restore.is_none() {
+            uri = typed::variable(uri::TARGET.variable);
+        }
+        if uri.is_none() && client.is_of_own_process {
+            let error = CommandError::new(Exit::Usage, "a store does not know the targets that follow it");
+            return Err(error.help("add --to-uri or --to-uri-file"));
+        }
+
+        Ok(PromotionRequest {
+            at: snapshot_id::of_point_in_time(client, name, self.at.clone()).await?,
+            uri: uri.map(|uri| uri::TARGET.with_password(uri)).transpose()?,
+            restore: self.restore,
+            source_lost: self.source_lost,
+            verify: self.verify,
+            rules: restore::rules::read(self.filter.as_ref(), self.rules.as_deref())?,
+        })
+    }
+}
+
+fn plan_text(plan: &PromotionPlan) -> String {
+    let mut facts = Vec::from_iter(plan.warnings.iter().map(|text| ("warning", printable(text))));
+    facts.push(("promote", plan.target.clone()));
+    facts.extend(plan.restore.map(|id| ("restore", id.to_string())));
+    facts.push((
+        "from",
+        plan.from
+            .map_or_else(|| "an unfinished first load".to_owned(), position),
+    ));
+    facts.push(("at", position(plan.at)));
+    facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
+    pairs(&facts)
+}
+
+fn done_text(done: &RestoreView) -> String {
+    let facts = restores::text(done);
+    if verdict::differs(done) {
+        return facts;
+    }
+    format!(
+        "{}\n\nPromoted {} as of {}. It is not backed up yet.",
+        facts.trim_end(),
+        done.plan.to,
+        position(done.plan.at)
+    )
+}
