@@ -31,6 +31,7 @@ use crate::oracle::{Oracle, Violation, level, own_disk};
 use crate::parts::Parts;
 use crate::process::KillSwitch;
 use crate::scenario::TuningDraw;
+use crate::target::Link;
 use crate::{time, trace};
 
 /// One run of a daemon.
@@ -53,7 +54,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) async fn main(self, host: Host, life: KillSwitch) {
+    pub(crate) async fn main(self, mut host: Host, life: KillSwitch) {
+        if let Some(server) = &self.parts.target {
+            let random = self.parts.rng(&format!("link {}", self.process));
+            host.target_transport = Some(Arc::new(Link::new(server.clone(), life.clone(), random)));
+        }
+
         if let Err(why) = self.serve(&host, &life).await {
             if self.rotten.is_some() {
                 trace::mark("disk: refused for damage");

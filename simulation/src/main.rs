@@ -75,6 +75,9 @@ struct Flags {
     /// Two documents get most updates, and two deployments share a copy that rejects the deletions of one
     #[arg(long, group = "story")]
     skew: bool,
+    /// A restore follows the backup through the faults, and is promoted
+    #[arg(long, group = "story")]
+    follow: bool,
     /// Lose agents, the store and daemons, and wait for the notifications
     #[arg(long, group = "story")]
     alarm: bool,
@@ -164,6 +167,7 @@ fn arguments(flags: Flags) -> Arguments {
         (flags.clock_jump, Drill::ClockJump),
         (flags.copy, Drill::Copy),
         (flags.skew, Drill::Skew),
+        (flags.follow, Drill::Follow),
         (flags.alarm, Drill::Alarm),
         (flags.store, Drill::Store),
         (flags.half_begun, Drill::HalfBegun),

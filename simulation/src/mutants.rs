@@ -93,10 +93,12 @@ pub enum Mutant {
     MarkerLost,
     /// The saved listing of the packs is taken for the whole directory.
     SavedListingTakenForWhole,
+    /// A follower skips a document.
+    StandbyLosesWrite,
 }
 
 /// All mutants.
-pub const ALL: [Mutant; 41] = [
+pub const ALL: [Mutant; 42] = [
     Mutant::DiskForgetsFlush,
     Mutant::StoreOverwrites,
     Mutant::ListForgetsLast,
@@ -138,6 +140,7 @@ pub const ALL: [Mutant; 41] = [
     Mutant::WindowImageStale,
     Mutant::MarkerLost,
     Mutant::SavedListingTakenForWhole,
+    Mutant::StandbyLosesWrite,
 ];
 
 thread_local! {

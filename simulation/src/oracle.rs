@@ -18,6 +18,7 @@ pub mod own_disk;
 pub mod raft;
 pub mod restored;
 pub mod shown;
+pub mod standby;
 pub mod tasks;
 pub mod window;
 
@@ -44,7 +45,7 @@ pub struct Invariant {
 }
 
 /// Every invariant that is checked.
-pub const INDEX: [Invariant; 27] = [
+pub const INDEX: [Invariant; 28] = [
     Invariant {
         name: "shown as protected means protected",
         reason: "a user who sees a healthy status must not learn at a restore that nothing was backed up",
@@ -92,6 +93,10 @@ pub const INDEX: [Invariant; 27] = [
     Invariant {
         name: "a restore equals the source",
         reason: "it is what a backup is for",
+    },
+    Invariant {
+        name: "a standby is where it is said to be",
+        reason: "nobody compares a standby with its source before the day on which that is lost",
     },
     Invariant {
         name: "a checkpoint is one cut",
@@ -200,6 +205,9 @@ pub enum Violation {
     /// A restore differs from the source: see [`restored`].
     #[error(transparent)]
     Restored(#[from] restored::RestoreMismatch),
+    /// The target of a follower differs from the source: see [`standby`].
+    #[error(transparent)]
+    Standby(#[from] standby::WrongStandby),
     /// Restored members do not fit each other: see [`consistency`].
     #[error(transparent)]
     Consistency(#[from] consistency::InconsistentMembers),

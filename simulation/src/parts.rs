@@ -14,6 +14,7 @@ use crate::network::Network;
 use crate::oracle::Oracle;
 use crate::scenario::Draw;
 use crate::store::Store;
+use crate::target::SharedServer;
 
 /// What all parts of a world share. Cheap to clone.
 #[derive(Clone)]
@@ -26,6 +27,8 @@ pub struct Parts {
     pub oracle: Oracle,
     /// The store of the second copy.
     pub copy: Option<Store>,
+    /// The target of a follower.
+    pub target: Option<SharedServer>,
     /// The service that pages people.
     pub pager: Option<Pager>,
     /// Whether disks still fail.

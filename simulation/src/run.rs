@@ -20,7 +20,7 @@ use crate::scenario::{Draw, Mode};
 use crate::trace::RunSummary;
 use crate::world::World;
 use crate::{
-    alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover,
+    alarm, bit_rot, calendar, chaos, clock_jump, cluster_restores, copy, divergence, drill, entropy, failover, follow,
     many_shards, members, mutants_active, optional_actors, rare_moments, set_back, skew, store_drill, task_faults,
     time, trace, trash, user_actions,
 };
@@ -61,6 +61,8 @@ pub enum Drill {
     Copy,
     /// See [`skew`].
     Skew,
+    /// See [`follow`].
+    Follow,
     /// See [`alarm`].
     Alarm,
     /// See [`rare_moments`].
@@ -148,6 +150,7 @@ fn command(seed: u64, options: &Options) -> String {
         Some(Drill::ClockJump) => " --clock-jump",
         Some(Drill::Copy) => " --copy",
         Some(Drill::Skew) => " --skew",
+        Some(Drill::Follow) => " --follow",
         Some(Drill::Alarm) => " --alarm",
         Some(Drill::Store) => " --store",
         Some(Drill::HalfBegun) => " --half-begun",
@@ -214,6 +217,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::ClockJump) => clock_jump::adapt(&mut draw),
         Some(Drill::Copy) => copy::adapt(&mut draw),
         Some(Drill::Skew) => skew::adapt(&mut draw),
+        Some(Drill::Follow) => follow::adapt(&mut draw),
         Some(Drill::Alarm) => alarm::adapt(&mut draw),
         Some(Drill::RareMoments) => rare_moments::adapt(&mut draw),
         Some(Drill::OptionalActors) => optional_actors::adapt(&mut draw),
@@ -241,6 +245,7 @@ async fn whole(seed: u64, options: Options) -> (Option<String>, u64) {
         Some(Drill::ClockJump) => clock_jump::drill(&world).await,
         Some(Drill::Copy) => copy::drill(&world).await,
         Some(Drill::Skew) => skew::drill(&world).await,
+        Some(Drill::Follow) => follow::drill(&world).await,
         Some(Drill::Alarm) => alarm::drill(&world).await,
         Some(Drill::RareMoments) => rare_moments::drill(&world).await,
         Some(Drill::OptionalActors) => optional_actors::drill(&world).await,

@@ -146,6 +146,8 @@ pub struct Draw {
     pub deletion_delay_s: Option<u64>,
     /// Whether there is a second copy.
     pub has_copy: bool,
+    /// Whether there is a server for a follower. No daemon is old then, since that would allow none.
+    pub has_target: bool,
     /// Whether the daemons notify people.
     pub has_channels: bool,
     /// Whether metrics are collected.
@@ -224,6 +226,7 @@ impl Draw {
             short_window: None,
             deletion_delay_s: [None, Some(0), Some(20)][own(seed, "trash").gen_range(0..3)],
             has_copy: false,
+            has_target: false,
             has_channels: false,
             metrics: false,
             rot: 0,
@@ -322,7 +325,7 @@ impl Draw {
     /// When the daemon of a machine is upgraded. In a third of the seeds, any number of daemons begin as old ones.
     pub fn upgrade(&self, at: usize) -> Upgrade {
         let mut rng = own(self.seed, &format!("upgrade {at}"));
-        match self.seed % 3 == UPGRADES && rng.gen_bool(0.7) {
+        match self.seed % 3 == UPGRADES && !self.has_target && rng.gen_bool(0.7) {
             true => Upgrade(rng.gen_range(1..6)),
             false => Upgrade::default(),
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use headwater_model::{DeploymentName, NamespaceFilter, SnapshotId};
 use headwater_protocol::admin::{AddDeployment, At, Destination, RestoreOrder, RestoreRequest};
 use headwater_protocol::copies::ReclaimRequest;
+use headwater_protocol::follow::{FollowOptions, PromotionRequest};
 use headwater_protocol::integrity::{CheckRequest, VerificationRequest};
 use headwater_protocol::retention::{GroomRequest, ScheduleChange, SnapshotChange};
 use headwater_protocol::trash::TrashRestore;
@@ -66,6 +67,14 @@ pub enum UserRequest {
     AcceptClock,
     /// Restores a replica set into an archive.
     Restore(DeploymentName, Option<String>, At),
+    /// Lists the restores.
+    Restores,
+    /// Lets the target follow a deployment.
+    Follow(DeploymentName),
+    /// Lets a paused follower go on.
+    Resume(u64),
+    /// Promotes a follower.
+    Promote(DeploymentName, PromotionRequest),
 }
 
 impl UserRequest {
@@ -105,6 +114,10 @@ impl UserRequest {
             UserRequest::AcceptClock => order("/api/v1/cluster/accept-clock".to_owned()),
             UserRequest::Reclaim(request) => post("/api/v1/store/reclaim".to_owned(), request),
             UserRequest::Restore(name, set, at) => post(one(name, "/restores"), &archive(set.clone(), at.clone())),
+            UserRequest::Restores => get("/api/v1/restores".to_owned()),
+            UserRequest::Follow(name) => post(one(name, "/restores"), &follower()),
+            UserRequest::Resume(id) => order(format!("/api/v1/restores/{id}/resume")),
+            UserRequest::Promote(name, promotion) => post(one(name, "/promotions"), promotion),
         }
     }
 }
@@ -114,6 +127,19 @@ fn archive(replica_set: Option<String>, at: At) -> RestoreOrder {
         replica_set,
         with_settings: true,
         ..RestoreRequest::everything(at, Destination::Archive)
+    };
+    RestoreOrder { request, token: None }
+}
+
+fn follower() -> RestoreOrder {
+    let options = FollowOptions {
+        every_seconds: 2,
+        delay_seconds: 0,
+        block_writes: false,
+    };
+    let request = RestoreRequest {
+        follow: Some(options),
+        ..RestoreRequest::everything(At::Latest, Destination::Uri(crate::target::URI.to_owned()))
     };
     RestoreOrder { request, token: None }
 }

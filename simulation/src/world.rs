@@ -77,6 +77,7 @@ impl World {
             network: Network::start(seed("network"), draw.network),
             oracle: Oracle::new(store, sets),
             copy: draw.has_copy.then(|| Store::new(seed("copy"), crate::copy::FAULTS)),
+            target: draw.has_target.then(Default::default),
             pager: draw.has_channels.then(Default::default),
             draw: draw.clone(),
             health: Health::default(),

@@ -103,6 +103,25 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
     let [config, shards @ ..] = sets else {
         return Ok(Restored(BTreeMap::new()));
     };
+    compare_all(archive, &merged(config, shards, at)).map_err(|what| RestoreMismatch { at, what })
+}
+
+/// Compares the collections of a server, which has no settings, with those of a replica set or of a whole cluster.
+pub fn check_server(found: Vec<(Meta, Vec<&Document>)>, at: Ts, sets: &[set::Shared]) -> Result<Restored, String> {
+    let mut wanted = match sets {
+        [] => BTreeMap::new(),
+        [only] => wanted(&set::lock(only), PointInTime::Entry(at)),
+        [config, shards @ ..] => merged(config, shards, at),
+    };
+    wanted.retain(|name, _| name.db != "config");
+
+    let found = found
+        .into_iter()
+        .map(|(meta, documents)| (Namespace::new(&meta.db, &meta.name), contents(&meta, documents)));
+    compare_found(found.collect(), &wanted)
+}
+
+fn merged(config: &set::Shared, shards: &[set::Shared], at: Ts) -> BTreeMap<Namespace, Contents> {
     let owners = consistency::owners(&set::lock(config), at);
     let mut all: BTreeMap<Namespace, Contents> = BTreeMap::new();
     for shard in shards {
@@ -128,8 +147,7 @@ pub fn check_merged(archive: &Bytes, at: Ts, sets: &[set::Shared]) -> Result<Res
     // Every restore of the simulation asks for the settings, which a cluster has on its config servers.
     let of_config = wanted(&set::lock(config), PointInTime::Cluster(at));
     all.extend(of_config.into_iter().filter(|(name, _)| name.db == "config"));
-    let differs = |what: String| RestoreMismatch { at, what };
-    compare_all(archive, &all).map_err(differs)
+    all
 }
 
 /// The collection that is dropped, renamed and resharded. It has the name and the UUID of its row, or else those on the primary
@@ -194,7 +212,13 @@ fn account(document: &[u8]) -> Option<i64> {
 }
 
 fn compare_all(archive: &Bytes, wanted: &BTreeMap<Namespace, Contents>) -> Result<Restored, String> {
-    let found = read(archive)?;
+    compare_found(read(archive)?, wanted)
+}
+
+fn compare_found(
+    found: BTreeMap<Namespace, Contents>,
+    wanted: &BTreeMap<Namespace, Contents>,
+) -> Result<Restored, String> {
     for (namespace, contents) in wanted {
         let Some(found) = found.get(namespace) else {
             return Err(format!("{namespace} is missing"));

@@ -1,0 +1,217 @@
+//! The drill of a standby. A restore follows the backup through all faults of its seed, while its target holds elections and
+//! loses messages. It must catch up by itself afterwards. Its promotion, in every other seed to an earlier point in time, meets a
+//! power cut.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bson::doc;
+use futures::future::{join_all, join3};
+use headwater_model::{DeploymentName, Ts};
+use headwater_protocol::admin::{At, RestoreView};
+use headwater_protocol::follow::{FollowerState, FollowerView, PromotionRequest};
+use rand::{Rng, RngCore};
+use tokio::time::{Instant, sleep};
+
+use crate::mongo::set;
+use crate::oracle::Violation;
+use crate::oracle::standby::{self, StandbyOracle};
+use crate::run::{self, LIVENESS};
+use crate::scenario::{Draw, Mode};
+use crate::store_drill::failed;
+use crate::target::SharedServer;
+use crate::user::UserRequest;
+use crate::world::World;
+use crate::{chaos, names, trace, user_actions};
+
+/// The pause between two looks of the user.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Longer than any pause of a process and any transaction, so that a former owner would have written by then.
+const AFTERMATH: Duration = Duration::from_secs(90);
+
+/// The faults last longer, since the follower begins only after the initial sync.
+pub fn adapt(draw: &mut Draw) {
+    draw.has_target = true;
+    draw.safety_s += 60;
+    // A follower needs a point-in-time window.
+    draw.short_window = draw.short_window.map(|hours| hours.max(1));
+}
+
+struct Drill<'a> {
+    world: &'a Rc<World>,
+    name: DeploymentName,
+    target: SharedServer,
+    oracle: RefCell<StandbyOracle>,
+}
+
+/// Runs the drill.
+pub async fn drill(world: &Rc<World>) -> Result<(), Violation> {
+    let drill = Drill {
+        world,
+        name: names::deployment().ok_or_else(|| failed("there is no deployment"))?,
+        target: world.parts.target.clone().ok_or_else(|| failed("there is no target"))?,
+        oracle: RefCell::default(),
+    };
+    let foreign = standby::foreign();
+    let insert = doc! { "insert": &foreign.coll, "documents": [{ "_id": 1 }] };
+    drill.target.lock().answer(&foreign.db, &insert, None);
+
+    let (violation, (), ()) = join3(run::through_faults(world), drill.attend(), drill.disturb_target()).await;
+    violation.map_or(Ok(()), Err)?;
+
+    let newest = world.parts.oracle.sets().iter().map(|source| {
+        let source = set::lock(source);
+        source.oplog.position(source.oplog.count()).ts
+    });
+    let newest = newest.max();
+    let follower = drill
+        .until("caught up", |follower| follower.at.map(Ts::from) >= newest)
+        .await?;
+    drill.promote(follower.restore).await
+}
+
+impl Drill<'_> {
+    fn has_faults(&self) -> bool {
+        self.world.faults.get() && self.world.parts.oracle.violation().is_none()
+    }
+
+    async fn attend(&self) {
+        let mut daemons = (0..self.world.daemons.len()).cycle();
+        while self.has_faults()
+            && let Some(daemon) = daemons.next()
+        {
+            sleep(LOOK_EVERY).await;
+            if let Err(violation) = self.look(daemon).await {
+                self.world.parts.oracle.report(violation);
+            }
+        }
+    }
+
+    async fn disturb_target(&self) {
+        let mut random = self.world.parts.rng("target");
+        while self.has_faults() && self.world.parts.draw.mode == Mode::Swarm {
+            self.target.lock().lost_per_thousand = [0, 0, 2, 10][random.gen_range(0..4)];
+            sleep(Duration::from_millis(random.gen_range(1..60_000))).await;
+
+            self.target.lock().step_down();
+            sleep(chaos::span(&mut random, 40_000)).await;
+            self.target.lock().is_down = false;
+        }
+        self.target.lock().lost_per_thousand = 0;
+    }
+
+    fn judge_history(&self) -> Result<(), Violation> {
+        let history = std::mem::take(&mut self.target.lock().history);
+        for state in &history {
+            self.oracle.borrow_mut().state(state, self.world.parts.oracle.sets())?;
+        }
+        self.world.parts.oracle.violation().map_or(Ok(()), Err)
+    }
+
+    /// Sends a request whose answer is a restore, and traces a rejection.
+    async fn request(&self, daemon: usize, request: UserRequest) -> Option<RestoreView> {
+        let (status, body) = user_actions::ask(self.world, daemon, request).await?;
+        if status != 200 {
+            trace::line(&format!(
+                "user of the follower: {status} {}",
+                String::from_utf8_lossy(&body)
+            ));
+        }
+        serde_json::from_slice(&body).ok()
+    }
+
+    /// Does what a user has to: orders the follower, and accepts the losses that the workload causes. A follower that has
+    /// failed gets no help.
+    async fn look(&self, daemon: usize) -> Result<Option<FollowerView>, Violation> {
+        let restores = user_actions::ask_for::<Vec<RestoreView>>(self.world, daemon, UserRequest::Restores).await;
+        self.judge_history()?;
+        let Some(restores) = restores else { return Ok(None) };
+
+        let followers = restores.into_iter().filter_map(|restore| restore.follower);
+        let Some(follower) = followers.max_by_key(|follower| follower.restore) else {
+            self.request(daemon, UserRequest::Follow(self.name.clone())).await;
+            return Ok(None);
+        };
+
+        if let Some(at) = follower.at {
+            self.oracle.borrow().shown(at.into())?;
+        }
+        if follower.state == FollowerState::Paused {
+            trace::mark("standby: a loss was accepted");
+            self.request(daemon, UserRequest::Resume(follower.restore)).await;
+        }
+        Ok(Some(follower))
+    }
+
+    async fn until(&self, what: &str, shows: impl Fn(&FollowerView) -> bool) -> Result<FollowerView, Violation> {
+        let began = Instant::now();
+        loop {
+            match self.look(0).await? {
+                Some(follower) if shows(&follower) => return Ok(follower),
+                last if began.elapsed() > LIVENESS => {
+                    return Err(Violation::Stuck(
+                        LIVENESS.as_secs(),
+                        format!("the follower is not {what}: {last:?}"),
+                    ));
+                }
+                _ => sleep(LOOK_EVERY).await,
+            }
+        }
+    }
+
+    async fn promote(&self, restore: u64) -> Result<(), Violation> {
+        let world = self.world;
+        let mut random = world.parts.rng("promotion");
+        let began = Instant::now();
+        let ordered = loop {
+            let timeline = user_actions::timeline(world, 0).await;
+            let earlier = timeline.and_then(|timeline| user_actions::choose(world, &timeline, &mut random));
+            let at = earlier
+                .filter(|_| world.parts.draw.seed % 2 == 1)
+                .map_or(At::Latest, |(_, at)| at);
+            let promotion = PromotionRequest {
+                restore: Some(restore),
+                verify: random.gen_bool(0.5),
+                ..PromotionRequest::new(at.clone())
+            };
+
+            // A cluster does not offer every point in time of its members.
+            if self
+                .request(0, UserRequest::Promote(self.name.clone(), promotion))
+                .await
+                .is_some()
+            {
+                break at;
+            }
+            if began.elapsed() > LIVENESS {
+                return Err(failed("every promotion was rejected"));
+            }
+            self.look(0).await?;
+            sleep(LOOK_EVERY).await;
+        };
+
+        sleep(Duration::from_millis(random.gen_range(0..1500))).await;
+        let daemons = world.daemons.iter().cloned();
+        join_all(
+            daemons.map(|daemon| World::bounce_daemon(daemon, world.parts.clone(), random.next_u64(), LOOK_EVERY)),
+        )
+        .await;
+
+        let promoted = self
+            .until("promoted", |follower| follower.state == FollowerState::Promoted)
+            .await?;
+        sleep(AFTERMATH).await;
+        self.judge_history()?;
+
+        let resting_at = self.oracle.borrow().resting_at;
+        let is_elsewhere = matches!(&ordered, At::Position(at) if promoted.at != Some(*at));
+        let has_mark = standby::mark(&self.target.lock().collections).is_some();
+        if is_elsewhere || has_mark || resting_at != promoted.at.map(Ts::from) {
+            return Err(failed(format!(
+                "a promotion to {ordered:?} left the target at {resting_at:?}: {promoted:?}"
+            )));
+        }
+        Ok(())
+    }
+}
