@@ -263,6 +263,7 @@ fn tuned(settings: &Settings) -> Tuning {
         },
         thresholds: Thresholds {
             oplog_behind_s: settings.alert_oplog_behind_seconds,
+            follower_behind_s: settings.alert_oplog_behind_seconds,
             agent_down_s: settings.alert_agent_down_seconds,
             node_down_s: settings.alert_node_down_seconds,
             verification_interval_s: settings.verification_interval_seconds,

@@ -2,6 +2,7 @@
 
 mod costs;
 mod gaps;
+mod operating;
 mod random;
 mod safety;
 mod setup;

@@ -28,6 +28,8 @@ pub struct Thresholds {
     /// By how much the newest stored oplog entry is older than the source's newest one, or the newest applied entry
     /// older than the newest stored one.
     pub oplog_behind_s: u64,
+    /// By how much a follower is later than its delay and its interval explain.
+    pub follower_behind_s: u64,
     /// Silence of all agents of a deployment.
     pub agent_down_s: u64,
     /// Silence of a node.
@@ -46,6 +48,7 @@ impl Default for Thresholds {
     fn default() -> Self {
         Thresholds {
             oplog_behind_s: 300,
+            follower_behind_s: 300,
             agent_down_s: 120,
             node_down_s: 300,
             problem_s: 30,
@@ -164,7 +167,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
     found.extend(history::problems(state));
     found.extend(clock_jump::problem(state, inputs.leader_now_ms.unwrap_or(now_ms)));
     found.extend(key_files::problems(state));
-    found.extend(followers::problems(state, limits.oplog_behind_s, now_ms));
+    found.extend(followers::problems(state, limits.follower_behind_s, now_ms));
     for set in state.replica_sets.keys() {
         // A shard that was removed from its cluster stays silent.
         let left = sharding::member_of(state, set).is_some_and(|member| member.removed);

@@ -1,6 +1,6 @@
 //! Finds the followers that a user cannot rely on.
 
-use headwater_model::limits::followers::ALERT_AFTER_SECONDS;
+use headwater_model::limits::followers::USUAL_LATENESS_SECONDS;
 
 use super::problem::Problem;
 use crate::queries::followers;
@@ -8,9 +8,8 @@ use crate::records::alerts::AlertKind;
 use crate::records::restores::RestoreState;
 use crate::state::State;
 
-/// `oplog_behind_s` is the lag that the backup itself may have.
-pub(super) fn problems(state: &State, oplog_behind_s: u64, now_ms: i64) -> Vec<Problem> {
-    let limit_s = oplog_behind_s.max(ALERT_AFTER_SECONDS);
+pub(super) fn problems(state: &State, threshold_s: u64, now_ms: i64) -> Vec<Problem> {
+    let limit_s = threshold_s.max(USUAL_LATENESS_SECONDS);
     let mut found = Vec::new();
 
     for (id, restore, following) in followers::current(state) {

@@ -47,10 +47,18 @@ impl Circumstances {
 }
 
 impl Guard {
+    /// Fails within seconds if the target does not answer. A connection for writing would wait for it.
     pub async fn connect(ctx: &NodeContext, name: &DeploymentName, uri: &str) -> Result<Guard, FollowError> {
+        // The name of a server may not resolve for a while.
+        let target = Target::connect_to_inspect(name, uri).await;
+        let target = target
+            .map_err(|error| FollowError::Interrupted(error.to_string()))?
+            .on(&ctx.host);
+        target.server().await?;
+
         Ok(Guard {
             name: name.clone(),
-            target: Target::connect_to_inspect(name, uri).await?.on(&ctx.host),
+            target,
             cleared: None,
         })
     }

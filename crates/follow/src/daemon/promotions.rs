@@ -175,11 +175,14 @@ impl Prepared {
 
 async fn read_mark(orders: &Orders, sources: &dyn Sources, uri: &str) -> Result<Option<Mark>, FollowError> {
     let mut guard = Guard::connect(&orders.ctx, &orders.name, uri).await?;
-    guard.check(&orders.ctx, sources, Purpose::Promotion).await?;
-    Standby::connect(&orders.ctx.host, &orders.name, uri)
+    let mark = Standby::connect(&orders.ctx.host, &orders.name, uri)
         .await?
         .mark()
-        .await
+        .await?;
+    if mark.is_some() {
+        guard.check(&orders.ctx, sources, Purpose::Promotion).await?;
+    }
+    Ok(mark)
 }
 
 fn stored_uri(id: u64, restore: &Restore) -> Option<String> {

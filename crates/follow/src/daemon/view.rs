@@ -3,12 +3,10 @@
 use headwater_cluster::followers::{self, Following, age_s};
 use headwater_cluster::{Restore, RestoreState, State};
 use headwater_model::DeploymentName;
+use headwater_model::limits::followers::USUAL_LATENESS_SECONDS;
 use headwater_protocol::admin::EarlierLoss;
 use headwater_protocol::follow::{FollowerState, FollowerView};
 use headwater_restorer::stored_request;
-
-/// From this lateness on, what a follower does counts as what holds it up. An idle source adds an entry to the store every minute.
-const HELD_UP_AFTER_S: u64 = 75;
 
 /// The followers of a deployment that run or have failed.
 pub fn of_deployment(state: &State, name: &DeploymentName, now_ms: i64) -> Vec<FollowerView> {
@@ -27,7 +25,7 @@ pub fn of(state: &State, id: u64, now_ms: i64) -> Option<FollowerView> {
 
     let is_running = restore.state == RestoreState::Running;
     let pause = following.pause(id, state, name).filter(|_| is_running);
-    let is_late = following.lateness_s(now_ms) > Some(HELD_UP_AFTER_S);
+    let is_late = following.lateness_s(now_ms) > Some(USUAL_LATENESS_SECONDS);
     let slow_work = (is_running && is_late).then(|| restore.step.clone());
     let loss = following
         .loss(state, name)

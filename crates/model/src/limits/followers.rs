@@ -7,10 +7,11 @@ pub const RUNNING_PER_DEPLOYMENT: usize = 4;
 
 /// The longest interval between two steps: a day.
 pub const EVERY_MAX_SECONDS: u64 = 86_400;
-/// A follower that is later than this, beyond its delay and its interval, raises an alert. A restart of the target takes less.
-pub const ALERT_AFTER_SECONDS: u64 = 300;
+/// A follower may be this late without any fault, beyond its delay and its interval: the store of an idle source gets a new point in
+/// time about once a minute.
+pub const USUAL_LATENESS_SECONDS: u64 = 75;
 /// A follower that is later than this, beyond its delay, keeps nothing from expiry any more. It outlasts a weekend.
 pub const PIN_MAX_SECONDS: u64 = 72 * 3600;
 
-const _: () = assert!(EVERY_MAX_SECONDS + ALERT_AFTER_SECONDS < PIN_MAX_SECONDS);
+const _: () = assert!(EVERY_MAX_SECONDS + USUAL_LATENESS_SECONDS < PIN_MAX_SECONDS);
 const _: () = assert!(super::RESTORES_RUNNING_MAX + RUNNING_MAX < super::RESTORES_KEPT);

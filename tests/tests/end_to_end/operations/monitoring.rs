@@ -25,10 +25,10 @@ async fn a_daemon_has_the_listed_metrics_and_measures_steps_and_requests() -> Re
     let mut headwater = with_master_keys(&env)?.with_env("HEADWATER_STORE_COPIES", &copies);
     let _source = back_up(&env, &mut headwater).await?;
     headwater.json(&["snapshot", "take", "default", "--wait"]).await?;
-    // Instants exist only after what they are about, such as a replay check.
+    // Instants exist only after what they are about, such as a replay check. follow/operating.rs has a follower.
     for metric in metrics(&workspace())?
         .iter()
-        .filter(|metric| !metric.name.contains("_timestamp_"))
+        .filter(|metric| !metric.name.contains("_timestamp_") && !metric.name.starts_with("headwater_follower_"))
     {
         let line = format!("# TYPE {} ", metric.name);
         until(&line, || async { Ok(headwater.get("/metrics").await?.find(&line)) }).await?;

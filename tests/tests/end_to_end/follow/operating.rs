@@ -1,0 +1,102 @@
+//! What operators see of a follower, and the commands that it advises.
+
+use anyhow::{Context, Result, ensure};
+use bson::doc;
+use headwater_tests::until;
+
+use super::setup::{Pair, order, raise_orders};
+use crate::setup::case::{count, fill, says};
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "the gate has two tests of followers"]
+async fn a_cancelled_follower_continues_at_its_mark_and_is_promoted_as_advised() -> Result<()> {
+    let mut pair = Pair::new().await?;
+    let uri = pair.target.uri();
+    pair.follow("").await?;
+    says(&pair.command("status").await?, 0, &["follower 1: default", "following"])?;
+
+    let metrics = pair.case.headwater.get("/metrics").await?;
+    for name in ["held_up", "lag_seconds", "timestamp_seconds"] {
+        let series = format!(r#"headwater_follower_{name}{{deployment="default",restore="1"}}"#);
+        ensure!(metrics.contains(&series), "{series} is not in {metrics}");
+    }
+
+    // The follower neither delays another restore, nor touches what that writes.
+    let beside = format!("restore default --at latest --to-uri {uri} --ns-rename shop.*=copy.* --yes");
+    says(&pair.command(&beside).await?, 0, &[])?;
+
+    says(&pair.command("restores cancel 1").await?, 0, &["no longer moves"])?;
+    pair.write([raise_orders(1)]).await?;
+    let headwater = &pair.case.headwater;
+    says(
+        &order(headwater, &uri, "--ns-include shop.orders").await?,
+        5,
+        &["other options"],
+    )?;
+    says(&order(headwater, &uri, "--delay 30d").await?, 2, &["window"])?;
+
+    let continued = order(headwater, &uri, "").await?;
+    says(&continued, 0, &["continues from"])?;
+    pair.restore = 3;
+    pair.require_caught_up().await?;
+
+    headwater.paste(&continued.stdout, "promote", &[]).await?;
+    says(&pair.promote("--at latest").await?, 0, &["promoted already"])?;
+    says(&pair.command("access log").await?, 0, &["restore promote"])?;
+
+    ensure!(count(pair.target.client(), "copy", "orders").await? == 200);
+    pair.target.client().database("copy").drop().await?;
+    pair.require_promoted(&pair.source_contents().await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "the gate has two tests of followers"]
+async fn the_alerts_of_followers_advise_commands_that_work() -> Result<()> {
+    let mut pair = Pair::new().await?;
+    let second = pair.case.target().await?;
+    pair.follow("").await?;
+    says(&order(&pair.case.headwater, &second.uri(), "").await?, 0, &[])?;
+    says(
+        &pair.command("promote --at latest --yes").await?,
+        2,
+        &["several followers"],
+    )?;
+
+    let wanted = pair.source_contents().await?;
+    fill(second.client(), "notes", 0..1).await?;
+    pair.write([doc! { "drop": "orders" }, doc! { "create": "notes" }])
+        .await?;
+
+    let headwater = &pair.case.headwater;
+    headwater
+        .paste(&alert(&pair, "follower 1: it has paused").await?, "promote", &[])
+        .await?;
+    pair.require_promoted(&wanted).await?;
+
+    // After the loss, the other follower needs a name that is taken.
+    headwater
+        .paste(
+            &alert(&pair, "follower 2: it has paused").await?,
+            "restores resume",
+            &[],
+        )
+        .await?;
+    let shown = headwater
+        .paste(&alert(&pair, "follower 2: it has stopped").await?, "restores show", &[])
+        .await?;
+    says(&shown, 0, &["shop.notes"])
+}
+
+/// Waits for an alert with these words, and returns its text.
+async fn alert(pair: &Pair, words: &str) -> Result<String> {
+    until(words, || async {
+        let alerts = pair.case.headwater.json(&["alerts", "list"]).await?;
+        let mut texts = alerts
+            .as_array()
+            .context("no list")?
+            .iter()
+            .filter_map(|alert| alert["text"].as_str());
+        Ok(texts.find(|text| text.contains(words)).map(str::to_owned))
+    })
+    .await
+}
