@@ -7,6 +7,7 @@ import { ALERTS_POLL_MS, deploymentOf } from "../model/alerts";
 import { hostsOf } from "../model/commands";
 import { behindText } from "../model/format";
 import { Remedy } from "../pages/Remedy";
+import { FollowerSummary } from "../restore/Follower";
 import { RestoreTab } from "../restore/RestoreTab";
 import { RewindTab } from "../restore/RewindTab";
 import { UndoTab } from "../restore/UndoTab";
@@ -69,6 +70,9 @@ export function DeploymentPage({ name, tab }: { name: string; tab: string }) {
           ))}
           {behind && <Notice tone="warning">{behindText(behind)}</Notice>}
           <OtherAlerts name={view.name} />
+          {view.followers?.map((follower) => (
+            <FollowerSummary key={follower.restore} follower={follower} />
+          ))}
           <nav class="tabs" aria-label="Deployment">
             {TABS.filter((one) => may(one.right) && (!one.needsLink || one === current)).map(({ title }) => (
               <a

@@ -18,6 +18,7 @@ export const ALERT_KINDS = {
   store_unsafe: { scope: "cluster", remedy: "in_text" },
   copy_behind: { scope: "cluster", remedy: "stores" },
   copy_ended: { scope: "cluster", remedy: "stores" },
+  follower_behind: { scope: "deployment", remedy: "in_text" },
   key_file_outdated: { scope: "cluster", remedy: "keys" },
   clock_jumped: { scope: "cluster", remedy: "clock" },
   channel_failing: { scope: "cluster", remedy: "in_text" },

@@ -10,6 +10,7 @@ import { TypeToConfirm } from "../ui/fields";
 import { Card, Facts, Screen } from "../ui/layout";
 import { Loaded, Notice, Remarks } from "../ui/status";
 import { Detailed, Time, UserText } from "../ui/text";
+import { FollowerActions, FollowerCard } from "./Follower";
 import { PointWarnings, planBytes, RestorePlan } from "./RestorePlan";
 import { RestoreBadge } from "./RestoresPage";
 import { Verdict } from "./Verdict";
@@ -31,10 +32,20 @@ export function RestorePage({ id }: { id: number }) {
               Started <Time of={restore.created} />
             </>
           }
-          actions={<Actions restore={restore} />}
+          actions={
+            restore.follower ? (
+              <FollowerActions restore={restore} follower={restore.follower} />
+            ) : (
+              <Actions restore={restore} />
+            )
+          }
         >
           <PointWarnings plan={restore.plan} />
-          <Progress restore={restore} />
+          {restore.follower?.at ? (
+            <FollowerCard restore={restore} follower={restore.follower} />
+          ) : (
+            <Progress restore={restore} />
+          )}
           {restore.verification && <Verdict report={restore.verification} />}
           <Card title="Plan">
             <RestorePlan plan={restore.plan} />

@@ -6,11 +6,13 @@ import { Card, Screen } from "../ui/layout";
 import { Table } from "../ui/lists";
 import { Badge, Loaded, type Tone } from "../ui/status";
 import { Detailed, Time, UserText } from "../ui/text";
+import { FollowerBadge } from "./Follower";
 
 const TONES: Partial<Record<RestoreState, Tone>> = { running: "info", finished: "good", failed: "bad" };
 
-export function RestoreBadge({ restore: { state, left_out } }: { restore: RestoreView }) {
+export function RestoreBadge({ restore: { state, left_out, follower } }: { restore: RestoreView }) {
   if (state === "finished" && left_out.length > 0) return <Badge tone="warning">finished in part</Badge>;
+  if (follower && (state === "running" || state === "finished")) return <FollowerBadge follower={follower} />;
   return <Badge tone={TONES[state]}>{state}</Badge>;
 }
 
@@ -27,7 +29,7 @@ export function RestoresPage() {
               label="Restores"
               rows={restores}
               id={(restore) => restore.id}
-              remark={(restore) => restore.error}
+              remark={(restore) => restore.follower?.held_up_by ?? restore.error}
               empty="Nothing was restored yet."
               columns={{
                 Restore: ({ id, plan }) => (
