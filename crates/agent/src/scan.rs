@@ -17,6 +17,7 @@ pub mod node;
 mod pack;
 pub mod part;
 pub mod plan;
+pub mod quick;
 pub mod read;
 pub mod remarks;
 mod small;
@@ -36,6 +37,7 @@ use self::listing::Listing;
 use self::node::ScanNode;
 use self::part::{Job, Outcome, StartGate};
 use self::plan::{DocumentCount, Part, RemainingScan};
+use self::quick::QuickScan;
 use crate::context::{StreamContext, StreamError};
 use crate::source::Member;
 use crate::source::member::numbers;
@@ -154,10 +156,13 @@ async fn plan(
         };
         let size = method::size(node, found).await;
         estimate(ctx, size);
+        let mut quick = None;
         let parts: Vec<(Part, StartGate)> = match left {
             RemainingScan::Parts(parts) => parts.into_iter().map(|part| (part, StartGate::Now)).collect(),
             RemainingScan::Everything => {
-                let parts = plan::fresh(*uuid, method::choose(ctx, node, found, size).await?);
+                let method = method::choose(ctx, node, found, size).await?;
+                quick = QuickScan::of(&ctx.settings, &method, size);
+                let parts = plan::fresh(*uuid, method);
                 let turns = StartGate::fresh(parts.len());
                 parts.into_iter().zip(turns).collect()
             }
@@ -167,6 +172,7 @@ async fn plan(
             db: found.namespace.db.clone(),
             name: found.namespace.to_string(),
             tokens: !found.is_clustered() || numbers(&ctx.server_version) >= (6, 0),
+            quick,
             rebuilt: rebuilt.clone(),
             turn,
             document_bytes: size.average_bytes(),

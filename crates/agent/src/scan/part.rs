@@ -16,6 +16,7 @@ use super::gather::{Gathered, Gatherer};
 use super::node::ScanNode;
 use super::pack::{Packed, Packer};
 use super::plan::Part;
+use super::quick::QuickScan;
 use super::read::{self, ScannedRun};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
@@ -35,6 +36,8 @@ pub struct Job {
     pub name: String,
     /// Whether the server returns resume tokens for it.
     pub tokens: bool,
+    /// Set if the first attempt does without them.
+    pub quick: Option<QuickScan>,
     /// The documents themselves, for a collection of views or versions that the agent may not read.
     pub rebuilt: Option<Vec<RawDocumentBuf>>,
     /// When the part may start.

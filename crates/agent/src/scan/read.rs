@@ -220,7 +220,44 @@ impl Reader {
         }
     }
 
+    /// Makes the quick scan, if one is due, and returns whether it has read everything. It does not raise `furthest`, since no
+    /// attempt can continue where it ended.
+    async fn read_quickly(
+        &mut self,
+        ctx: &StreamContext,
+        nodes: &ScanNode,
+        node: &Member,
+    ) -> Result<bool, SourceError> {
+        let Some(quick) = self.job.quick.take() else {
+            return Ok(false);
+        };
+
+        let began = Instant::now();
+        let mut batches = node
+            .stored_batches(&self.job.db, self.command(false), &ctx.server_version)
+            .await?;
+        while !quick.is_too_slow(began.elapsed(), self.counted.bytes) {
+            let asked = Instant::now();
+            let Some(batch) = batches.next().await? else {
+                return Ok(true);
+            };
+            let took = asked.elapsed();
+            let bytes = batch.bytes();
+
+            self.take_batch(&batch, None).await?;
+            drop(batch);
+            nodes.pause(took, bytes).await;
+        }
+
+        tracing::info!(collection = %self.job.name, "the scan is slow, so it starts again in a way that can be resumed");
+        Ok(false)
+    }
+
     async fn read(&mut self, ctx: &StreamContext, nodes: &ScanNode, node: &Member) -> Result<(), SourceError> {
+        if self.job.tokens && self.read_quickly(ctx, nodes, node).await? {
+            return Ok(());
+        }
+
         let process = self.process(node).await?;
         if self.is_at_end() {
             return Ok(());
@@ -249,7 +286,7 @@ impl Reader {
             self.start_over(ctx);
         }
         let mut batches = node
-            .stored_batches(&self.job.db, self.command(), &ctx.server_version)
+            .stored_batches(&self.job.db, self.command(self.job.tokens), &ctx.server_version)
             .await?;
         // If the process is the same before and after, the cursor belongs to it.
         if self.process(node).await? != process {
@@ -299,7 +336,7 @@ impl Reader {
         }
     }
 
-    fn command(&self) -> RawDocumentBuf {
+    fn command(&self, with_tokens: bool) -> RawDocumentBuf {
         let mut command = rawdoc! {
             "find": uuid(self.job.part.collection),
             "readConcern": { "level": "majority" },
@@ -327,7 +364,7 @@ impl Reader {
             }
             (true, place) => {
                 command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
-                if self.job.tokens {
+                if with_tokens {
                     command.append(cstr!("$_requestResumeToken"), true);
                     if let ScanPosition::Natural(Some(token)) = place {
                         let option = if self.has_start_at {

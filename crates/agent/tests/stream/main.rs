@@ -16,6 +16,7 @@ mod limits;
 mod members;
 mod mongod;
 mod noops;
+mod quick_scans;
 mod receiver;
 mod stretches;
 mod trouble;

@@ -1,0 +1,84 @@
+//! Decides when a collection is read without resume tokens. Pure.
+//!
+//! A server builds a token for every document, which adds 40 % to its work for small documents. So a collection that will be read
+//! within [`LONGEST`] gets a *quick scan*, which asks for none. If that is interrupted or too slow, the collection is read again
+//! from its start, with tokens. Stretches always have tokens, since a server starts a cursor at a record id only with them.
+
+use std::time::Duration;
+
+use super::plan::{DocumentCount, Method};
+use crate::AgentSettings;
+
+/// The most work that an interruption of a quick scan may lose.
+const LONGEST: Duration = Duration::from_secs(120);
+/// The pace of the first seconds says little, since connections are opened and caches are cold.
+const JUDGED_AFTER: Duration = Duration::from_secs(10);
+/// The tokens of fewer documents cost a server less than 40 ms.
+const MIN_DOCUMENTS: u64 = 100_000;
+
+/// A first attempt to read a collection, without resume tokens.
+#[derive(Clone, Copy, Debug)]
+pub struct QuickScan {
+    expected_bytes: u64,
+}
+
+impl QuickScan {
+    /// The quick scan of a collection whose scan has not begun, if it is worth one.
+    pub fn of(settings: &AgentSettings, method: &Method, size: DocumentCount) -> Option<QuickScan> {
+        let saves_work = *method == Method::Natural && size.documents >= MIN_DOCUMENTS;
+        let ends_soon = size.bytes <= settings.split_over_bytes && settings.read_rate.is_none();
+        (saves_work && ends_soon).then_some(QuickScan {
+            expected_bytes: size.bytes,
+        })
+    }
+
+    /// Whether the scan takes longer than [`LONGEST`] at its pace so far.
+    pub fn is_too_slow(self, elapsed: Duration, read_bytes: u64) -> bool {
+        // The collection may be larger than its statistics say.
+        let share_read = (read_bytes as f64 / self.expected_bytes.max(1) as f64).min(1.0);
+        elapsed > JUDGED_AFTER && elapsed > LONGEST.mul_f64(share_read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_scan_of_many_documents_in_natural_order_is_quick() {
+        let usual = AgentSettings::new(Vec::new(), "key", "agent");
+        let throttled = AgentSettings {
+            read_rate: Some(1 << 20),
+            ..usual.clone()
+        };
+        for (settings, method, documents, is_quick) in [
+            (&usual, Method::Natural, 3_000_000, true),
+            (&usual, Method::Natural, 3000, false),
+            (&usual, Method::Natural, 30_000_000, false),
+            (&usual, Method::Ranges(Vec::new()), 3_000_000, false),
+            (&throttled, Method::Natural, 3_000_000, false),
+        ] {
+            let size = DocumentCount {
+                documents,
+                bytes: 250 * documents,
+            };
+            assert_eq!(
+                QuickScan::of(settings, &method, size).is_some(),
+                is_quick,
+                "{method:?} of {documents}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_slow_scan_is_given_up_early_and_any_scan_after_two_minutes() {
+        let scan = QuickScan { expected_bytes: 1200 };
+        let is_too_slow = |seconds, bytes| scan.is_too_slow(Duration::from_secs(seconds), bytes);
+
+        assert!(!is_too_slow(9, 0));
+        assert!(is_too_slow(11, 100));
+        assert!(!is_too_slow(11, 120));
+        assert!(!is_too_slow(119, 5000));
+        assert!(is_too_slow(121, 5000));
+    }
+}
