@@ -17,6 +17,7 @@
 mod archive;
 mod directory;
 mod expressible;
+mod file;
 mod file_name;
 pub mod json;
 mod metadata;
@@ -29,8 +30,9 @@ use headwater_model::Namespace;
 pub use archive::{Entry, EntryType};
 pub use directory::{DirectoryError, DirectoryWriter, check_root, file_mode, partial_of};
 pub use expressible::expressible;
+pub use file::DumpFile;
 pub use file_name::file_name;
-pub use parser::{ArchiveError, ArchiveParser, Event};
+pub use parser::{ArchiveError, ArchiveParser, Documents, Event};
 pub use to_directory::{ArchiveToDirectory, ExtractError, Extracted};
 pub use writer::archive;
 

@@ -343,14 +343,16 @@ fn read(archive: &Bytes) -> Result<BTreeMap<Namespace, Contents>, String> {
                 all.insert(entry.namespace.clone(), contents);
                 names.push(entry.namespace);
             }
-            Event::Document(entry, bytes) => {
+            Event::Documents(entry, documents) => {
                 let name = names.get(entry).ok_or("a document of no collection")?;
-                let mut bytes = bytes.to_vec();
-                if mutants::strikes(Mutant::RestoreAlters, 50) {
-                    let last = bytes.len() - 2;
-                    bytes[last] ^= 1;
+                for document in documents.iter() {
+                    let mut bytes = document.to_vec();
+                    if mutants::strikes(Mutant::RestoreAlters, 50) {
+                        let last = bytes.len() - 2;
+                        bytes[last] ^= 1;
+                    }
+                    all.entry(name.clone()).or_default().documents.push(bytes);
                 }
-                all.entry(name.clone()).or_default().documents.push(bytes);
             }
         }
     }

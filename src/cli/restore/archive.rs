@@ -12,7 +12,7 @@ use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome, file_error};
 use headwater_point::rules::FAILED_BY_DOUBT;
 use headwater_protocol::admin::RestoreView;
-use headwater_restore::dump::{ArchiveToDirectory, check_root, file_mode, partial_of};
+use headwater_restore::dump::{ArchiveToDirectory, DumpFile, check_root, file_mode, partial_of};
 use tokio::io::AsyncWriteExt;
 
 use crate::cli::progress::Progress;
@@ -89,6 +89,8 @@ impl Sink {
                 return Err(interrupted(client, started.id).await);
             };
             writing.write(&piece).await?;
+            // With a slow disk the next piece is always there, and Ctrl-C would never be seen.
+            tokio::task::yield_now().await;
             received += piece.len() as u64;
             progress.show("receiving", received, started.bytes_total);
         }
@@ -138,7 +140,7 @@ pub async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
 enum Writing {
     Stdout(tokio::io::Stdout),
     File {
-        file: tokio::io::BufWriter<tokio::fs::File>,
+        file: DumpFile,
         aside: TempFile,
     },
     Directory {
@@ -162,7 +164,7 @@ impl Writing {
                     .open(&aside.path);
                 let file = made.map_err(|e| file_error("make", &aside.path, &e))?;
                 Ok(Writing::File {
-                    file: tokio::io::BufWriter::with_capacity(1 << 20, tokio::fs::File::from_std(file)),
+                    file: DumpFile::new(file),
                     aside,
                 })
             }
@@ -180,10 +182,7 @@ impl Writing {
     async fn write(&mut self, piece: &[u8]) -> Outcome {
         match self {
             Writing::Stdout(out) => out.write_all(piece).await.map_err(|e| stdout_error(&e)),
-            Writing::File { file, aside } => file
-                .write_all(piece)
-                .await
-                .map_err(|e| file_error("write", &aside.path, &e)),
+            Writing::File { file, aside } => file.append(piece).map_err(|e| file_error("write", &aside.path, &e)),
             Writing::Directory { extraction, path, .. } => {
                 extraction.write(piece).await.map_err(|e| extraction_error(path, &e))
             }
@@ -193,11 +192,7 @@ impl Writing {
     async fn durable(&mut self) -> Outcome {
         match self {
             Writing::Stdout(out) => out.flush().await.map_err(|e| stdout_error(&e)),
-            Writing::File { file, aside } => {
-                let fault = |e| file_error("write", &aside.path, &e);
-                file.flush().await.map_err(fault)?;
-                file.get_ref().sync_all().await.map_err(fault)
-            }
+            Writing::File { file, aside } => file.sync().await.map_err(|e| file_error("write", &aside.path, &e)),
             Writing::Directory { .. } => Ok(()),
         }
     }

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use futures::future::try_join_all;
 use headwater_model::Namespace;
 use tokio::fs::{self, File};
-use tokio::io::{AsyncWriteExt, BufWriter};
 
+use super::file::DumpFile;
 use super::file_name::file_name;
 
 /// Files that are written at once. Archives interleave only a few collections.
@@ -21,8 +21,6 @@ const OPEN_MAX: usize = 16;
 /// Written files that are synced at once, so that the file system commits its journal once for all. They stay open until then,
 /// since a file that is opened again may not report an earlier error.
 const SYNCED_AT_ONCE: usize = 32;
-/// Size of the write buffer of an open file.
-const BUFFER: usize = 256 << 10;
 
 /// Why the directory cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -124,9 +122,9 @@ fn parent(path: &Path) -> &Path {
 pub struct DirectoryWriter {
     root: PathBuf,
     partial: PathBuf,
-    open: BTreeMap<PathBuf, BufWriter<File>>,
+    open: BTreeMap<PathBuf, DumpFile>,
     /// The files that were written, and are not durable yet.
-    unsynced: Vec<(PathBuf, File)>,
+    unsynced: Vec<(PathBuf, DumpFile)>,
     /// The files that were created.
     begun: BTreeSet<PathBuf>,
 }
@@ -246,21 +244,19 @@ impl DirectoryWriter {
                 },
                 _ => io(&path)(e),
             })?;
-            self.open
-                .insert(path.clone(), BufWriter::with_capacity(BUFFER, File::from_std(file)));
+            self.open.insert(path.clone(), DumpFile::new(file));
         }
         match self.open.get_mut(&path) {
-            Some(file) => file.write_all(bytes).await.map_err(io(&path)),
+            Some(file) => file.append(bytes).map_err(io(&path)),
             None => Ok(()),
         }
     }
 
     async fn close_file(&mut self, path: PathBuf) -> Result<(), DirectoryError> {
-        let Some(mut file) = self.open.remove(&path) else {
+        let Some(file) = self.open.remove(&path) else {
             return Ok(());
         };
-        file.flush().await.map_err(io(&path))?;
-        self.unsynced.push((path, file.into_inner()));
+        self.unsynced.push((path, file));
         if self.unsynced.len() >= SYNCED_AT_ONCE {
             self.sync_files().await?;
         }
@@ -268,7 +264,7 @@ impl DirectoryWriter {
     }
 
     async fn sync_files(&mut self) -> Result<(), DirectoryError> {
-        let sync = |(path, file): (PathBuf, File)| async move { file.sync_all().await.map_err(io(&path)) };
+        let sync = |(path, file): (PathBuf, DumpFile)| async move { file.sync().await.map_err(io(&path)) };
         try_join_all(self.unsynced.drain(..).map(sync)).await.map(drop)
     }
 }

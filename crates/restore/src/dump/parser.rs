@@ -22,10 +22,29 @@ pub enum Event {
     },
     /// A namespace. All of them come before the first document.
     Entry(Entry),
-    /// A document of the entry with this number, counted from 0.
-    Document(usize, Bytes),
+    /// Documents of the entry with this number, counted from 0.
+    Documents(usize, Documents),
     /// The entry with this number is complete, and its checksum is correct.
     End(usize),
+}
+
+/// Consecutive documents, whose lengths are verified. They are checksummed and written together, which is far faster than one
+/// by one if they are small.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Documents {
+    pub(super) bytes: Bytes,
+    pub(super) count: u64,
+}
+
+impl Documents {
+    /// Each document, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || {
+            let len = u32::from_le_bytes(*rest.first_chunk()?) as usize;
+            rest.split_off(..len)
+        })
+    }
 }
 
 /// The archive is invalid, damaged or incomplete.
@@ -148,11 +167,11 @@ impl ArchiveParser {
                         self.state = State::Between;
                         continue;
                     }
-                    let Some(document) = self.document(limits::DOCUMENT_MAX_BYTES)? else {
+                    let Some(documents) = self.documents()? else {
                         return Ok(None);
                     };
-                    self.entries[n].crc.update(&document);
-                    return Ok(Some(Event::Document(n, document)));
+                    self.entries[n].crc.update(&documents.bytes);
+                    return Ok(Some(Event::Documents(n, documents)));
                 }
                 State::Ending(n) => {
                     if self.buffer.len() < TERMINATOR.len() {
@@ -207,23 +226,48 @@ impl ArchiveParser {
         there
     }
 
-    /// Takes a whole document from the buffer, after checking its length and its last byte.
+    fn take(&mut self, bytes: usize) -> Bytes {
+        self.consumed += bytes as u64;
+        self.buffer.split_to(bytes).freeze()
+    }
+
+    /// Takes a whole document from the buffer.
     fn document(&mut self, max: usize) -> Result<Option<Bytes>, ArchiveError> {
-        let Some(len) = self.buffer.first_chunk::<4>().map(|b| u32::from_le_bytes(*b) as usize) else {
+        Ok(self.document_len(&self.buffer, max)?.map(|len| self.take(len)))
+    }
+
+    /// Takes all whole documents from the start of the buffer.
+    fn documents(&mut self) -> Result<Option<Documents>, ArchiveError> {
+        let Some(mut end) = self.document_len(&self.buffer, limits::DOCUMENT_MAX_BYTES)? else {
+            return Ok(None);
+        };
+
+        // A terminator or damage ends the loop, and the next event begins with it.
+        let mut count = 1;
+        while let Ok(Some(len)) = self.document_len(&self.buffer[end..], limits::DOCUMENT_MAX_BYTES) {
+            end += len;
+            count += 1;
+        }
+
+        let bytes = self.take(end);
+        Ok(Some(Documents { bytes, count }))
+    }
+
+    /// The length of the document at the start of `bytes`, after checking it and the last byte; `None` if it is incomplete.
+    fn document_len(&self, bytes: &[u8], max: usize) -> Result<Option<usize>, ArchiveError> {
+        let Some(len) = bytes.first_chunk::<4>().map(|b| u32::from_le_bytes(*b) as usize) else {
             return Ok(None);
         };
         if !(5..=max).contains(&len) {
             return Err(self.malformed(format!("a length of {len} bytes where 5 to {max} may be")));
         }
-        if self.buffer.len() < len {
+        if bytes.len() < len {
             return Ok(None);
         }
-        if self.buffer[len - 1] != 0 {
+        if bytes[len - 1] != 0 {
             return Err(self.malformed("a document does not end where it says"));
         }
-        let document = self.buffer.split_to(len).freeze();
-        self.consumed += len as u64;
-        Ok(Some(document))
+        Ok(Some(len))
     }
 
     fn header(&self, document: &[u8]) -> Result<String, ArchiveError> {

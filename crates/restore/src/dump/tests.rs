@@ -56,6 +56,14 @@ fn parsed(bytes: &[u8], chunk: usize) -> Result<Vec<Event>, ArchiveError> {
     Ok(events)
 }
 
+fn documents_of(events: &[Event], entry: usize) -> Vec<&[u8]> {
+    let runs = events.iter().filter_map(|event| match event {
+        Event::Documents(number, documents) if *number == entry => Some(documents.iter()),
+        _ => None,
+    });
+    runs.flatten().collect()
+}
+
 fn small() -> (InMemoryCollections, Chosen) {
     let held = InMemoryCollections::default()
         .with(collection("d.c", doc! {}), vec![raw(doc! { "_id": 1 })])
@@ -228,11 +236,7 @@ fn of_the_version_documents_only_the_schema_of_users_is_given() {
     let held = InMemoryCollections::default().with(collection("admin.system.version", doc! {}), versions.clone());
     let chosen = choose_all(&held, vec![]);
     let events = parsed(&written(held, chosen).unwrap(), 100).unwrap();
-    let documents: Vec<_> = events
-        .into_iter()
-        .filter(|e| matches!(e, Event::Document(..)))
-        .collect();
-    assert_eq!(documents, [Event::Document(0, versions[1].clone())]);
+    assert_eq!(documents_of(&events, 0), [&versions[1][..]]);
 }
 
 #[test]
@@ -340,10 +344,7 @@ proptest! {
         let chosen = choose_all(&held, vec![]);
         let events = parsed(&written(held, chosen).unwrap(), 64 << 10).unwrap();
         for (n, sizes) in sizes.iter().enumerate() {
-            let of_it: Vec<_> = events.iter().filter_map(|e| match e {
-                Event::Document(m, doc) if *m == n => Some(doc.len()),
-                _ => None,
-            }).collect();
+            let of_it: Vec<_> = documents_of(&events, n).into_iter().map(<[u8]>::len).collect();
             let expected: Vec<_> = sizes.iter().map(|s| raw(doc! { "_id": 0_i64, "x": "x".repeat(*s) }).len()).collect();
             prop_assert_eq!(of_it, expected);
         }
@@ -370,6 +371,32 @@ fn two_collections_never_have_the_same_file() {
             .unwrap_err();
         assert!(people.to_string().contains("--ns-rename"), "{people}");
     });
+}
+
+#[test]
+fn many_documents_in_a_chunk_are_counted_written_and_checked() {
+    // They are more than a file takes before its writeback begins.
+    let documents = Vec::from_iter((0..2000).map(|id| raw(doc! { "_id": id, "text": "x".repeat(10_000) })));
+    let held = InMemoryCollections::default().with(collection("d.c", doc! {}), documents.clone());
+    let chosen = choose_all(&held, Vec::new());
+    let mut bytes = written(held, chosen).unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().join("dump");
+    let extracted = run(async {
+        let mut extraction = ArchiveToDirectory::create(&root)?;
+        for chunk in bytes.chunks(77_777) {
+            extraction.write(chunk).await?;
+        }
+        extraction.finish().await
+    });
+    assert_eq!(extracted.unwrap().documents, 2000);
+    assert!(std::fs::read(root.join("d/c.bson")).unwrap() == documents.concat());
+
+    let third = &documents[2][..];
+    let start = bytes.windows(third.len()).position(|window| window == third).unwrap();
+    bytes[start + third.len() - 1] = 1;
+    assert!(matches!(parsed(&bytes, 77_777), Err(ArchiveError::Malformed { at, .. }) if at == start as u64));
 }
 
 #[test]

@@ -31,8 +31,6 @@ pub struct ArchiveToDirectory {
     parser: ArchiveParser,
     writer: DirectoryWriter,
     entries: Vec<Entry>,
-    /// Consecutive documents of one entry in the present chunk. Finding the file costs more than copying a document.
-    run: (usize, Vec<u8>),
     done: Extracted,
 }
 
@@ -43,7 +41,6 @@ impl ArchiveToDirectory {
             parser: ArchiveParser::default(),
             writer: DirectoryWriter::create(root)?,
             entries: Vec::new(),
-            run: (0, Vec::new()),
             done: Extracted::default(),
         })
     }
@@ -52,19 +49,7 @@ impl ArchiveToDirectory {
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), ExtractError> {
         self.parser.push(chunk);
         while let Some(event) = self.parser.next_event()? {
-            if !matches!(event, Event::Document(n, _) if n == self.run.0) {
-                self.write_run().await?;
-            }
             self.take(event).await?;
-        }
-        self.write_run().await
-    }
-
-    async fn write_run(&mut self) -> Result<(), ExtractError> {
-        let (n, documents) = &mut self.run;
-        if !documents.is_empty() {
-            self.writer.documents(&self.entries[*n].data_name(), documents).await?;
-            documents.clear();
         }
         Ok(())
     }
@@ -86,10 +71,11 @@ impl ArchiveToDirectory {
                 self.entries.push(entry);
                 self.done.namespaces += 1;
             }
-            Event::Document(n, document) => {
-                self.run.0 = n;
-                self.run.1.extend_from_slice(&document);
-                self.done.documents += 1;
+            Event::Documents(n, documents) => {
+                self.writer
+                    .documents(&self.entries[n].data_name(), &documents.bytes)
+                    .await?;
+                self.done.documents += documents.count;
             }
             Event::End(n) if self.entries[n].kind == EntryType::View => {}
             Event::End(n) => {

@@ -24,8 +24,8 @@ use crate::reconcile::Written;
 
 /// Collections that are interleaved.
 const CONCURRENT: usize = 4;
-/// A segment ends once it has this many bytes.
-const SEGMENT_TARGET: usize = limits::MIB;
+/// A segment ends once it has this many bytes. A usual batch has more, so its segment is allocated once and never moved.
+const SEGMENT_TARGET: usize = limits::SCAN_BATCH_BYTES / 2;
 /// A filter may keep nothing for longer than a command or a proxy waits in silence. They then get a segment without documents.
 const SIGN_OF_LIFE_AFTER: Duration = Duration::from_secs(15);
 /// The name of the tool in the archive.
@@ -162,7 +162,7 @@ impl<'a> Part<'a> {
 
 /// The next segment of a collection, followed by the end of the namespace after the last one.
 async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError> {
-    let mut chunk = BytesMut::with_capacity(SEGMENT_TARGET + SEGMENT_TARGET / 8);
+    let mut chunk = BytesMut::new();
     header(&mut chunk, &part.name, None)?;
     let start = chunk.len();
     while chunk.len() < SEGMENT_TARGET && !part.ended {
@@ -171,6 +171,7 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError
             None => Vec::new(),
         };
         part.ended = batch.is_empty();
+        chunk.reserve(batch.iter().map(|row| row.doc.len()).sum::<usize>() + TERMINATOR.len());
         for row in batch.iter().filter(|row| should_restore(part.item, &row.doc)) {
             if row.doc.len() > limits::DOCUMENT_MAX_BYTES {
                 let namespace = part.item.from.clone();
