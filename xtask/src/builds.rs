@@ -53,10 +53,20 @@ pub const LATEST: Release = RELEASES[RELEASES.len() - 1];
 /// Returns the binary of a commit (anything that `git rev-parse` understands), and builds it first if necessary. That takes
 /// many minutes for the first commit. Blocks; several processes may call it at once.
 pub fn headwater_at(commit: &str) -> Result<PathBuf> {
+    // The profile of tests compiles in a fraction of the time that the release profile takes.
+    cached(commit, "dev", "headwater")
+}
+
+/// The same with the release profile, for benchmarks.
+pub fn optimised_headwater_at(commit: &str) -> Result<PathBuf> {
+    cached(commit, "release", "headwater-release")
+}
+
+fn cached(commit: &str, profile: &str, file_name: &str) -> Result<PathBuf> {
     let commit = full_name(commit)?;
     let builds = cache_folder()?.join("builds");
     let home = builds.join(&commit);
-    let binary = home.join("headwater");
+    let binary = home.join(file_name);
     if binary.is_file() {
         return Ok(binary);
     }
@@ -70,10 +80,11 @@ pub fn headwater_at(commit: &str) -> Result<PathBuf> {
     let sources = home.join("sources");
     check_out(&commit, &sources)?;
     let target = builds.join("target");
-    build(&sources, &target)?;
+    build(&sources, &target, profile)?;
+    let directory = if profile == "dev" { "debug" } else { profile };
     // The binary is copied first and renamed then, so that a binary in the cache is always complete.
     let draft = home.join(".draft");
-    fs::copy(target.join("debug/headwater"), &draft).context("cargo did not build headwater")?;
+    fs::copy(target.join(directory).join("headwater"), &draft).context("cargo did not build headwater")?;
     fs::rename(&draft, &binary).with_context(|| format!("cannot rename to {}", binary.display()))?;
     clear(&sources)?;
     Ok(binary)
@@ -109,12 +120,11 @@ fn check_out(commit: &str, sources: &Path) -> Result<()> {
     Ok(fs::remove_file(archive)?)
 }
 
-/// Builds with the profile of tests, which compiles in a fraction of the time that the release profile takes.
-fn build(sources: &Path, target: &Path) -> Result<()> {
+fn build(sources: &Path, target: &Path, profile: &str) -> Result<()> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .args(["build", "--locked", "--package", "headwater", "--bin", "headwater"])
-        .arg("--target-dir")
+        .args(["--profile", profile, "--target-dir"])
         .arg(target)
         // The gate's lints are for today's code.
         .env_remove("RUSTC_WORKSPACE_WRAPPER")

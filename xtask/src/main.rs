@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not in the product")]
 
 mod api;
+mod bench;
 mod chores;
 mod console;
 mod demo;
@@ -105,9 +106,8 @@ enum Chore {
         /// Size of the data set; 1 is about 3 GB.
         #[arg(default_value_t = 1.0)]
         scale: f64,
-        /// Measures the build that tests use: slower, but already compiled.
-        #[arg(long)]
-        dev: bool,
+        #[command(flatten)]
+        programs: bench::Programs,
     },
     /// Measures queries, searches, diffs and rewinds against a real mongod.
     PastCost {
@@ -285,7 +285,7 @@ fn main() -> Result<()> {
         Chore::Console(chore) => console::run(chore),
         Chore::Screenshots => console::screenshots(),
         Chore::Demo => demo::run(),
-        Chore::Bench { scale, only, dev } => bench(scale, &only, dev),
+        Chore::Bench { scale, only, programs } => bench::run(scale, &only, programs),
         Chore::PastCost { scale, dev } => measured("past_cost", &[&scale.to_string()], dev),
         Chore::Failover {
             runs,
@@ -354,7 +354,7 @@ fn sim(seeds: Option<String>, hours: Option<f64>) -> Result<()> {
     chores::built("dev", "simulation", &arguments).run()
 }
 
-const BENCH_PARTS: [&str; 23] = [
+const BENCH_PARTS: [&str; 26] = [
     "sync",
     "limited",
     "large",
@@ -370,6 +370,9 @@ const BENCH_PARTS: [&str; 23] = [
     "distant",
     "follow",
     "own",
+    "own-dbpath",
+    "scattered",
+    "replay",
     "compression",
     "requests",
     "oplog",
@@ -379,14 +382,6 @@ const BENCH_PARTS: [&str; 23] = [
     "sources",
     "collections",
 ];
-
-fn bench(scale: f64, only: &[String], dev: bool) -> Result<()> {
-    measured_for("bench", scale, only, dev)?;
-    if only.is_empty() {
-        measured("past_cost", &[&scale.to_string()], dev)?;
-    }
-    Ok(())
-}
 
 /// Runs a program that measures, whose first argument is a number and whose other arguments are what to measure.
 fn measured_for<T: ToString>(name: &str, number: impl ToString, what: &[T], dev: bool) -> Result<()> {

@@ -63,20 +63,7 @@ pub fn run(options: Options) -> Result<()> {
     )?;
     let binary = match options.binary {
         Some(binary) => binary,
-        None => {
-            cargo(&[
-                "build",
-                "--locked",
-                "--profile",
-                "dist",
-                "--bin",
-                "headwater",
-                "--features",
-                FEATURES,
-            ])
-            .run()?;
-            target().join("dist/headwater")
-        }
+        None => build_program()?,
     };
     let scratch = target().join("packages.scratch");
     let last_commit = |_| {
@@ -112,6 +99,22 @@ pub fn run(options: Options) -> Result<()> {
     fs::rename(&build.dist, dist())?;
     println!("The packages are in {}.", dist().canonicalize()?.display());
     files::remove(&build.scratch)
+}
+
+/// Builds the program that the packages ship, and returns its path.
+pub fn build_program() -> Result<PathBuf> {
+    cargo(&[
+        "build",
+        "--locked",
+        "--profile",
+        "dist",
+        "--bin",
+        "headwater",
+        "--features",
+        FEATURES,
+    ])
+    .run()?;
+    Ok(target().join("dist/headwater"))
 }
 
 impl Build {

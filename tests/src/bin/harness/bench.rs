@@ -3,6 +3,7 @@
 //! Compare only figures of the same run, since they depend on the machine and on the day.
 
 mod aged;
+mod comparison;
 mod compression;
 mod data_directory;
 mod distant;
@@ -12,9 +13,12 @@ mod growth;
 mod initial_sync;
 mod long_oplog;
 mod many_sources;
+mod own;
 mod read_back;
+mod replay;
 mod report;
 mod requests;
+mod scattered;
 mod written_source;
 
 use std::time::Duration;
@@ -76,7 +80,10 @@ pub async fn run(arguments: &[String]) -> Result<()> {
         match part.as_str() {
             "aged" => aged::measure(scale).await?,
             "compression" => compression_alone(scale).await?,
-            "own" => own_data().await?,
+            "own" => own::measure().await?,
+            "own-dbpath" => own_data_directory().await?,
+            "scattered" => scattered::measure(scale).await?,
+            "replay" => replay::measure(scale).await?,
             "distant" => distant::measure(scale).await?,
             "follow" => follow::measure(scale).await?,
             "requests" => requests::measure(scale).await?,
@@ -91,12 +98,11 @@ pub async fn run(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The two headline figures for the database `company` in the data directory of a stopped standalone server.
-async fn own_data() -> Result<()> {
-    let data = std::env::var_os("HEADWATER_BENCH_DBPATH").context("name a data directory in HEADWATER_BENCH_DBPATH")?;
+/// Restores the user's data as a data directory.
+async fn own_data_directory() -> Result<()> {
     let env = TestEnvironment::new().await?;
-    let source = written_source::start_copy(&env, data.as_ref()).await?;
-    let mut headwater = initial_sync::measure(&env, &source).await?;
+    let source = written_source::start_own(&env, CACHE_MIB).await?;
+    let mut headwater = protected(&env, &source).await?;
     data_directory::measure(&env, &source, &mut headwater, None).await
 }
 

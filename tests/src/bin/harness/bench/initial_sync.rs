@@ -1,6 +1,7 @@
 //! An initial sync against `mongodump | zstd` of the same data.
 
 use std::hash::{DefaultHasher, Hasher};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use headwater_oplog::raw::split_document;
 use headwater_tests::opened::output_of;
 use headwater_tests::{Headwater, Process, ReplicaSet, TestEnvironment, corpus, usage};
 
+use super::comparison::Program;
 use super::report::{gb, memory, now, row, spread, timed, until_restorable};
 
 /// Dump and sync alternate so often, because the speed of a virtual machine changes by a fifth from one minute to the next.
 pub const ROUNDS: usize = 3;
 
 /// What is compared, with its unit and the aim for its ratio.
-const FIGURES: [(&str, &str, f64); 4] = [
+pub const FIGURES: [(&str, &str, f64); 4] = [
     ("time until the first restorable point", "s", 1.0),
     ("processor time of daemon and agent", "s", 1.0),
     ("processor time of the source", "s", 1.1),
@@ -25,7 +27,7 @@ const FIGURES: [(&str, &str, f64); 4] = [
 ];
 
 /// The [`FIGURES`] of a dump or of an initial sync.
-type Cost = [f64; FIGURES.len()];
+pub type Cost = [f64; FIGURES.len()];
 
 /// Measures, and returns daemon and agent with the complete backup `bench`. The programs in `HEADWATER_BENCH_OTHERS`, such as older
 /// releases, take turns with it.
@@ -39,14 +41,12 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
         .run_command(doc! { "fsync": 1 })
         .await?;
     let content = content_of_source(source).await?;
-    let others = std::env::var("HEADWATER_BENCH_OTHERS").unwrap_or_default();
-    let mut others = Vec::from_iter(others.split_terminator(':').map(|program| (program, Vec::new())));
+    let mut others = Vec::from_iter(Program::others().into_iter().map(|program| (program, Vec::new())));
     let mut rounds = Vec::new();
     let (mut headwater, first) = loop {
         let dump = mongodump(env, source).await?;
         for (program, rounds) in &mut others {
-            let mut other = env.headwater()?;
-            other.run_binary(program.as_ref());
+            let mut other = program.headwater(env)?;
             rounds.push((sync(&mut other, source).await?.1, dump));
             remove(other)?;
         }
@@ -60,7 +60,7 @@ pub async fn measure(env: &TestEnvironment, source: &ReplicaSet) -> Result<Headw
     };
     report("", &rounds);
     for (program, rounds) in others {
-        report(&format!("{program}: "), &rounds);
+        report(&format!("{}: ", program.name), &rounds);
     }
     memory(&mut headwater, "peak of the sync")?;
     ensure!(
@@ -106,7 +106,8 @@ pub async fn measure_limited(env: &TestEnvironment, source: &ReplicaSet) -> Resu
     measured.and(server.resume())
 }
 
-async fn mongodump(env: &TestEnvironment, source: &ReplicaSet) -> Result<Cost> {
+/// What a compressed and durable dump costs.
+pub async fn mongodump(env: &TestEnvironment, source: &ReplicaSet) -> Result<Cost> {
     let script =
         r#"set -o pipefail; "$3" --quiet --uri "$0" --db "$1" -j 4 --archive | zstd -1 -T2 >"$2" && sync "$2""#;
     let (tool, file) = (
@@ -171,7 +172,8 @@ fn content(mut documents: &[u8]) -> Result<u128> {
     Ok(sum)
 }
 
-async fn content_of_source(source: &ReplicaSet) -> Result<u128> {
+/// The [`content`] of all collections.
+pub async fn content_of_source(source: &ReplicaSet) -> Result<u128> {
     let (database, mut sum) = (source.client().database(corpus::DATABASE), 0);
     for name in database.list_collection_names().await? {
         let mut cursor = database.collection::<bson::Document>(&name).find(doc! {}).await?;
@@ -187,8 +189,13 @@ async fn content_of_restore(headwater: &Headwater, at: Ts) -> Result<u128> {
     let to = folder.path().join("dump");
     let (_, seconds) = timed(headwater, &format!("restore bench --at {at} --to-dir {}", to.display())).await?;
     row("restore to a dump directory", format!("{seconds:.1} s"));
+    content_of_dump(&to)
+}
+
+/// The [`content`] of a dump directory.
+pub fn content_of_dump(dump: &Path) -> Result<u128> {
     let mut sum = 0;
-    for file in std::fs::read_dir(to.join(corpus::DATABASE))? {
+    for file in std::fs::read_dir(dump.join(corpus::DATABASE))? {
         let file = file?.path();
         if file.extension().is_some_and(|end| end == "bson") {
             sum += content(&std::fs::read(file)?)?;

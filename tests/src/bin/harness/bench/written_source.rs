@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bson::{RawBsonRef, RawDocumentBuf, rawdoc};
 use bytes::Bytes;
 use headwater_dbpath::stream::{self, Batcher, Directory};
@@ -19,28 +19,33 @@ use super::report::title;
 /// So many documents of a collection are generated, and then repeated under new ids. No compressor looks that far back.
 const DISTINCT_BYTES: usize = 32 << 20;
 
+/// The variable that names the data directory of a stopped standalone server, with the user's data in the database `company`.
+pub const OWN_DATA: &str = "HEADWATER_BENCH_DBPATH";
+
 /// Starts a replica set with the generated data.
 pub async fn start(env: &TestEnvironment, shape: Shape, scale: f64) -> Result<ReplicaSet> {
-    start_on(env, |data| write(data, shape, scale)).await
+    start_on(env, CACHE_MIB, |data| write(data, shape, scale)).await
 }
 
-/// Starts a replica set on a copy of the data directory of a standalone server.
-pub async fn start_copy(env: &TestEnvironment, of: &Path) -> Result<ReplicaSet> {
+/// Starts a replica set on a copy of [`OWN_DATA`].
+pub async fn start_own(env: &TestEnvironment, cache_mib: u32) -> Result<ReplicaSet> {
+    let named = std::env::var_os(OWN_DATA).with_context(|| format!("name a data directory in {OWN_DATA}"))?;
+    let of = Path::new(&named);
     println!("\n| {} | |\n|---|---|", of.display());
     let copy = |data: &Path| {
         let status = Command::new("cp").arg("-r").args([of, data]).status()?;
         ensure!(status.success(), "{} cannot be copied", of.display());
         Ok(())
     };
-    start_on(env, copy).await
+    start_on(env, cache_mib, copy).await
 }
 
-async fn start_on(env: &TestEnvironment, make: impl FnOnce(&Path) -> Result<()>) -> Result<ReplicaSet> {
+async fn start_on(env: &TestEnvironment, cache_mib: u32, make: impl FnOnce(&Path) -> Result<()>) -> Result<ReplicaSet> {
     let folder = env.new_folder("source")?;
     std::fs::create_dir_all(folder.join("member-0"))?;
     let data = folder.join("member-0/data");
     tokio::task::block_in_place(|| make(&data))?;
-    ReplicaSet::start(ReplicaSetSpec::single().not_replayable().cache_mib(CACHE_MIB), &folder).await
+    ReplicaSet::start(ReplicaSetSpec::single().not_replayable().cache_mib(cache_mib), &folder).await
 }
 
 fn write(data: &Path, shape: Shape, scale: f64) -> Result<()> {
