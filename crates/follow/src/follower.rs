@@ -220,7 +220,7 @@ impl Follower {
             to: &to,
             number: self.ledger.mark.step + u64::from(!is_repeated),
             is_repeated,
-            checks_all: self.ledger.mark.phase == Phase::Promoting,
+            is_of_promotion: self.ledger.mark.phase == Phase::Promoting,
         };
         let outcome = step.run(&mut self.ledger).await;
 

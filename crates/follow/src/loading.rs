@@ -104,7 +104,7 @@ pub(crate) async fn complete(
 ) -> Result<Loaded, FollowError> {
     let mut cursor = Cursor::default();
     for one in owned.iter() {
-        let stage = if one.shape.form.is_view() || one.state == State::Rejected {
+        let stage = if one.shape.form.is_view() || !one.is_current() {
             Stage::Done { documents: 0, bytes: 0 }
         } else {
             Stage::Counted {

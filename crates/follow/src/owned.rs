@@ -183,6 +183,11 @@ impl Owned {
         }
     }
 
+    /// Whether the target has it, and steps move it.
+    pub fn is_current(&self) -> bool {
+        matches!(self.state, State::Loaded(_))
+    }
+
     /// Lets the next build try an index again.
     pub fn forget_omission_of(&mut self, index: &str) {
         let ending = format!("index {index} of {}", self.name);
@@ -193,7 +198,8 @@ impl Owned {
     pub fn omissions(&self) -> Vec<String> {
         if self.state == State::Kept {
             return vec![format!(
-                "{}: the backup's filter leaves it out, or it is not copied yet, so the target keeps an older state of it",
+                "{}: the backup's filter leaves it out, or its backup is damaged or not copied yet; the target keeps \
+                 what it had, without expiry",
                 self.name
             )];
         }

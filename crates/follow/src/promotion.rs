@@ -135,7 +135,7 @@ impl Follower {
         let mut reading = Vec::new();
         for (name, followed) in &point.followed {
             if let Some(data) = &followed.item.data
-                && self.ledger.owned[name].state != State::Rejected
+                && self.ledger.owned[name].is_current()
             {
                 reading.push(self.read_back(point, &followed.item, data).boxed());
             }
@@ -193,7 +193,7 @@ impl Follower {
             let Some(one) = self.ledger.owned.get(&item.to) else {
                 continue;
             };
-            if one.state != State::Rejected {
+            if one.is_current() {
                 self.target.bind(one);
                 arming.push(self.arm_indexes(item).boxed());
             }

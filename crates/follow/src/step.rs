@@ -41,8 +41,8 @@ pub(crate) struct Step<'a> {
     pub to: &'a Point,
     pub number: u64,
     pub is_repeated: bool,
-    /// Whether it also looks for the collections that have not changed.
-    pub checks_all: bool,
+    /// Such a step also looks for the collections that have not changed.
+    pub is_of_promotion: bool,
 }
 
 /// What becomes of a name, and its entry in the ledger meanwhile.
@@ -147,7 +147,7 @@ impl Step<'_> {
         });
 
         let is_unchanged = action == Action::Redefine && owned.map(|owned| &owned.shape) == shape;
-        if is_unchanged && !self.checks_all {
+        if is_unchanged && !self.is_of_promotion {
             Action::Nothing
         } else {
             action
@@ -217,11 +217,7 @@ impl Step<'_> {
         }
 
         if action == Action::Compare {
-            action = if self.is_equal(&name).await? {
-                Action::Redefine
-            } else {
-                Action::Reload
-            };
+            action = self.compare(&name).await?;
             owned.state = State::Loaded(self.number);
         }
 
@@ -241,14 +237,27 @@ impl Step<'_> {
         })
     }
 
-    async fn is_equal(&self, name: &Namespace) -> Result<bool, FollowError> {
-        let Some(data) = self.data(name) else { return Ok(false) };
+    async fn compare(&self, name: &Namespace) -> Result<Action, FollowError> {
+        let Some(data) = self.data(name) else {
+            return Ok(Action::Reload);
+        };
         self.watcher.doing(&format!("comparing {name} with the backup"));
-        let (digest, _) = self.to.measure(data).await?;
+        let digest = match self.to.measure(data).await {
+            // Every point in time may lack that block, and one collection must not make the whole standby useless.
+            Err(FollowError::Backup(why)) if self.is_of_promotion && self.to.require_unique_ids().is_ok() => {
+                tracing::warn!(collection = %name, "the promotion leaves a collection as it is: {why}");
+                return Ok(Action::Keep);
+            }
+            measured => measured?.0,
+        };
+
         let collection = self.target.plan_of(&self.to.followed[name].item).data;
-        Ok(read_back::compare(&self.target.guarded, &collection, digest)
-            .await?
-            .is_none())
+        Ok(
+            match read_back::compare(&self.target.guarded, &collection, digest).await? {
+                None => Action::Redefine,
+                Some(_) => Action::Reload,
+            },
+        )
     }
 
     async fn begin(
@@ -367,7 +376,7 @@ impl Step<'_> {
         for (name, wanted) in &self.to.followed {
             let owned = &ledger.owned[name];
             let indexes = owned.shape.indexes.differing(&wanted.shape.indexes);
-            if !indexes.is_empty() {
+            if !indexes.is_empty() && owned.is_current() {
                 let mut owned = Owned {
                     shape: wanted.shape.clone(),
                     ..owned.clone()
