@@ -26,7 +26,7 @@ use crate::{Claim, FollowError, Follower, Order, Promoted, Standby, Watcher};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-const UNRECORDED: &str = "warning: the promotion was interrupted at its very end, and its report is lost; check that the \
+const UNRECORDED: &str = "the report of the promotion: the mark was gone after an interruption at its very end; check that the \
                           target has its data, accounts and settings";
 
 /// The actor that moves one target, and promotes it.
@@ -183,8 +183,8 @@ impl Run {
                 self.promoted = self.promotion.map(|promotion| Promoted {
                     at: promotion.at,
                     is_promoted: true,
-                    left_out: restore.left_out.clone(),
-                    remarks: vec![UNRECORDED.to_owned()],
+                    left_out: [vec![UNRECORDED.to_owned()], restore.left_out.clone()].concat(),
+                    remarks: Vec::new(),
                     verification: None,
                 });
             }
@@ -278,7 +278,7 @@ impl Run {
         Ok(session)
     }
 
-    /// Finishes an open step or the first load, or else moves the target as far as it may go.
+    /// Loads the target at `first`, or moves it as far as it may go.
     async fn follow(
         &mut self,
         follower: &mut Follower,
@@ -287,11 +287,11 @@ impl Run {
         first: Ts,
     ) -> Result<Duration, Setback> {
         let mark = follower.mark();
-        let (Some(at), None) = (&mark.at, &mark.to) else {
-            let goal = mark.to.as_ref().map_or(first, |to| to.ts);
-            self.announce(follower, goal).await?;
+        let open = mark.to.as_ref().map(|to| to.ts);
+        let Some(at) = &mark.at else {
+            self.announce(follower, first).await?;
             // No later point can take the place of this one.
-            return match self.advance(follower, subject, goal).await {
+            return match self.advance(follower, subject, first).await {
                 Err(Setback::Target(FollowError::NotYet(why))) => Err(FollowError::Backup(why).into()),
                 outcome => outcome.map(|()| Duration::ZERO),
             };
@@ -304,7 +304,10 @@ impl Run {
             let state = self.set.ctx.control.state();
             let loss = following.loss(&state, self.set.id.deployment());
             let newest = horizon.goal(loss.map(|(_, hold)| hold));
-            newest.map(|newest| newest.min(premature.unwrap_or(newest)))
+            // An open step is finished in any case. The newer goal takes its place only if the backup cannot give its end.
+            newest
+                .map(|newest| newest.min(premature.unwrap_or(newest)))
+                .or_else(|obstacle| open.ok_or(obstacle))
         };
 
         let goal = match choose() {

@@ -118,18 +118,14 @@ impl Horizon {
     }
 }
 
-/// How far all heads of a subject have looked for losses. A replica set without a head will find none.
+/// How far all heads of a subject have looked for losses. None will ever look at the rest of a former shard or incarnation.
 pub(super) async fn watched(sources: &dyn Sources, subject: &Subject) -> Result<Ts, RequestError> {
     let mut least = Ts::MAX;
     for set in subject.sets() {
         let (state, record) = set.record()?;
-        let is_active = state
-            .deployments
-            .get(set.id.deployment())
-            .is_some_and(|deployment| deployment.active);
         let has_left = member_of(&state, &set.id).is_some_and(|member| member.removed);
 
-        if is_active && !has_left && record.phase == Phase::Complete {
+        if !has_left && record.phase == Phase::Complete {
             least = least.min(sources.watched(&set.id).await?.unwrap_or(Ts::ZERO));
         }
     }
