@@ -72,7 +72,7 @@ pub(crate) struct Writer<'a> {
     unread_bytes: usize,
     batch: Batch,
     batch_bytes: usize,
-    /// By their place in a capped collection, and otherwise in the order in which they came.
+    /// By their place in a capped collection, and then by their key.
     inserts: Spool,
 }
 
@@ -120,36 +120,48 @@ impl<'a> Writer<'a> {
         self.finish().await
     }
 
-    /// The target may have anything for the documents that differ.
-    pub async fn copy_differences(mut self, from: &Point) -> Result<(), Setback> {
-        let Writer { to, data, .. } = self;
+    /// The target may have anything for the documents that differ between the end of the step and one of these points.
+    pub async fn copy_differences(mut self, origins: &[&Point]) -> Result<(), Setback> {
+        for origin in origins {
+            self.add_differences(origin).await?;
+            // The next origin may name the same keys.
+            self.read().await?;
+            self.send().await?;
+        }
+        self.finish().await
+    }
+
+    async fn add_differences(&mut self, from: &Point) -> Result<(), Setback> {
+        let Writer { to, data, .. } = *self;
         let mut differences = Differences::new(&data.namespace, &from.dataset, &to.dataset)?;
         let mut all_shards = to.dataset.by_key(&data.namespace)?;
 
-        let mut before = Vec::new();
-        while let Some(difference) = differences.next().await? {
-            before.extend(difference.before);
+        let mut edits = BTreeMap::new();
+        while let Some(difference) = differences.next().await.map_err(|error| to.read_error(data, error))? {
+            // A mask may give the two sides different keys. A document on which its rule fails was never written.
+            if let Ok(Some(old)) = to.restored(data, Vec::from_iter(difference.before)) {
+                edits.insert(key_of(&old)?, (Bytes::copy_from_slice(&old), None));
+            }
             if differences.repeats_key() {
                 continue;
             }
+
             // Another shard may have an unchanged document with this key.
             let after = if to.dataset.is_spread(&data.namespace) {
-                all_shards.get(&difference.key).await?
+                all_shards
+                    .get(&difference.key)
+                    .await
+                    .map_err(|error| to.read_error(data, error))?
             } else {
                 Vec::from_iter(difference.after)
             };
 
-            // A mask may give the two sides different keys.
-            let mut edits = BTreeMap::new();
-            if let Some(old) = to.restored(data, std::mem::take(&mut before))? {
-                edits.insert(key_of(&old)?, (Bytes::copy_from_slice(&old), None));
-            }
             if let Some(new) = to.restored(data, after)? {
                 // Without the copy, each document would keep its whole block in memory.
                 let new = Bytes::copy_from_slice(&new);
                 edits.insert(key_of(&new)?, (new.clone(), Some(new)));
             }
-            for (key, (like, wanted)) in edits {
+            for (key, (like, wanted)) in std::mem::take(&mut edits) {
                 self.add(Edit {
                     key,
                     like,
@@ -158,13 +170,14 @@ impl<'a> Writer<'a> {
                 .await?;
             }
         }
-        self.finish().await
+        Ok(())
     }
 
     async fn add(&mut self, edit: Edit<'a>) -> Result<(), Setback> {
         self.unread_bytes += edit.like.len();
         self.unread.push(edit);
-        if is_full(self.unread.len(), self.unread_bytes) || !Claimed::reads_lists(self.item) {
+        let has_enough_singles = !Claimed::reads_lists(self.item) && self.unread.len() >= limits::steps::SINGLE_READS;
+        if has_enough_singles || is_full(self.unread.len(), self.unread_bytes) {
             self.read().await?;
         }
         Ok(())
@@ -179,15 +192,13 @@ impl<'a> Writer<'a> {
                 continue;
             }
             let like = Vec::from_iter(edits.iter().map(|edit| edit.like.clone()));
-            let mut found = BTreeMap::new();
-            for document in self.target.read(&self.collection, &like).await? {
-                found.insert(key_of(&document)?, document);
-            }
+            let per_request = if Claimed::reads_lists(self.item) { like.len() } else { 1 };
+            let found = self.find(&like, per_request).await?;
 
-            let is_complete = found.is_empty() || like.len() == 1;
+            let is_complete = found.is_empty() || per_request == 1;
             let mut open = Vec::new();
             for edit in edits {
-                match found.remove(&edit.key) {
+                match found.get(&edit.key).cloned() {
                     None if !is_complete => open.push(edit),
                     present => self.edit(edit, present).await?,
                 }
@@ -200,6 +211,20 @@ impl<'a> Writer<'a> {
             lists.push(open);
         }
         Ok(())
+    }
+
+    async fn find(&self, like: &[Bytes], per_request: usize) -> Result<BTreeMap<DocumentKey, Bytes>, FollowError> {
+        let mut requests = Vec::new();
+        for some in like.chunks(per_request) {
+            requests.push(self.target.read(&self.collection, some));
+        }
+
+        let replies = futures::future::try_join_all(requests).await?;
+        replies
+            .into_iter()
+            .flatten()
+            .map(|document| Ok((key_of(&document)?, document)))
+            .collect()
     }
 
     /// The document at the end of the step, and its place if that is new.
@@ -254,10 +279,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn insert_later(&mut self, document: Bytes, place: CappedOrder) -> Result<(), Setback> {
-        Ok(self
-            .inserts
-            .push(place.number().to_be_bytes().to_vec(), document.to_vec())
-            .await?)
+        let order = [&place.number().to_be_bytes()[..], key_of(&document)?.as_bytes()].concat();
+        Ok(self.inserts.push(order, document.to_vec()).await?)
     }
 
     async fn make_room(&mut self, bytes: usize) -> Result<(), Setback> {
@@ -292,18 +315,30 @@ impl<'a> Writer<'a> {
 
         let Writer {
             target,
-            to,
             item,
             data,
             collection,
             inserts,
             ..
         } = self;
+        let mut expected = if data.is_capped() {
+            target.count(&item.to).await?
+        } else {
+            0
+        };
+
         let inserts = inserts.finish();
         let mut rows = inserts.read();
         let mut batch = Batch::default();
         let mut bytes = 0;
+        let mut last = Bytes::new();
         while let Some((_, document)) = rows.next().await? {
+            // Several origins can ask for one document.
+            if std::mem::replace(&mut last, document.clone()) == document {
+                continue;
+            }
+            expected += 1;
+
             if is_full(batch.documents(), bytes + document.len()) {
                 target
                     .write(item, &collection, &std::mem::take(&mut batch))
@@ -317,7 +352,7 @@ impl<'a> Writer<'a> {
         target.write(item, &collection, &batch).await?.or_reload()?;
 
         // Documents that have grown can exceed the cap, and an insert then evicts some that the source still has.
-        if data.is_capped() && target.count(&item.to).await? != to.dataset.size(&data.namespace).await?.documents {
+        if data.is_capped() && target.count(&item.to).await? != expected {
             return Err(Setback::Reload(
                 "its cap has evicted other documents than at the source".to_owned(),
             ));

@@ -14,7 +14,7 @@ use headwater_store::blocks::Blocks;
 
 use crate::error::FollowError;
 use crate::loading;
-use crate::mark::{Claim, Mark, Order, Phase};
+use crate::mark::{Claim, Mark, Order, Phase, Position};
 use crate::owned::Owned;
 use crate::point::Point;
 use crate::points::Points;
@@ -172,8 +172,8 @@ impl Follower {
             self.point = self.points(subject).reopen(at, None).boxed().await?;
         }
 
-        if self.mark().to.is_some() {
-            if self.repeat(subject).boxed().await? {
+        if let Some(open) = self.mark().to.clone() {
+            if self.close(subject, open, goal).boxed().await? {
                 return Ok(());
             }
             // The target is somewhere between two points, so only digests can tell what it has.
@@ -181,43 +181,80 @@ impl Follower {
         }
 
         let to = self.points(subject).towards(self.point.as_ref(), goal).boxed().await?;
-        if let Some(doubt) = to.doubts.first()
-            && !self.ledger.owned.is_empty()
-        {
-            return Err(FollowError::NotYet(doubt.clone()));
-        }
-        self.move_to(subject, to, false).boxed().await
+        self.move_to(subject, &to, &[], false).boxed().await?;
+        self.point = Some(to);
+        Ok(())
     }
 
-    /// Repeats the open step; `false` if the backup no longer allows that.
-    async fn repeat(&mut self, subject: &Subject) -> Result<bool, FollowError> {
-        let Some(position) = &self.ledger.mark.to else {
-            return Ok(true);
-        };
-        let Some(to) = self.points(subject).reopen(position, self.point.as_ref()).await? else {
+    /// Repeats the open step, or else abandons it for one to `goal`. Returns `false` if the backup allows neither.
+    async fn close(&mut self, subject: &Subject, open: Position, goal: Ts) -> Result<bool, FollowError> {
+        let mut ends = Vec::new();
+        for position in self.mark().abandoned.clone() {
+            match self.points(subject).reopen(&position, self.point.as_ref()).await? {
+                Some(end) => ends.push(end),
+                None => return Ok(false),
+            }
+        }
+        let Some(end) = self.points(subject).reopen(&open, self.point.as_ref()).await? else {
             return Ok(false);
         };
 
-        match self.move_to(subject, to, true).boxed().await {
-            Err(FollowError::Backup(why)) => {
-                tracing::warn!(
-                    restore = self.order.record,
-                    "the follower cannot finish its step: {why}"
-                );
-                Ok(false)
+        let has_other_goal = goal != open.ts && self.at().is_some();
+        let can_abandon = has_other_goal && self.point.is_some() && ends.len() < steps::ABANDONED_MAX;
+        // The open step may build an index for hours, which a promotion to an earlier point would only drop.
+        let is_needless = can_abandon && goal < open.ts && self.mark().phase == Phase::Promoting;
+        if !is_needless {
+            match self.move_to(subject, &end, &ends, true).boxed().await {
+                Ok(()) => {
+                    self.point = Some(end);
+                    return Ok(true);
+                }
+                Err(error @ FollowError::Rejected(_)) if !has_other_goal => return Err(error),
+                // A document that no rule or replica set takes stays at that point in time for ever.
+                Err(FollowError::Backup(why) | FollowError::Rejected(why)) => {
+                    tracing::warn!(
+                        restore = self.order.record,
+                        "the follower cannot finish its step: {why}"
+                    );
+                }
+                Err(other) => return Err(other),
             }
-            moved => moved.map(|()| true),
         }
+        if !can_abandon {
+            return Ok(false);
+        }
+
+        ends.push(end);
+        let to = self.points(subject).towards(None, goal).boxed().await?;
+        match self.move_to(subject, &to, &ends, false).boxed().await {
+            Err(FollowError::Backup(_)) => return Ok(false),
+            moved => moved?,
+        }
+        self.point = Some(to);
+        Ok(true)
     }
 
-    async fn move_to(&mut self, subject: &Subject, to: Point, is_repeated: bool) -> Result<(), FollowError> {
-        self.require_version(&to).await?;
+    async fn move_to(
+        &mut self,
+        subject: &Subject,
+        to: &Point,
+        abandoned: &[Point],
+        is_repeated: bool,
+    ) -> Result<(), FollowError> {
+        if let Some(doubt) = to.doubts.first()
+            && self.at().is_some()
+        {
+            return Err(FollowError::NotYet(doubt.clone()));
+        }
+        self.require_version(to).await?;
+
         let step = Step {
             target: &self.target,
             watcher: &*self.watcher,
             scratch: &self.scratch,
             from: self.point.as_ref(),
-            to: &to,
+            abandoned,
+            to,
             number: self.ledger.mark.step + u64::from(!is_repeated),
             is_repeated,
             is_of_promotion: self.ledger.mark.phase == Phase::Promoting,
@@ -227,7 +264,7 @@ impl Follower {
         let has_expired = self
             .point
             .iter()
-            .chain([&to])
+            .chain([to])
             .any(|point| self.points(subject).has_expired_image(point));
         self.remarks = match outcome {
             Err(FollowError::Backup(_)) if has_expired => {
@@ -237,7 +274,6 @@ impl Follower {
             }
             outcome => outcome?,
         };
-        self.point = Some(to);
         self.unflushed_steps += 1;
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Hands whole collections, and the building of indexes, to the loader of ordinary restores.
 
 use async_trait::async_trait;
-use headwater_point::naming::Chosen;
+use headwater_point::naming::{Chosen, Item};
 use headwater_restore::load::{Cursor, Loaded, Observer, Settings, Stage, Step as LoadStep, load};
 use tokio::sync::Mutex;
 
@@ -46,7 +46,14 @@ pub(crate) async fn load_new(
         }
     }
 
-    let cursor = ledger.cursor.clone();
+    let mut cursor = beside_state(ledger.cursor.clone(), &chosen);
+    for item in &chosen.items {
+        // An earlier attempt may have passed over a state collection that this one has to load.
+        if item.owner.is_some() && ledger.owned[&item.to].identity.is_none() {
+            cursor.set(&item.to, Stage::Claimed);
+        }
+    }
+
     let saver = CursorSaver {
         target,
         point,
@@ -88,6 +95,16 @@ pub(crate) async fn load_new(
     Ok(remarks)
 }
 
+/// Tells the loader that the other state collections of encrypted items are ours. It would take them for those of an older one.
+fn beside_state(mut cursor: Cursor, chosen: &Chosen) -> Cursor {
+    for state in chosen.items.iter().flat_map(Item::state_collections) {
+        if chosen.items.iter().all(|item| item.to != state) {
+            cursor.set(&state, Stage::Done { documents: 0, bytes: 0 });
+        }
+    }
+    cursor
+}
+
 /// A choice without items, for which the loader does not remark on the other collections of the target.
 pub(crate) fn nothing() -> Chosen {
     let mut chosen = Chosen::default();
@@ -102,7 +119,7 @@ pub(crate) async fn complete(
     chosen: &Chosen,
     owned: &mut [Owned],
 ) -> Result<Loaded, FollowError> {
-    let mut cursor = Cursor::default();
+    let mut cursor = beside_state(Cursor::default(), chosen);
     for one in owned.iter() {
         let stage = if one.shape.form.is_view() || !one.is_current() {
             Stage::Done { documents: 0, bytes: 0 }

@@ -103,6 +103,8 @@ pub struct Mark {
     pub at: Option<Position>,
     /// Where the open step ends.
     pub to: Option<Position>,
+    /// The ends of the steps since `at` that were given up. A document may be as any of them has it.
+    pub abandoned: Vec<Position>,
     /// The target's own cluster time at which it showed exactly `at`.
     pub read_at: Option<Ts>,
     /// What a promotion has read back before it switched expiry on.
@@ -135,6 +137,7 @@ impl Mark {
             step: 0,
             at: None,
             to: None,
+            abandoned: Vec::new(),
             read_at: None,
             verification: None,
         }

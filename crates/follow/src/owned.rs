@@ -28,6 +28,8 @@ pub(crate) struct Owned {
     pub from: Namespace,
     /// Its UUID at the target, or the fingerprint of a view, once it is known to exist.
     pub identity: Option<String>,
+    /// Its UUID in the backup, if a rule changes its documents.
+    pub ruled_uuid: Option<String>,
     pub state: State,
     pub shape: Shape,
     /// The definitions that the target has rejected, each with the reason.
@@ -163,6 +165,7 @@ impl Owned {
             name: item.to.clone(),
             from: item.from.clone(),
             identity: None,
+            ruled_uuid: None,
             state: State::Loading(step),
             shape: shape.clone(),
             left_out: BTreeMap::new(),

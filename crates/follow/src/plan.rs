@@ -11,8 +11,8 @@ pub(crate) enum Wanted<'a> {
     Defined(&'a Shape),
 }
 
-/// What the backup tells about the documents that differ between the two ends of a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the backup tells about the documents that differ between the two ends of a step, from most to least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Changes {
     None,
     /// The oplog between them has a record for each.
@@ -32,7 +32,7 @@ pub(crate) struct Facts<'a> {
     pub is_capped: bool,
     pub has_rule: bool,
     pub step: u64,
-    /// Whether an earlier attempt at this step may have written something.
+    /// Whether an earlier attempt at this step, or an abandoned step, may have written something.
     pub is_repeated: bool,
 }
 

@@ -66,6 +66,8 @@ pub(crate) struct Point {
     pub followed: BTreeMap<Namespace, Followed>,
     /// Why a collection of a cluster may be missing here although it exists.
     pub doubts: Vec<String>,
+    /// The documents before the rules.
+    raw: Arc<dyn Source>,
     filter: NamespaceFilter,
     uncopied: BTreeSet<Namespace>,
     repeated_ids: Skipped,
@@ -96,6 +98,7 @@ impl Point {
             }
         };
 
+        let raw = source.clone();
         let mut ruled = None;
         if let Some(rules) = &request.rules {
             let origin = Origin {
@@ -133,6 +136,7 @@ impl Point {
             version,
             chosen,
             doubts,
+            raw,
             uncopied,
             repeated_ids,
         })
@@ -176,9 +180,34 @@ impl Point {
 
     /// Reads a whole collection, and returns its digest and its bytes.
     pub async fn measure(&self, data: &PointInTimeCollection) -> Result<(Digest, u64), FollowError> {
+        let measured = self.measure_in(&*self.source, data).await;
+        if matches!(measured, Err(FollowError::Rejected(_))) {
+            // Rules report damage as a failure of their own.
+            self.measure_in(&*self.raw, data)
+                .await
+                .map_err(|error| self.read_error(data, error))?;
+        }
+        measured
+    }
+
+    /// The errors of the backup name documents by their `_id`, which rules may have to withhold.
+    pub fn read_error(&self, data: &PointInTimeCollection, error: impl Into<FollowError>) -> FollowError {
+        match error.into() {
+            FollowError::Backup(_) if self.has_rule(data) => {
+                FollowError::unreadable(format!("some documents of {} are lost", data.namespace))
+            }
+            other => other,
+        }
+    }
+
+    async fn measure_in(
+        &self,
+        source: &dyn Source,
+        data: &PointInTimeCollection,
+    ) -> Result<(Digest, u64), FollowError> {
         let mut digest = Digest::new(data.is_capped());
         let mut bytes = 0;
-        let mut rows = self.source.rows(data.uuid, None).await?;
+        let mut rows = source.rows(data.uuid, None).await?;
         loop {
             let batch = rows.next_batch().await?;
             self.require_unique_ids()?;

@@ -42,6 +42,7 @@ impl Points<'_> {
         match self.open(reached, None, members).await {
             // Every later step would end at the same unusable point.
             Err(FollowError::NotYet(_)) if reached != goal => self.open(goal, None, Members::new()).await,
+            Ok(point) if reached != goal && !point.doubts.is_empty() => self.open(goal, None, Members::new()).await,
             opened => opened,
         }
     }

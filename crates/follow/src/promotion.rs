@@ -72,16 +72,13 @@ impl Follower {
         }
 
         let Loaded {
-            mut left_out,
-            mut remarks,
-            ..
+            mut left_out, remarks, ..
         } = self.complete(&point).boxed().await?;
         let verification = self.mark().verification.clone();
         if at != goal {
-            remarks.insert(
-                0,
-                format!("the target stays at {at}, where an interrupted promotion had switched expiry on"),
-            );
+            left_out.push(format!(
+                "the point in time {goal}: an earlier promotion had switched expiry on at {at}, where the target stays"
+            ));
         }
         if verify && verification.is_none() {
             left_out.push("the verification: an interrupted promotion without it had switched expiry on".to_owned());

@@ -3,6 +3,7 @@
 //! Order, and what breaks if it is changed:
 //! 1. All is decided by reading. A foreign collection or a damaged replacement thus stops the step while the target is still whole.
 //! 2. The mark gets `to`. After an interruption the same step is repeated: one to a later point would miss what changed back.
+//!    If that is impossible, the next step also writes what differs between the abandoned end and its own.
 //! 3. Indexes that the end lacks are dropped, since they could reject its documents. Then the documents are written.
 //! 4. Collections are dropped, and new ones loaded. The ledger has each name before it is created, and until it is gone.
 //! 5. New indexes are built, which the old documents might not have fitted.
@@ -38,6 +39,8 @@ pub(crate) struct Step<'a> {
     pub scratch: &'a Arc<dyn Blocks>,
     /// `None` if nothing is known of the target's documents.
     pub from: Option<&'a Point>,
+    /// See [`Mark::abandoned`].
+    pub abandoned: &'a [Point],
     pub to: &'a Point,
     pub number: u64,
     pub is_repeated: bool,
@@ -93,6 +96,7 @@ impl Step<'_> {
         let mark = Mark {
             at: Some(self.to.position.clone()),
             to: None,
+            abandoned: Vec::new(),
             read_at,
             ..ledger.mark.clone()
         };
@@ -113,8 +117,24 @@ impl Step<'_> {
         self.to.followed.get(name)?.item.data.as_ref()
     }
 
+    /// The points in time of which the target may have documents; none if that is not known.
+    fn origins(&self) -> Vec<&Point> {
+        match self.from {
+            Some(from) => std::iter::once(from).chain(self.abandoned).collect(),
+            None => Vec::new(),
+        }
+    }
+
     fn changes(&self, name: &Namespace) -> Changes {
-        let Some((from, new)) = self.from.zip(self.data(name)) else {
+        let each = self
+            .origins()
+            .into_iter()
+            .map(|origin| self.changes_since(origin, name));
+        each.max().unwrap_or(Changes::Unknown)
+    }
+
+    fn changes_since(&self, from: &Point, name: &Namespace) -> Changes {
+        let Some(new) = self.data(name) else {
             return Changes::Unknown;
         };
         let old = from.followed.get(name).and_then(|old| old.item.data.as_ref());
@@ -143,7 +163,7 @@ impl Step<'_> {
             is_capped: self.data(name).is_some_and(PointInTimeCollection::is_capped),
             has_rule: self.data(name).is_some_and(|data| self.to.has_rule(data)),
             step: self.number,
-            is_repeated: self.is_repeated,
+            is_repeated: self.is_repeated || !self.abandoned.is_empty(),
         });
 
         let is_unchanged = action == Action::Redefine && owned.map(|owned| &owned.shape) == shape;
@@ -168,11 +188,34 @@ impl Step<'_> {
         // A renamed collection is dropped under one name, and loaded under another.
         let drops = decisions.iter().any(|one| one.action == Action::Drop);
         for Decision { name, action, .. } in &decisions {
+            if matches!(action, Action::Load | Action::Reload) && ledger.mark.at.is_some() {
+                self.require_rule(name, ledger).await?;
+            }
             if *action == Action::Reload || drops && *action == Action::Load {
                 self.require_readable(name).await?;
             }
         }
         Ok(decisions)
+    }
+
+    /// The plan has tried the rules only on the collections that the source had then, under the names that they had.
+    async fn require_rule(&self, name: &Namespace, ledger: &Ledger) -> Result<(), FollowError> {
+        let Some((ruled, data)) = self.to.ruled.as_ref().zip(self.data(name)) else {
+            return Ok(());
+        };
+
+        let uuid = Some(data.uuid.to_string());
+        let before = ledger.owned.values().find(|owned| owned.ruled_uuid == uuid);
+        if let Some(before) = before
+            && ruled.is_kept_by_default(data.uuid)
+        {
+            return Err(FollowError::Rejected(format!(
+                "{} was renamed to {}, which no rule matches, so the target would get it unmasked and unfiltered; \
+                 rename it back or drop it at the source",
+                before.from, data.namespace
+            )));
+        }
+        Ok(ruled.try_masks(data.uuid).await?)
     }
 
     /// The target may have the last copy of documents that the backup has lost.
@@ -270,6 +313,7 @@ impl Step<'_> {
             update.mark = Some(Mark {
                 step: self.number,
                 to: Some(self.to.position.clone()),
+                abandoned: self.abandoned.iter().map(|end| end.position.clone()).collect(),
                 ..ledger.mark.clone()
             });
             update.cursor = Some(Cursor::default());
@@ -338,7 +382,7 @@ impl Step<'_> {
         match (action, &records) {
             (Action::Redefine, _) => Ok(()),
             (Action::ApplyRecords, Some(records)) => writer.apply_records(records).await,
-            _ => writer.copy_differences(from).await,
+            _ => writer.copy_differences(&self.origins()).await,
         }
     }
 
@@ -361,9 +405,11 @@ impl Step<'_> {
             if !ledger.owned.contains_key(name) {
                 // Hours may have passed since the decision.
                 self.require_free(name).await?;
-                update
-                    .owned
-                    .push(Owned::loading(&followed.item, &followed.shape, self.number));
+                let ruled = self.data(name).filter(|data| self.to.has_rule(data));
+                update.owned.push(Owned {
+                    ruled_uuid: ruled.map(|data| data.uuid.to_string()),
+                    ..Owned::loading(&followed.item, &followed.shape, self.number)
+                });
             }
         }
         ledger.save(self.target, update).await

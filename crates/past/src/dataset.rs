@@ -126,7 +126,7 @@ impl Dataset {
     }
 
     /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
-    pub async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
+    pub(super) async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
         self.require_complete(name)?;
         let mut sum = Count {
             is_exact: true,

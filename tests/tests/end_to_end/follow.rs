@@ -2,6 +2,7 @@
 
 mod costs;
 mod gaps;
+mod obstacles;
 mod operating;
 mod random;
 mod safety;

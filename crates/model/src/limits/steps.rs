@@ -8,5 +8,9 @@ pub const CHANGES_BYTES: usize = 32 * MIB;
 pub const CHANGES_OF_MEMBER_MIN_BYTES: usize = 4 * MIB;
 /// The changes of this many steps are flushed together, since a lookup visits a table for each.
 pub const STEPS_IN_MEMORY: u32 = 64;
+/// A step compares its end with those of this many unfinished ones, which are all open meanwhile. After more, it compares digests.
+pub const ABANDONED_MAX: usize = 4;
+/// The documents of a clustered collection that a writer requests at once. Each may have 16 MiB.
+pub const SINGLE_READS: usize = 8;
 /// The transactions that run at once, as many as the writers of a restore.
 pub const WRITERS: usize = 4;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use headwater_model::CollectionUuid;
 use headwater_model::readable;
 use headwater_protocol::admin::{RulesTrial, RulesView, WARNING};
 
@@ -67,6 +68,15 @@ impl Ruled {
         all.retain(|one| one.applied.is_restored);
         all.sort_by(|a, b| a.applied.name.cmp(&b.applied.name));
         Ok(warnings.chain(self.counts(&all)).collect())
+    }
+
+    /// Reads one collection until it has shown every mask that it must have, and fails if it does not.
+    pub async fn try_masks(&self, uuid: CollectionUuid) -> Result<(), SourceError> {
+        let Some(mut rows) = self.open(uuid, None).await? else {
+            return Ok(());
+        };
+        while rows.tried.unmatched_mask().is_some() && rows.read_batch().await?.is_some() {}
+        require_matching_masks(&[rows.tried]).map_err(SourceError::Rule)
     }
 
     /// Fails if the rules are strict, and the definitions alone raise a doubt about them.
