@@ -1,13 +1,14 @@
 //! `headwater promote`: makes the target of a follower an ordinary database.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use headwater_client::client::Client;
 use headwater_client::exit::Exit;
 use headwater_client::failure::{CommandError, Outcome};
 use headwater_model::{DeploymentName, redact};
-use headwater_protocol::admin::{At, RestoreView};
+use headwater_protocol::admin::{At, RestoreState, RestoreView};
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 
 use crate::cli::from_store::{FromStore, Wanted};
@@ -92,13 +93,20 @@ impl Promote {
 
         // `latest` is resolved again, so it has the writes that came during the confirmation.
         let ordered: RestoreView = restore::planned(async || client.post_idempotent(&path, &request).await).await?;
-        let mut done = restore::follow(client, ordered.id)
+        let mut done = until_ended(client, ordered.id)
             .await
             .map_err(|error| match error.exit {
                 Exit::Interrupted if !client.is_of_own_process => error,
                 _ => error
                     .help("the target may not be ready for applications; fix any cause, and run this command again"),
             })?;
+        if done.state == RestoreState::Finished && done.plan.at != ordered.plan.at {
+            let message = format!(
+                "another order has promoted the target at {} instead",
+                position(done.plan.at)
+            );
+            return Err(CommandError::new(Exit::Conflict, message));
+        }
         done.plan.behind = ordered.plan.behind;
         done.plan.time_doubt = ordered.plan.time_doubt;
 
@@ -125,6 +133,22 @@ impl Promote {
             verify: self.verify,
             rules: restore::rules::read(self.filter.as_ref(), self.rules.as_deref())?,
         })
+    }
+}
+
+/// Waits for the end of a promotion. A daemon that has not heard of the order yet shows a follower that stands by.
+async fn until_ended(client: &Client, id: u64) -> Outcome<RestoreView> {
+    loop {
+        let view = restore::follow(client, id).await?;
+        if view.state != RestoreState::Running {
+            return Ok(view);
+        }
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(100)) => {}
+            () = crate::signals::stop_requested() => {
+                return Err(CommandError::new(Exit::Interrupted, "the promotion continues without this command"));
+            }
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::request::selection;
 use crate::subject::Subject;
 
 /// The losses before a position that nobody has released, the oldest first. `wanted` is what the user has asked for.
-pub fn before(subject: &Subject, wanted: &At, position: Ts) -> Vec<EarlierLoss> {
+pub(crate) fn before(subject: &Subject, wanted: &At, position: Ts) -> Vec<EarlierLoss> {
     // The positions of a new server may be lower than those of the lost one, and `latest` follows the new server all the same.
     let is_newest_incarnation = *wanted == At::Latest && !subject.is_cluster();
     let is_earlier = |hold: &Hold| match hold.cause {

@@ -90,6 +90,14 @@ impl Orders {
         })
     }
 
+    /// The plan for a target that is loaded already.
+    pub fn point_only<'a>(&'a self, request: &'a RestoreRequest) -> BoxFuture<'a, Result<FixedPlan, RequestError>> {
+        Box::pin(async move {
+            let subject = self.surroundings.open(&self.name, request).await?;
+            crate::plan_point(&subject, request).await
+        })
+    }
+
     /// Records a restore. An order that is repeated with the same token returns the same restore.
     pub fn start(&self, order: RestoreOrder) -> BoxFuture<'_, Result<RestoreView, RequestError>> {
         self.start_as(order, None)
@@ -111,7 +119,10 @@ impl Orders {
 
             let token = order.token.unwrap_or_else(|| self.ctx.host.entropy.number());
             retry_if_expired(|| async {
-                let plan = self.plan_to_start(&request).await?;
+                let plan = match following.as_ref().and_then(|following| following.mark) {
+                    Some(_) => self.point_only(&request).await?,
+                    None => self.plan_to_start(&request).await?,
+                };
                 create(&self.ctx, token, plan, following.clone()).await
             })
             .await

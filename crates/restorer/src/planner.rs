@@ -1,5 +1,7 @@
 //! Plans the restore of a replica set or a sharded cluster: outlines the point in time, and chooses from it.
 
+pub mod point_only;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

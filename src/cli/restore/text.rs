@@ -98,6 +98,11 @@ impl Restore {
                 facts.push(("", "--no-expiry keeps them".to_owned()));
             }
         }
+        // A follower that continues lists no collections, and a new one gets those that appear later.
+        if self.following.options().is_some() && plan.namespaces.is_empty() {
+            return pairs(&facts);
+        }
+
         let (namespaces, rules) = (namespaces_text(plan), rules::text(plan, NAMESPACES_SHOWN));
         let namespaces = if rules.is_empty() {
             &namespaces

@@ -212,7 +212,15 @@ impl Run {
                 .promote(follower, &subject, promotion)
                 .await
                 .map(|()| Duration::ZERO),
-            None => self.follow(follower, &subject, following, stored.view.at.into()).await,
+            None => {
+                let set = self.set.clone();
+                let sources = self.sources.clone();
+                tokio::select! {
+                    biased;
+                    outcome = self.follow(follower, &subject, following, stored.view.at.into()) => outcome,
+                    error = session.guard.until_source(&set.ctx, &*sources) => Err(error.into()),
+                }
+            }
         };
         self.phase = Some(session.follower.mark().phase);
         self.session = Some(session);

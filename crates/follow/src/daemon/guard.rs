@@ -1,5 +1,7 @@
 //! Keeps a follower from writing to the source of a protected deployment.
 
+use std::time::Duration;
+
 use headwater_cluster::State;
 use headwater_model::{DeploymentName, ReplicaSetId};
 use headwater_node::context::NodeContext;
@@ -7,6 +9,9 @@ use headwater_restore::load::{Server, Target};
 
 use super::{Likeness, Sources};
 use crate::FollowError;
+
+/// How often a target is checked within a step. That costs one `hello`.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// Why a target is written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,13 +85,23 @@ impl Guard {
         }
         Ok(())
     }
+
+    /// Returns once the target has turned out to be a source. A load can take hours, and outlasts reconnections.
+    pub async fn until_source(&mut self, ctx: &NodeContext, sources: &dyn Sources) -> FollowError {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if let Err(error @ FollowError::Rejected(_)) = self.check(ctx, sources, Purpose::Following).await {
+                return error;
+            }
+        }
+    }
 }
 
 fn judge(likeness: &Likeness, followed: &DeploymentName, purpose: Purpose) -> Result<(), FollowError> {
     if let Some(name) = &likeness.source_of {
         return Err(FollowError::Rejected(format!(
             "the target is the source of {name}, and a follower drops collections without asking; choose a server that no \
-             deployment backs up"
+             deployment backs up, or point {name} elsewhere until the promotion is over"
         )));
     }
 

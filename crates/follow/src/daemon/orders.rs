@@ -3,13 +3,17 @@
 //! An order for a target that has a mark continues there. That is the way back after a cancellation, after the recovery of a
 //! cluster, which knows no restores, and after a change of the target's password.
 
+use std::collections::BTreeSet;
+
 use headwater_cluster::followers::{FollowCommand, Following, MarkId, Standing};
 use headwater_cluster::{Command, Restore, RestoreState, State, holds};
 use headwater_model::limits::followers::EVERY_MAX_SECONDS;
 use headwater_model::{DeploymentName, Ts};
 use headwater_node::submit::submit;
 use headwater_point::rules;
-use headwater_protocol::admin::{At, Destination, RestoreOrder, RestorePlanView, RestoreRequest, RestoreView};
+use headwater_protocol::admin::{
+    At, Destination, OtherCollections, RestoreOrder, RestorePlanView, RestoreRequest, RestoreRules, RestoreView,
+};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::follow::FollowOptions;
 use headwater_restorer::orders::{Orders, ordered_before};
@@ -45,15 +49,23 @@ pub async fn start(
     orders.start_as(order, Some(following)).await
 }
 
-/// Lets a paused follower pass the losses that are known now, or lets a failed one try again.
+/// Lets a paused follower pass the loss that it shows, and no later one. A failed follower tries again.
 pub async fn resume(orders: &Orders, id: u64, restore: &Restore, following: &Following) -> Result<(), RequestError> {
     let state = orders.ctx.control.state();
-    let is_paused = restore.state == RestoreState::Running && following.pause(id, &state, &orders.name).is_some();
+    let open = holds::losses(&state, &orders.name).map(|(_, hold)| hold.at);
+    let mut losses: BTreeSet<Ts> = open.filter(|at| following.accepted_losses.contains(at)).collect();
 
-    let mut losses = following.accepted_losses.clone();
-    if is_paused {
-        losses = holds::losses(&state, &orders.name).map(|(_, hold)| hold.at).collect();
+    let is_following = restore.state == RestoreState::Running && following.promotion.is_none();
+    if let Some((number, loss)) = following.loss(&state, &orders.name).filter(|_| is_following) {
+        if following.at < Some(loss.at) {
+            return Err(conflict(format!(
+                "follower {id} has not reached the loss after {} yet; wait until it pauses, or accept the loss by releasing hold {number}",
+                loss.at
+            )));
+        }
+        losses.insert(loss.at);
     }
+
     submit(
         &orders.ctx.control,
         Command::Follow(FollowCommand::Resume { id, losses }),
@@ -76,7 +88,13 @@ async fn admit(
 
     let found = inspect(orders, sources, uri_of(request)?, options).await;
     let Some(mark) = found.map_err(|error| conflict(error.to_string()))? else {
-        let plan = orders.plan(request).await?;
+        let mut plan = orders.plan(request).await?;
+        if request.rules.as_ref().is_some_and(rejects_new_collections) {
+            let remark = "a new collection that no rule matches will stop this follower, and its rules cannot be changed; \
+                          with `others: empty` in the rules, it would go on";
+            plan.remarks.insert(0, remark.to_owned());
+        }
+
         let following = Following {
             every_s: options.every_seconds,
             delay_s: options.delay_seconds,
@@ -89,13 +107,19 @@ async fn admit(
     };
 
     check_continuation(&mark, request)?;
-    let mut plan = orders.contents(request).await?;
+    let mut plan = orders.point_only(request).await?.view().clone();
+    // The rules were tried when the target was loaded.
+    plan.rules = None;
     let remark = format!(
         "the target already follows this backup, since restore {}. This restore continues from the target's own point in time",
         mark.restore
     );
     plan.remarks.insert(0, remark);
     Ok((plan, continuing(&state, &mark, options)))
+}
+
+fn rejects_new_collections(rules: &RestoreRules) -> bool {
+    rules.others == OtherCollections::Reject && rules.rules.iter().all(|rule| rule.ns != "*")
 }
 
 /// Checks a target, and returns its mark.

@@ -7,12 +7,12 @@ mod point;
 
 use headwater_cluster::followers::{FollowCommand, Following, Promotion};
 use headwater_cluster::{Command, Restore, RestoreState, State};
-use headwater_model::{DeploymentName, Ts, limits, redact};
+use headwater_model::{DeploymentName, Ts, redact};
 use headwater_node::error::not_found;
 use headwater_node::submit::submit;
 use headwater_point::rules;
 use headwater_protocol::admin::{At, Destination, RestoreOrder, RestorePlanView, RestoreRequest};
-use headwater_protocol::error::RequestError;
+use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_protocol::follow::{PromotionPlan, PromotionRequest};
 use headwater_restorer::orders::Orders;
 use headwater_restorer::read_back::provenance;
@@ -23,6 +23,9 @@ use super::guard::{Guard, Purpose};
 use super::orders::{conflict, continuing, followers_of, options_of, standing, uri_of, with_mark};
 use crate::{FollowError, Mark, Standby};
 use point::Point;
+
+/// Each waits five seconds for a primary, and an election at the target takes about twelve.
+const CONNECT_ATTEMPTS: u32 = 3;
 
 /// A promotion whose target and point in time are known.
 pub struct Prepared {
@@ -71,7 +74,11 @@ pub async fn prepare(
     if wanted.rules.is_some() {
         request.rules.clone_from(&wanted.rules);
     } else if let Some((id, restore, _)) = known {
-        request.rules = whole_request(ctx, id, restore).await?.request.rules;
+        match whole_request(ctx, id, restore).await {
+            // The long rules of a cancelled follower are deleted.
+            Err(error) if error.kind == RequestErrorKind::Conflict => {}
+            stored => request.rules = stored?.request.rules,
+        }
     }
     if request.rules.as_ref().map(rules::digest) != mark.rules_digest {
         let message = "the promotion needs the very rules with which the target was restored, and their secret; pass the \
@@ -145,7 +152,6 @@ impl Prepared {
         let mut stored = stored_request(id, restore)?;
         stored.view.verify = promotion.verify.then(|| provenance(&orders.ctx, self.plan.at, version));
         self.describe(&mut stored.view);
-        stored.view.after_losses.truncate(limits::RESTORE_LOSSES_KEPT);
 
         let request_json = serde_json::to_string(&stored).map_err(RequestError::internal)?;
         submit(
@@ -174,7 +180,14 @@ impl Prepared {
 }
 
 async fn read_mark(orders: &Orders, sources: &dyn Sources, uri: &str) -> Result<Option<Mark>, FollowError> {
-    let mut guard = Guard::connect(&orders.ctx, &orders.name, uri).await?;
+    let mut attempt = 1;
+    let mut guard = loop {
+        match Guard::connect(&orders.ctx, &orders.name, uri).await {
+            Err(FollowError::Interrupted(_)) if attempt < CONNECT_ATTEMPTS => attempt += 1,
+            connected => break connected?,
+        }
+    };
+
     let mark = Standby::connect(&orders.ctx.host, &orders.name, uri)
         .await?
         .mark()

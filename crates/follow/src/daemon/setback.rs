@@ -57,10 +57,11 @@ impl Setbacks {
             FollowError::NotYet(_) if promotion.is_none() => Reaction::Wait,
             FollowError::NotYet(_) | FollowError::Backup(_) | FollowError::Rejected(_) => {
                 self.0 += 1;
-                if self.0 < ATTEMPTS {
-                    Reaction::Reconnect
-                } else {
-                    Reaction::Stop
+                match error {
+                    _ if self.0 >= ATTEMPTS => Reaction::Stop,
+                    // A new claim would be that of the promotion, after which the target could not follow again.
+                    FollowError::NotYet(_) => Reaction::Wait,
+                    _ => Reaction::Reconnect,
                 }
             }
         }
@@ -93,7 +94,10 @@ mod tests {
             [Reconnect, Reconnect, Stop]
         );
         assert_eq!(reactions(FollowError::NotYet(String::new()), None), [Wait; 3]);
-        assert_eq!(reactions(FollowError::NotYet(String::new()), Some(false))[2], Stop);
+        assert_eq!(
+            reactions(FollowError::NotYet(String::new()), Some(false)),
+            [Wait, Wait, Stop]
+        );
     }
 
     #[test]

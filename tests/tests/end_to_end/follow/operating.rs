@@ -87,6 +87,27 @@ async fn the_alerts_of_followers_advise_commands_that_work() -> Result<()> {
     says(&shown, 0, &["shop.notes"])
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "the gate has two tests of followers"]
+async fn a_pattern_that_matches_nothing_any_more_prevents_no_continuation_or_promotion() -> Result<()> {
+    let selection = "--ns-include shop.orders --ns-include shop.drafts --filter {}";
+    let mut pair = Pair::new().await?;
+    pair.write([doc! { "create": "drafts" }]).await?;
+    pair.follow(selection).await?;
+    pair.write([doc! { "drop": "drafts" }]).await?;
+    pair.follow(selection).await?;
+    let now = pair.require_caught_up().await?;
+
+    let store = pair.store().await?;
+    pair.case.headwater.daemon()?.kill()?;
+    says(
+        &pair.promote(&format!("--at {now} --verify --store {store}")).await?,
+        0,
+        &["no difference"],
+    )?;
+    pair.require_promoted(&pair.source_contents().await?).await
+}
+
 /// Waits for an alert with these words, and returns its text.
 async fn alert(pair: &Pair, words: &str) -> Result<String> {
     until(words, || async {

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use headwater_cluster::Hold;
 use headwater_cluster::followers::{Following, age_s};
 use headwater_model::Ts;
 use headwater_protocol::admin::{At, Behind, EarlierLoss, RestoreRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 use headwater_restorer::orders::Orders;
-use headwater_restorer::plan::plan_at;
 use headwater_restorer::present::Present;
-use headwater_restorer::{PlanProgress, Subject, losses};
-use tokio::time::{sleep, timeout};
+use headwater_restorer::{Subject, plan_point};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::daemon::Sources;
 use crate::daemon::goal::watched;
@@ -21,8 +21,8 @@ use crate::mark::Phase;
 
 /// How long the agent of a lost source gets to send what it has read. By default it holds an entry for a second at most.
 const LAST_ENTRIES_WITHIN: Duration = Duration::from_secs(1);
-/// How long the heads get to look for losses in the last entries. A head that is stuck must not prevent a promotion.
-const WATCHED_WITHIN: Duration = Duration::from_secs(2);
+/// How long the heads get to look for losses in the last entries. A mass deletion is just what makes them lag.
+const WATCHED_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// A point in time, and what a user should know of it.
@@ -71,36 +71,32 @@ pub(super) async fn choose(
 
     if is_latest {
         point.behind = behind(present.as_ref(), point.at, orders.ctx.now_ms());
-        if timeout(WATCHED_WITHIN, until_watched(sources, &subject, point.at)).await != Ok(true) {
-            point.doubt = Some("the last changes were not checked for a loss at the source".to_owned());
-        }
+        let judge = || {
+            let state = orders.ctx.control.state();
+            let loss = following.loss(&state, &orders.name).map(|(_, hold)| hold);
+            judge_latest(&point, following.at, loss, is_source_lost)
+        };
 
-        let state = orders.ctx.control.state();
-        let loss = following.loss(&state, &orders.name).map(|(_, hold)| hold);
-        judge_latest(&point, following.at, loss, is_source_lost)?;
+        judge()?;
+        // What the target has was checked before it got there.
+        let is_watched = following.at == Some(point.at) || until_watched(sources, &subject, point.at).await?;
+        judge()?;
+        if !is_watched {
+            point.doubt =
+                Some("no daemon has confirmed that the last changes are free of a loss at the source".to_owned());
+        }
     }
-    point.losses = losses::before(&subject, &request.at, point.at);
     Ok(point)
 }
 
 async fn resolve(subject: &Subject, request: &RestoreRequest) -> Result<Point, RequestError> {
-    // Only the whole plan shows whether a cluster can be restored. A replica set is spared that replay.
-    let (at, doubt) = if subject.is_cluster() {
-        let view = headwater_restorer::plan(subject, request, &PlanProgress::default())
-            .await?
-            .view;
-        (view.at.into(), view.time_doubt)
-    } else {
-        let (at, doubt) = subject.resolve_time(&request.at).await?;
-        (
-            plan_at(subject.anchor(), &at).await?.until,
-            doubt.map(|doubt| doubt.to_string()),
-        )
-    };
+    let plan = plan_point(subject, request).boxed().await?;
+    let view = plan.view();
     Ok(Point {
-        at,
-        doubt,
-        ..Point::default()
+        at: view.at.into(),
+        behind: None,
+        losses: view.after_losses.clone(),
+        doubt: view.time_doubt.clone(),
     })
 }
 
@@ -115,13 +111,17 @@ fn behind(present: Option<&Present>, at: Ts, now_ms: i64) -> Option<Behind> {
 }
 
 /// Waits until the heads have reached a position. Returns `false` if one cannot be asked, as with `--store`.
-async fn until_watched(sources: &dyn Sources, subject: &Subject, at: Ts) -> bool {
-    loop {
+async fn until_watched(sources: &dyn Sources, subject: &Subject, at: Ts) -> Result<bool, RequestError> {
+    let deadline = Instant::now() + WATCHED_WITHIN;
+    while Instant::now() < deadline {
         match watched(sources, subject).await {
             Ok(until) if until < at => sleep(LOOK_EVERY).await,
-            answer => return answer.is_ok(),
+            answer => return Ok(answer.is_ok()),
         }
     }
+    Err(conflict(format!(
+        "the daemons have not checked the last changes for a loss at the source yet. Try again, or take them unchecked with `--at {at}`"
+    )))
 }
 
 /// Rejects a `latest` that needs a decision. `reached` is the target's point in time, and no user has accepted `loss`.
