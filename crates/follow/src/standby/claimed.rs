@@ -110,11 +110,15 @@ impl Claimed {
 
     /// Lets all further commands for a collection name its UUID, where the server allows that.
     pub fn bind(&self, owned: &Owned) {
-        let is_allowed = self.features.guards_writes()
-            && owned.shape.form == Form::Collection
-            && !owned.name.coll.starts_with("system.");
-        if is_allowed && let Some(Ok(uuid)) = owned.identity.as_ref().map(hex::decode) {
-            self.fence.uuids.lock().insert(owned.name.clone(), uuid);
+        let name = match owned.shape.form {
+            Form::Collection if !owned.name.coll.starts_with("system.") => owned.name.clone(),
+            Form::TimeSeries => Role::Buckets.of(&owned.name),
+            _ => return,
+        };
+        if self.features.guards_writes()
+            && let Some(Ok(uuid)) = owned.identity.as_ref().map(hex::decode)
+        {
+            self.fence.uuids.lock().insert(name, uuid);
         }
     }
 
@@ -135,6 +139,8 @@ impl Claimed {
         }
 
         self.bind(owned);
+        // Only the writes of buckets name the UUID of a series.
+        self.fence.uuids.lock().remove(&Role::Buckets.of(name));
         for part in parts {
             // After a lost reply, the second attempt fails for its UUID.
             if self.has(owned).await?
@@ -260,7 +266,7 @@ impl Claimed {
 
     /// Keeps the writes of applications out.
     pub async fn block_writes(&self) -> Result<(), FollowError> {
-        self.fence.require(&[]).await?;
+        self.fence.confirm().await?;
         self.set_write_block(true).await?;
 
         // Nobody else would lift a block that stops the follower too, or that has arrived after a promotion.
@@ -277,7 +283,7 @@ impl Claimed {
     }
 
     pub async fn allow_writes(&self) -> Result<(), FollowError> {
-        self.fence.require(&[]).await?;
+        self.fence.confirm().await?;
         self.set_write_block(false).await
     }
 
@@ -290,7 +296,7 @@ impl Claimed {
 
     /// Removes the mark with the fences, so that no follower writes again.
     pub async fn remove_mark(&self) -> Result<(), FollowError> {
-        self.fence.require(&[]).await?;
+        self.fence.confirm().await?;
         // The guard would reject the second attempt after a lost reply.
         Ok(self.standby.target.drop_collection(&self.standby.marks).await?)
     }

@@ -14,13 +14,15 @@ use bson::{Bson, Document, RawBinaryRef, RawDocumentBuf, doc};
 use bytes::Bytes;
 use futures::future::select_all;
 use headwater_model::Namespace;
-use headwater_model::limits::steps::WRITERS;
+use headwater_model::limits::steps::{CHECK_ATTEMPTS, CHECK_FRESH_MS, WRITERS};
+use headwater_model::owner::Role;
 use headwater_oplog::raw;
 use headwater_restore::load::batch::Verb;
 use headwater_restore::load::data_collection::DataCollection;
 use headwater_restore::load::target::{code, error_code, is_unreadable};
 use headwater_restore::load::{Guard, LoadError, Target};
 use mongodb::error::{Error, ErrorKind};
+use tokio::time::Instant;
 
 use super::commands::{Batch, Command, MARK, stored_mark, upsert};
 use crate::error::FollowError;
@@ -228,6 +230,19 @@ impl Fence {
         }
     }
 
+    /// Checks the claim before a command that takes no transaction. It repeats a slow check, since this process may have been frozen
+    /// while the reply waited, and have lost the target meanwhile.
+    pub async fn confirm(&self) -> Result<(), FollowError> {
+        for _ in 0..CHECK_ATTEMPTS {
+            let began = Instant::now();
+            self.require(&[]).await?;
+            if began.elapsed() <= Duration::from_millis(CHECK_FRESH_MS) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     async fn attempt(&self, condition: &Command, commands: &[Command]) -> Result<(), Failure> {
         let begun = self.target.begin().await;
         let mut transaction = begun.map_err(|error| error_of(&self.target, "a transaction", &error))?;
@@ -266,6 +281,10 @@ impl Fence {
             return;
         };
 
+        // Without the UUID, late buckets for a dropped series would create an ordinary collection.
+        let is_for_buckets = command.get_bool("rawData").unwrap_or(false);
+        let name = if is_for_buckets { Role::Buckets.of(&name) } else { name };
+
         if let Some(bytes) = self.uuids.lock().get(&name) {
             command.append(
                 cstr!("collectionUUID"),
@@ -301,7 +320,7 @@ impl Fence {
 impl Guard for Fence {
     async fn admit(&self, db: &str, command: &mut RawDocumentBuf) -> Result<(), String> {
         self.name_uuid(db, command);
-        self.require(&[]).await.map_err(|error| error.to_string())
+        self.confirm().await.map_err(|error| error.to_string())
     }
 
     async fn insert(&self, to: &DataCollection, documents: &[Bytes], may_exist: bool) -> Result<(), LoadError> {

@@ -14,3 +14,7 @@ pub const ABANDONED_MAX: usize = 4;
 pub const SINGLE_READS: usize = 8;
 /// The transactions that run at once, as many as the writers of a restore.
 pub const WRITERS: usize = 4;
+/// A check of the claim that took longer than this is repeated. Another daemon needs longer to replace a frozen one.
+pub const CHECK_FRESH_MS: u64 = 1000;
+/// After so many slow checks, it is the target that is slow.
+pub const CHECK_ATTEMPTS: u32 = 3;

@@ -374,3 +374,36 @@ async fn what_cannot_be_followed_is_rejected_before_any_write() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "the gate has two tests of followers"]
+async fn an_owner_that_freezes_while_it_checks_the_mark_checks_it_again() -> Result<()> {
+    let mut pair = Pair::new().await?;
+    let target = pair.target.client().clone();
+    pair.write([doc! { "createIndexes": "orders", "indexes": [{ "key": { "n": 1 }, "name": "n" }] }])
+        .await?;
+    pair.follow("").await?;
+    let wanted = pair.source_contents().await?;
+    let promotion = format!("--at {} --store {}", pair.catch_up().await?, pair.store().await?);
+
+    // After a failed attempt to drop the index, the next commit is that of the check before another.
+    let broken = FailPoint::set(
+        &target,
+        doc! { "failCommands": ["dropIndexes"], "closeConnection": true },
+    )
+    .await?;
+    pair.write([doc! { "dropIndexes": "orders", "index": "n" }]).await?;
+    broken.until_hit().await?;
+    let slow = doc! { "failCommands": ["commitTransaction"], "blockConnection": true, "blockTimeMS": 2000 };
+    let slow = FailPoint::set(&target, slow).await?;
+    slow.until_hit().await?;
+    pair.case.headwater.daemon()?.freeze()?;
+    slow.clear().await?;
+
+    // The check succeeds, and its reply waits for the owner.
+    sleep(Duration::from_secs(3)).await;
+    says(&pair.promote(&promotion).await?, 0, &[])?;
+    pair.case.headwater.daemon()?.resume()?;
+    pair.until_state("stopped").await?;
+    pair.require_promoted(&wanted).await
+}
