@@ -64,7 +64,7 @@ macro_rules! kinds {
         #[serde(from = "String", into = "String")]
         pub enum AlertKind {
             $(#[doc = $meaning] $variant,)*
-            /// One that another release has.
+            /// A kind that only another release knows.
             Other(String),
         }
 

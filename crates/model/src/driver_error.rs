@@ -4,22 +4,24 @@
 /// order of the labels changes from time to time, which made one error look like several.
 ///
 /// ```
-/// let said = "Kind: I/O error: Connection refused, labels: {\"A\", \"B\"}, source: None, server response: None";
-/// assert_eq!(headwater_model::driver_error::plain(said), "I/O error: Connection refused");
+/// let message = "Kind: I/O error: Connection refused, labels: {\"A\", \"B\"}, source: None, server response: None";
+/// assert_eq!(headwater_model::driver_error::plain(message), "I/O error: Connection refused");
 /// ```
-pub fn plain(said: &str) -> String {
+pub fn plain(message: &str) -> String {
     const LABELS: &str = ", labels: {";
     const END: &str = "server response: None";
-    let mut kept = String::with_capacity(said.len());
-    let mut rest = said;
+
+    let mut kept = String::with_capacity(message.len());
+    let mut rest = message;
     while let Some(at) = rest.find(LABELS) {
         kept.push_str(&rest[..at]);
         // A raw response is always at the end of the message.
         rest = rest[at..].split_once(END).map_or("", |(_, rest)| rest);
     }
     kept.push_str(rest);
-    let command = kept.find(" to execute command {").unwrap_or(kept.len());
-    kept.truncate(command);
+
+    let command_start = kept.find(" to execute command {").unwrap_or(kept.len());
+    kept.truncate(command_start);
     kept.replace("Kind: ", "")
 }
 

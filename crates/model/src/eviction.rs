@@ -2,23 +2,25 @@
 
 use std::collections::BTreeMap;
 
-/// The least item of the owner that has the most items. A caller that floods the list thus displaces its own.
+/// The item to evict: the one that sorts first among those of the owner with the most items. A caller that floods the list thus
+/// displaces only its own items.
 pub fn victim<Owner: Ord, Item: Ord>(items: impl IntoIterator<Item = (Owner, Item)>) -> Option<Item> {
     victim_by_size(items.into_iter().map(|(owner, item)| (owner, item, 1)))
 }
 
-/// The same for items of different sizes: the owner with the greatest sum loses.
+/// Like [`victim`], for items of different sizes: the owner with the greatest sum loses.
 pub fn victim_by_size<Owner: Ord, Item: Ord>(items: impl IntoIterator<Item = (Owner, Item, usize)>) -> Option<Item> {
-    let mut owned: BTreeMap<Owner, (usize, Vec<Item>)> = BTreeMap::new();
+    let mut by_owner: BTreeMap<Owner, (usize, Vec<Item>)> = BTreeMap::new();
     for (owner, item, size) in items {
-        let (sum, items) = owned.entry(owner).or_default();
+        let (sum, items) = by_owner.entry(owner).or_default();
         *sum += size;
         items.push(item);
     }
-    let most = owned.values().map(|(sum, _)| *sum).max()?;
-    owned
+
+    let largest_sum = by_owner.values().map(|(sum, _)| *sum).max()?;
+    by_owner
         .into_values()
-        .filter(|(sum, _)| *sum == most)
+        .filter(|(sum, _)| *sum == largest_sum)
         .flat_map(|(_, items)| items)
         .min()
 }

@@ -24,13 +24,13 @@ pub struct InvalidName {
     pub max: usize,
 }
 
-fn checked(kind: &'static str, name: &str) -> Result<String, InvalidName> {
-    let fits = (1..=limits::NAME_MAX_BYTES).contains(&name.len())
+fn validate_name(kind: &'static str, name: &str) -> Result<String, InvalidName> {
+    let is_valid = (1..=limits::NAME_MAX_BYTES).contains(&name.len())
         && !name.starts_with('.')
         && name
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'));
-    if fits {
+    if is_valid {
         Ok(name.to_owned())
     } else {
         Err(InvalidName {
@@ -56,7 +56,7 @@ macro_rules! name_type {
         impl $type {
             /// Checks the text and makes a name of it.
             pub fn new(name: &str) -> Result<Self, InvalidName> {
-                checked($kind, name).map($type)
+                validate_name($kind, name).map($type)
             }
 
             /// The text.
@@ -137,7 +137,7 @@ impl ReplicaSetId {
     pub fn new(deployment: DeploymentName, set: &str) -> Result<Self, InvalidName> {
         Ok(ReplicaSetId {
             deployment,
-            set: checked("replica set name", set)?,
+            set: validate_name("replica set name", set)?,
         })
     }
 
@@ -210,7 +210,7 @@ impl fmt::Display for Incarnation {
 }
 
 /// The fencing number of an ownership. Every write that another owner could contest carries one, and a lower one is
-/// refused.
+/// rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);

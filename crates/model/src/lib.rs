@@ -1,6 +1,7 @@
 //! The basic types of Headwater and their rules: positions in an oplog, names and ids, epochs, limits.
 //!
 //! Everything here is plain data: no clock, no file system, no runtime. `docs/concepts.md` explains the terms.
+//! Begin with [`ids`] for the names of things, [`optime`] for positions in an oplog, and [`limits`] for all sizes and times.
 
 pub mod alert_kind;
 pub mod backup_state;

@@ -5,6 +5,7 @@
 
 pub mod disk;
 pub mod followers;
+mod inequalities;
 pub mod memory;
 pub mod requests;
 pub mod steps;
@@ -52,11 +53,11 @@ pub const PIPELINE_MAX_STAGES: usize = 200;
 
 /// Connections of one `headwater open`: two full pools of a driver, and their monitors.
 pub const OPEN_CONNECTIONS_MAX: usize = 256;
-/// Its cursors. An idle one holds about a mebibyte, so together they leave most of the memory free.
+/// Cursors of one `headwater open`. An idle one holds about a mebibyte, so together they leave most of the memory free.
 pub const OPEN_CURSORS_MAX: usize = 256;
-/// How long it keeps a cursor that is not read, as MongoDB does.
+/// How long `headwater open` keeps a cursor that is not read, as MongoDB does.
 pub const OPEN_CURSOR_IDLE_SECONDS: u64 = 600;
-/// Its memory for messages and documents: ten of the largest sorts.
+/// The memory of `headwater open` for messages and documents: ten of the largest sorts.
 pub const OPEN_MEMORY_MAX_BYTES: usize = 10 * PAST_MEMORY_MAX_BYTES;
 /// The largest message of a client, as in MongoDB.
 pub const OPEN_MESSAGE_MAX_BYTES: usize = 48_000_000;
@@ -90,6 +91,7 @@ pub const OPLOG_READS_AT_ONCE: usize = 64;
 /// The longest that a daemon holds back an empty answer to a request for orders. An agent gives a daemon three seconds, of which
 /// the leader may take half.
 pub const ORDERS_MAX_WAIT_MS: u64 = 1000;
+
 /// The largest frame that the service accepts in a request: header and compressed payload.
 pub const FRAME_MAX_BYTES: usize = 64 * MIB;
 /// The oplog frames of one deployment that a daemon holds in memory, and likewise its other frames: two of the largest, or
@@ -97,13 +99,14 @@ pub const FRAME_MAX_BYTES: usize = 64 * MIB;
 pub const FRAMES_PER_DEPLOYMENT_BYTES: usize = 2 * FRAME_MAX_BYTES;
 /// The same for all deployments together, so that two stalled ones leave a full share to the others.
 pub const FRAMES_OF_ALL_BYTES: usize = 3 * FRAMES_PER_DEPLOYMENT_BYTES;
+
 /// Connections that a daemon accepts: a quarter of [`OPEN_FILES_WANTED`].
 pub const CONNECTIONS_MAX: usize = 1024;
 /// Beyond this number each new connection closes another one. The rest is room for those that are being closed.
 pub const CONNECTIONS_KEPT: usize = CONNECTIONS_MAX - 32;
 /// Threads that read the certificate files of targets at once. A mount that hangs keeps them, so they are an eighth of the pool.
 pub const CERTIFICATE_READS_MAX: usize = 64;
-/// Those of one deployment. A read takes a millisecond unless it hangs, so it needs few.
+/// Such threads for one deployment. A read takes a millisecond unless it hangs, so it needs few.
 pub const CERTIFICATE_READS_PER_DEPLOYMENT: usize = 4;
 /// How long a request waits for such a file: half of the time that a plan may take.
 pub const CERTIFICATE_READ_SECONDS: u64 = 30;
@@ -169,7 +172,7 @@ pub const BUILD_RUNS_AT_ONCE: usize = 2;
 pub const MERGED_RANGES: usize = 4;
 /// The most bytes of documents that the validation of an initial sync reads back.
 pub const VALIDATE_READ_BYTES: u64 = 128 * MIB as u64;
-/// Collections that it reads at once, so that thousands of small ones do not each wait for the store.
+/// Collections that the validation reads at once, so that thousands of small ones do not each wait for the store.
 pub const VALIDATE_COLLECTIONS_AT_ONCE: usize = 6;
 /// Leaves of the usual size that it reads at once in each of them, since every read waits for a disk or a bucket.
 pub const VALIDATE_LEAVES_AT_ONCE: usize = 8;
@@ -220,10 +223,11 @@ pub const KV_VALUE_MAX_BYTES: usize = (64 << 10) - 1;
 /// milliseconds; Linux waits 30 seconds for a request to a disk before it resets the disk, which may happen once within
 /// a flush.
 pub const KV_FLUSH_MAX_SECONDS: u64 = 60;
+
 /// Open files that a daemon or an agent may need at once: 512 threads that read or write one each, 4 connections for each
 /// of 512 replica sets, 16 for each of [`RESTORES_RUNNING_MAX`] restores, and a quarter more for users and other nodes.
 pub const OPEN_FILES_WANTED: u64 = 4096;
-/// What to do if a process may open too few files.
+/// The advice to the user if a process may open too few files.
 pub const OPEN_FILES_CURE: &str =
     "raise the hard limit (LimitNOFILE= of a systemd unit, --ulimit nofile= of a container)";
 /// Connections of an agent to a replica set of three members: two monitors for each member, the tail, the poll, and four
@@ -239,6 +243,7 @@ pub const SERVICE_CALLS_AT_ONCE: usize = 64;
 pub const SOURCE_CONNECTION_IDLE_SECONDS: u64 = 10;
 /// How often a stream with a login asks whether its privileges have changed. A comparison outlasts failures for 15 s.
 pub const PRIVILEGES_CHECKED_EVERY_SECONDS: u64 = 10;
+
 /// A stream that lacks a privilege is opened again after this time, since a higher feature level may demand less. Several oplog
 /// slices of the longest interval fit into it.
 pub const LACKING_STREAM_LASTS_SECONDS: u64 = 300;
@@ -307,6 +312,7 @@ pub const CONTROL_PIECE_BYTES: usize = 32 << 10;
 pub const CONTROL_STATE_MAX_BYTES: usize = 256 * MIB;
 /// Commands that wait to be submitted before callers have to wait.
 pub const CONTROL_MAILBOX_CAPACITY: usize = 1024;
+
 /// The largest settings, key or certificate file. The trusted authorities of a whole system, with their descriptions,
 /// take about one MiB.
 pub const TEXT_FILE_MAX_BYTES: usize = 4 * MIB;
@@ -316,6 +322,7 @@ pub const SUPPORT_LOG_LINES: usize = 2000;
 pub const SUPPORT_LOG_LINE_MAX_BYTES: usize = 2000;
 /// Bytes of a log file in a support bundle, which should still fit into an e-mail.
 pub const SUPPORT_LOG_FILE_MAX_BYTES: u64 = 4 << 20;
+
 /// Seconds that `doctor` waits for a store: twice what the driver of MongoDB needs to name an unreachable server.
 pub const DOCTOR_STORE_S: u64 = 20;
 /// Seconds between two regular probes of a store. Three stores and four copies then cost $0.03 a month at Amazon.
@@ -328,6 +335,7 @@ pub const CLOCK_SKEW_WARNING_S: u64 = 5;
 pub const CERTIFICATE_WARNING_DAYS: i64 = 21;
 /// By default, a directory is nearly full with less than this percentage of free space, which a groom needs to rewrite packs.
 pub const SPACE_LOW_PERCENT: u64 = 10;
+
 /// The longest API key in a file: it has to fit into an HTTP header, and servers accept 8 KiB for all headers.
 pub const KEY_MAX_BYTES: usize = 4 << 10;
 /// The longest connection string.
@@ -338,6 +346,7 @@ pub const IMAGE_NAME_MAX_BYTES: usize = 256;
 pub const PROBLEM_MAX_BYTES: usize = 2 << 10;
 /// The longest request or cursor of a restore in the control state.
 pub const RESTORE_TEXT_MAX_BYTES: usize = 24 << 10;
+
 /// Deployments in one cluster.
 pub const DEPLOYMENTS_MAX: usize = 4096;
 /// Items in a page of a list, unless the request says otherwise: about two screens.
@@ -365,26 +374,28 @@ pub const RETENTION_MAX_YEARS: u32 = 100;
 
 /// Unknown fields of `collMod` that are reported for one replica set at once. A release of MongoDB adds two or three.
 pub const UNKNOWN_OPTIONS_MAX: usize = 8;
+
 /// Requests that read the past of one deployment on one daemon at once. Each may fill a memtable and keep a core busy.
 pub const PAST_READS_MAX: usize = 4;
-/// The same for all deployments together, so that a busy one leaves two places to the others.
+/// The same for all deployments together, so that a busy one leaves two slots to the others.
 pub const PAST_READS_OF_ALL_MAX: usize = PAST_READS_MAX + 2;
 /// Bytes that such a request reads unless it asks for more: a scan by mistake must not read terabytes from a billed store.
 pub const PAST_READ_DEFAULT_BYTES: u64 = 100_000_000_000;
-/// How long it runs unless it asks for more: the time for those bytes at 30 MB/s.
+/// How long a read of the past runs unless it asks for more: the time for those bytes at 30 MB/s.
 pub const PAST_DEFAULT_SECONDS: u64 = 3600;
-/// How long it runs at most, so that a forgotten reader frees its place.
+/// How long a read of the past runs at most, so that a forgotten reader frees its slot.
 pub const PAST_MAX_SECONDS: u64 = 86_400;
 /// Memory for what it must hold before it answers: sorted documents, versions, counts of changes. MongoDB sorts in as much.
 pub const PAST_MEMORY_MAX_BYTES: usize = 100 * MIB;
-/// Instants of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
+/// Points in time of the largest size that a daemon keeps open: both sides of a diff of three shards and their config servers.
 pub const PAST_INSTANTS_KEPT: usize = 8;
-/// Memory of one such instant, enough for several hundred thousand small updates. A larger one is built for each request.
+/// Memory of one such point in time: several hundred thousand small updates. A larger one is built for each request.
 pub const PAST_INSTANT_MAX_BYTES: usize = 32 * MIB;
 /// Values of `_id` in a query that uses the key index of the oplog. Each costs a read in every segment.
 pub const INDEXED_KEYS_MAX: usize = 16;
 /// Hashes that a daemon keeps of a replica set's unmerged oplog slices: 8 MB, enough for 3000 writes a second.
 pub const UNMERGED_KEYS_MAX: usize = 1_000_000;
+
 /// Documents in the first transaction of an undo or a rewind, and on a slow server in all. Applications wait for those that it
 /// has written, so it is short.
 pub const WRITE_BATCH_FIRST_DOCUMENTS: usize = 100;
@@ -406,6 +417,7 @@ pub const WRITE_DEPENDENCIES_MAX: usize = 500_000;
 pub const UNIQUE_VALUES_MAX: usize = 1000;
 /// Runs that one undo takes back: as many ids as fit into its audit entry.
 pub const UNDONE_RUNS_MAX: usize = 8;
+
 /// Rules in the id of an incident. Most have one or two; with this many, the id still fits into a command line.
 pub const INCIDENT_RULES_MAX: usize = 200;
 /// Rows that one selection names, and that one incident leaves. Each change is compared with all of them.
@@ -416,6 +428,7 @@ pub const INCIDENTS_READ_MAX: usize = 4;
 pub const INCIDENT_DOCUMENTS_MAX: usize = 20_000;
 /// Sets of changed paths that a search tells apart. Applications have dozens, unless they use values as field names.
 pub const CHANGE_SHAPES_MAX: usize = 1000;
+
 /// Rows that a request sorts in memory before it writes them to scratch storage. An undo has five such sorts.
 pub const SPOOL_RUN_BYTES: usize = 16 * MIB;
 /// A block of such a run. A reader holds one of each run: 100 MB for 50 GB of rows.
@@ -423,6 +436,7 @@ pub const SPOOL_BLOCK_BYTES: usize = 32 << 10;
 /// How long a rewind waits for the backup to reach the last write at the source. A sound backup needs under a second,
 /// or 20 seconds for the next entry of an idle member of a sharded cluster.
 pub const REWIND_CATCH_UP_SECONDS: u64 = 60;
+
 /// Chunks of a sharded cluster that is restored as a whole; each takes about a hundred bytes of memory.
 pub const CHUNKS_MAX: usize = 4_000_000;
 /// Changes of a member's catalog that are read between two of its images; each takes about 200 bytes of memory.
@@ -432,10 +446,11 @@ pub const CATALOG_HISTORY_S: u32 = 6 * 3600;
 /// How long after the begin of a backup a running rename or drop is expected to take its next step, in seconds. A transaction
 /// that blocks it lasts a minute at most.
 pub const OPERATION_SHOWS_WITHIN_S: u32 = 90;
-/// How far after an incomplete instant a whole one is looked for, in seconds. The user waits while that oplog is read.
+/// How far after an incomplete point in time a complete one is sought, in seconds. The user waits while that oplog is read.
 pub const WHOLE_INSTANT_SEARCH_S: u32 = 900;
-/// The instants that this search tries in each direction. A rename has about so many steps on four shards.
+/// The points in time that this search tries in each direction. A rename has about so many steps on four shards.
 pub const WHOLE_INSTANT_TRIES: usize = 12;
+
 /// A batch of documents for a data directory ends with so many bytes, which stay in the cache of one core…
 pub const DBPATH_BATCH_BYTES: usize = MIB / 2;
 /// …or with so many documents, whose keys in 64 indexes then take about half of [`DBPATH_BATCH_KEYS_BYTES`].
@@ -470,10 +485,10 @@ pub const SNAPSHOT_AWAITS_COPY_MS: i64 = 120_000;
 
 /// Restores that run at once.
 pub const RESTORES_RUNNING_MAX: usize = 32;
-/// How often a plan or a read of the past begins, if each time its image expires before it ends.
-pub const ATTEMPTS_AFTER_EXPIRY: usize = 10;
-/// Those of one deployment, which leaves a quarter to the others.
+/// Running restores of one deployment, which leaves a quarter to the others.
 pub const RESTORES_RUNNING_PER_DEPLOYMENT: usize = 24;
+/// How often a plan or a read of the past is attempted if its image expires during every attempt.
+pub const ATTEMPTS_AFTER_EXPIRY: usize = 10;
 /// The temporary files of one deployment may be so many times as large as the space that stays free. That leaves a quarter of
 /// the available space to the others, and to the daemon's own state.
 pub const SCRATCH_PER_FREE_BYTE: u64 = 3;
@@ -491,6 +506,7 @@ pub const SOURCE_MEMBERS_MAX: usize = 50;
 pub const ADDRESS_OF_MEMBER_MAX_BYTES: usize = 260;
 /// The incarnations of a replica set for which it is remembered where their head stopped. Each needed a resync by a user.
 pub const HEAD_STOPS_KEPT: usize = 8;
+
 /// Oplog entries between two window images. A restore replays them twice, in about ten seconds.
 pub const WINDOW_IMAGE_ENTRIES: u64 = 2_000_000;
 /// Window images of one replica set: a day at 1500 writes a second. They take 16 KiB of a catalog's piece, which is a command.
@@ -499,12 +515,14 @@ pub const WINDOW_IMAGES_MAX: usize = 64;
 pub const WINDOW_IMAGE_BUDGET_PERCENT: u64 = 50;
 /// The least default budget for them. It costs cents, and spares a small and busy source replays of hours of oplog.
 pub const WINDOW_IMAGE_BUDGET_MIN_BYTES: u64 = 1 << 30;
+
 /// Plans of one deployment that a daemon makes at once. Each may hold a memtable.
 pub const PLANS_RUNNING_MAX: usize = 8;
 /// Plans that a daemon keeps for the order that follows them, at up to [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const PLANS_KEPT: usize = 64;
 /// Members of a cluster that a restore opens at once. Each may hold a memtable, and reads 16 MiB of oplog ahead.
 pub const MEMBERS_OPENED_AT_ONCE: usize = 8;
+
 /// The rules of a restore as JSON, with their lists: about 400 000 ObjectIds. Each request for a plan carries them.
 pub const RULES_MAX_BYTES: usize = 16 * MIB;
 /// Rules up to this size take half of the record of their restore. Longer ones lie in the store.
@@ -517,6 +535,7 @@ pub const RULE_LIST_FILE_MAX_BYTES: usize = 64 * MIB;
 pub const RULES_TRIAL_BYTES: u64 = 64 << 20;
 /// The shortest secret of masks. Whoever guesses it can test guesses of the masked values.
 pub const MASK_SECRET_MIN_BYTES: usize = 16;
+
 /// Failed restores that are kept with their cursor, which may take [`RESTORE_TEXT_MAX_BYTES`] each.
 pub const RESTORES_RESUMABLE: usize = 8;
 /// How long a restore waits for a target to delete the search index of a replaced collection. Atlas does that in the background.
@@ -529,6 +548,7 @@ pub const RESTORE_REMARKS_AT_LEAST: usize = 4;
 pub const RESTORE_REMARK_MAX_BYTES: usize = 256;
 /// The report of a verified restore in the control state, as JSON. It lists about 300 collections, and counts the others.
 pub const READ_BACK_REPORT_MAX_BYTES: usize = 16 << 10;
+
 /// Checks of one replica set that wait or run.
 pub const CHECKS_WAITING_PER_SET: usize = 8;
 /// Ended checks of one kind that are kept for each replica set.
@@ -549,6 +569,7 @@ pub const DAMAGE_KEPT_PER_SET: usize = 256;
 pub const LOST_RANGES_KEPT: usize = 16;
 /// The most bytes of an `_id` in a finding, which must also hold a second one and the name of the collection.
 pub const SHOWN_ID_BYTES: usize = 80;
+
 /// A range that is compared with the source ends after this many bytes, which both sides read within a second…
 pub const COMPARED_RANGE_BYTES: u64 = 8 * MIB as u64;
 /// …or after this many documents, which take as long if they are small.
@@ -566,6 +587,7 @@ pub const REPAIR_BYTES: u64 = 64 * MIB as u64;
 pub const REPAIRED_MAX_BYTES: u64 = 16 * REPAIR_BYTES;
 /// Repairs of one replica set that are kept: more than one a day for the longest point-in-time window, which is a year.
 pub const REPAIRS_KEPT_PER_SET: usize = 512;
+
 /// Alerts that are kept, open ones included.
 pub const ALERTS_KEPT: usize = 500;
 /// Earlier episodes of an alert that are kept for a failing channel. More would say nothing but that the alert flaps.
@@ -576,6 +598,7 @@ pub const MISSED_ALERT_NEWS_MS: i64 = 86_400_000;
 pub const HOLDS_KEPT: usize = 100;
 /// The losses before its point in time that the record of a restore names, at up to [`FINDING_MAX_BYTES`] each.
 pub const RESTORE_LOSSES_KEPT: usize = 3;
+
 /// The steps of a source's clock that are kept. Each outage of the whole source is one, and a wrong clock makes two.
 pub const CLOCK_STEPS_KEPT: usize = 32;
 /// How much faster than the leader's running time the expiry time may advance. So it makes up for an outage in as long again.
@@ -590,10 +613,11 @@ pub const DATE_AHEAD_MAX_MS: i64 = 600_000;
 pub const CLOCK_STEP_FORWARD_S: u32 = 30;
 /// An entry that is more than this older than the one before shows a step back. Less may come from a write that was held up.
 pub const CLOCK_STEP_BACK_S: u32 = 5;
+
 /// Entries in the trash. Each has an open alert, and retention reads all of them. Beyond this number deletions are
 /// rejected, since dropping an entry would let a flood of requests shorten the delay.
 pub const TRASH_ENTRIES_MAX: usize = 2000;
-/// Those of one deployment, which leaves a quarter to the others.
+/// Entries in the trash for one deployment, which leaves a quarter to the others.
 pub const TRASH_ENTRIES_PER_DEPLOYMENT: usize = 1500;
 /// Patterns for collections that a deployment empties on purpose: what disappears there does not count as a loss.
 pub const PURGES_MAX: usize = 64;
@@ -601,6 +625,7 @@ pub const PURGES_MAX: usize = 64;
 pub const NAMESPACE_MAX_BYTES: usize = 255;
 /// The longest id, kind and subject of an alert together.
 pub const ALERT_ID_MAX_BYTES: usize = 1024;
+
 /// Actions that the audit log keeps.
 pub const AUDIT_KEPT: usize = 1000;
 /// Reads of the past that it keeps beside them, so that no read displaces another kind of action.
@@ -611,6 +636,7 @@ pub const AUDIT_REFUSALS_KEPT: usize = AUDIT_KEPT / 10;
 pub const AUDIT_REPEAT_MS: u64 = 3_600_000;
 /// The longest text of an action.
 pub const AUDIT_TEXT_MAX_BYTES: usize = 256;
+
 /// Nodes of one cluster.
 pub const NODES_MAX: usize = 64;
 /// API keys of one cluster.
@@ -631,57 +657,3 @@ pub const CHECKPOINT_REST_MAX_MS: i64 = 16_000;
 pub const UNDER_WAY_KEPT: usize = 8;
 /// …and the longest text of each.
 pub const UNDER_WAY_MAX_BYTES: usize = 400;
-
-const _: () = assert!(SYNC_SLICE_TARGET_BYTES < SYNC_SLICE_MAX_BYTES && SYNC_SLICE_MAX_BYTES < DOCUMENT_MAX_BYTES);
-const _: () = assert!(OPLOG_SLICE_MAX_AGE_MS <= OPLOG_SLICE_MAX_AGE_BILLED_MS);
-const _: () = assert!(OPLOG_SLICE_MAX_AGE_CHOSEN_MS + IDLE_POLL_PAUSE_MAX_MS <= 1000 * PRESENT_WAIT_SECONDS);
-const _: () = assert!(DOCUMENT_MAX_BYTES < BSON_MAX_BYTES, "replay may exceed the user limit");
-const _: () = assert!(
-    BSON_MAX_BYTES < FRAME_MAX_RAW_BYTES,
-    "the largest entry must fit into a frame"
-);
-const _: () = assert!(
-    FRAME_MAX_RAW_BYTES < FRAME_MAX_BYTES,
-    "incompressible data must fit too"
-);
-const _: () = assert!(LEAF_MIN_BYTES < LEAF_TARGET_BYTES && LEAF_TARGET_BYTES < LEAF_MAX_BYTES);
-const _: () = assert!(LEAF_MAX_BYTES < BLOCK_MAX_BYTES && BSON_MAX_BYTES < BLOCK_MAX_BYTES);
-const _: () = assert!(PENDING_CHANGES_MAX_BYTES + BSON_MAX_BYTES / 2 < BLOCK_MAX_BYTES);
-const _: () = assert!(
-    2 <= NODE_MIN_CHILDREN && NODE_MIN_CHILDREN < NODE_TARGET_CHILDREN && NODE_TARGET_CHILDREN < NODE_MAX_CHILDREN
-);
-const _: () = assert!(
-    RESTORE_TEXT_MAX_BYTES + PROBLEM_MAX_BYTES + (RESTORE_REMARKS_KEPT + 1) * RESTORE_REMARK_MAX_BYTES + 1024
-        < COMMAND_MAX_BYTES,
-    "an update must fit"
-);
-const _: () = assert!(
-    COMMAND_MAX_BYTES < ENTRY_MAX_BYTES,
-    "an entry takes at least one command"
-);
-const _: () = assert!(
-    ENTRY_MAX_BYTES + 1024 < KV_VALUE_MAX_BYTES,
-    "an entry with its frame is one value"
-);
-const _: () = assert!(
-    CONTROL_PIECE_BYTES + 1024 < KV_VALUE_MAX_BYTES,
-    "a piece with its frame is one value"
-);
-const _: () = assert!(
-    AUDIT_KEPT > RESTORES_RUNNING_MAX,
-    "the audit log must name the user of every running restore"
-);
-const _: () = assert!(CHECKPOINT_REST_MS < CHECKPOINT_REST_MAX_MS && CHECKPOINT_ATTEMPTS < 32);
-const _: () = assert!(
-    UNDER_WAY_KEPT * UNDER_WAY_MAX_BYTES + 4096 < COMMAND_MAX_BYTES,
-    "the listed operations must fit"
-);
-const _: () = assert!(RESTORES_RUNNING_MAX < RESTORES_KEPT);
-const _: () = assert!(
-    (KEY_SCOPE_MAX + 4) * (NAME_MAX_BYTES + 8) < COMMAND_MAX_BYTES,
-    "a key must fit"
-);
-const _: () = assert!(
-    (CHECK_FINDINGS_KEPT + 4) * FINDING_MAX_BYTES < COMMAND_MAX_BYTES,
-    "an update of a check must fit"
-);

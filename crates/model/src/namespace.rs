@@ -45,7 +45,7 @@ impl Namespace {
         (!db.is_empty() && !coll.is_empty()).then(|| Namespace::new(db, coll))
     }
 
-    /// Whether a backup keeps anything of this database. Not if only its own server can use it.
+    /// Whether a backup keeps anything of this database. Databases that only their own server can use are left out.
     pub fn is_backed_up_database(name: &str) -> bool {
         name == SEARCH_DATABASE || name != "local" && !name.starts_with(INTERNAL_PREFIX)
     }

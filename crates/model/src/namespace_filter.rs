@@ -27,26 +27,30 @@ impl NamespaceFilter {
         self.include.is_empty() && self.exclude.is_empty()
     }
 
-    /// Rejects a filter that cannot be meant.
+    /// Rejects a filter that is too large, or that excludes everything or a database that restores need.
     pub fn check(&self) -> Result<(), String> {
-        let (most, longest) = (limits::FILTER_PATTERNS_MAX, limits::FILTER_PATTERN_MAX_BYTES);
-        let mut all = self.include.iter().chain(&self.exclude);
-        if all.clone().count() > most || all.any(|pattern| pattern.text().len() > longest) {
+        let max_count = limits::FILTER_PATTERNS_MAX;
+        let max_bytes = limits::FILTER_PATTERN_MAX_BYTES;
+        let mut patterns = self.include.iter().chain(&self.exclude);
+        if patterns.clone().count() > max_count || patterns.any(|pattern| pattern.text().len() > max_bytes) {
             return Err(format!(
-                "a filter has at most {most} patterns of {longest} bytes each; combine names with *"
+                "a filter has at most {max_count} patterns of {max_bytes} bytes each; combine names with *"
             ));
         }
-        self.exclude
-            .iter()
-            .try_for_each(|pattern| match (pattern.text(), pattern.text().split_once('.')) {
-                ("*" | "*.*", _) => {
-                    Err("this filter excludes everything; `headwater deployment stop NAME` stops a backup".to_owned())
-                }
-                (text, Some((db @ ("admin" | "config"), _))) => Err(format!(
+
+        for text in self.exclude.iter().map(Pattern::text) {
+            if matches!(text, "*" | "*.*") {
+                return Err(
+                    "this filter excludes everything; `headwater deployment stop NAME` stops a backup".to_owned(),
+                );
+            }
+            if let Some((db @ ("admin" | "config"), _)) = text.split_once('.') {
+                return Err(format!(
                     "{text} cannot be excluded, since restores need the database {db}; remove that pattern"
-                )),
-                _ => Ok(()),
-            })
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether the documents under this name are backed up.
@@ -59,11 +63,14 @@ impl NamespaceFilter {
             let buffers = ["localReshardingOplogBuffer.", "localReshardingConflictStash."];
             return !buffers.iter().any(|prefix| name.coll.starts_with(prefix));
         }
+
         let included = |test: &dyn Fn(&Pattern) -> bool| self.include.is_empty() || self.include.iter().any(test);
         if is_transient(&name.coll) {
+            // The final name is unknown, so the collection is included only if every name in its database is.
             return included(&|pattern| pattern.covers(&name.db))
                 && !self.exclude.iter().any(|pattern| pattern.reaches_into(&name.db));
         }
+
         let name = name.as_users_see();
         let matches = |pattern: &Pattern| pattern.matches(&name);
         included(&matches) && !self.exclude.iter().any(matches)
@@ -77,10 +84,10 @@ impl NamespaceFilter {
 
     /// Those of the collections that this filter keeps and the `next` one does not, under the names that users see.
     pub fn leaving(&self, next: &NamespaceFilter, names: &[Namespace]) -> BTreeSet<String> {
-        let lasting = names
+        let permanent = names
             .iter()
             .filter(|name| name.is_backed_up() && name.db != "config" && !is_transient(&name.coll));
-        let leaving = lasting.filter(|name| self.includes(name) && !next.includes(name));
+        let leaving = permanent.filter(|name| self.includes(name) && !next.includes(name));
         leaving.map(|name| name.as_users_see().to_string()).collect()
     }
 }

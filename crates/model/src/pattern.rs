@@ -31,8 +31,11 @@ impl Glob {
     /// The text that each star matches, or `None` if `text` does not match. Earlier stars match as little as possible.
     pub fn captures<'t>(&self, text: &'t str) -> Option<Vec<&'t str>> {
         let [first, between @ .., last] = self.literals.as_slice() else {
-            return (self.literals.first().is_some_and(|only| only == text)).then(Vec::new);
+            // A glob without a star matches only its own text.
+            let is_equal = self.literals.first().is_some_and(|only| only == text);
+            return is_equal.then(Vec::new);
         };
+
         let mut rest = text.strip_prefix(first.as_str())?;
         let mut captures = Vec::with_capacity(self.stars());
         for literal in between {
@@ -44,7 +47,7 @@ impl Glob {
         Some(captures)
     }
 
-    /// The text with these in place of its stars.
+    /// The text with `captures` in place of its stars.
     pub fn fill(&self, captures: &[&str]) -> String {
         let mut out = String::new();
         for (n, literal) in self.literals.iter().enumerate() {

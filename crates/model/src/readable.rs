@@ -6,6 +6,7 @@ pub fn bytes(count: u64) -> String {
     if count < 1024 {
         return format!("{count} B");
     }
+
     let mut value = count as f64;
     let mut shown = "B";
     for unit in UNITS {

@@ -53,12 +53,13 @@ pub fn argument(text: &str) -> String {
 
 /// Removes the secrets of all connection strings and API keys in a text. JSON stays valid.
 pub fn text(text: &str) -> String {
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     while let Some((before, found, after)) = split_at_uri(rest) {
-        // Advice shows the form of a login with these words.
-        let is_open = found.contains("://USER:PASSWORD@HOST") || for_storage(found) == found;
+        // Our own messages use these placeholders to show the form of a login.
+        let is_harmless = found.contains("://USER:PASSWORD@HOST") || for_storage(found) == found;
         out.push_str(before);
-        out.push_str(&if is_open { found.to_owned() } else { uri(found) });
+        out.push_str(&if is_harmless { found.to_owned() } else { uri(found) });
         rest = after;
     }
     without_keys(&(out + rest))
@@ -84,6 +85,7 @@ fn split_at_uri(text: &str) -> Option<(&str, &str, &str)> {
         let mut schemes = ["mongodb", "mongodb+srv", "http", "https"].into_iter();
         schemes.find_map(|scheme| text[..at].strip_suffix(scheme).map(str::len))
     })?;
+
     let (before, rest) = text.split_at(start);
     let word = rest
         .split(|c: char| c.is_whitespace() || c.is_control() || c == '"')
@@ -95,16 +97,24 @@ fn split_at_uri(text: &str) -> Option<(&str, &str, &str)> {
 
 /// Shows `hw_ID_SECRET` as `hw_ID_***`.
 fn without_keys(text: &str) -> String {
-    /// Half of a secret: a message may quote a truncated key, and a name rarely has so many.
-    const SECRET_DIGITS: usize = 32;
-    let hidden = |part: &str| {
-        let (id, secret) = part.split_once('_')?;
-        let rest = secret.trim_start_matches(|c: char| c.is_ascii_hexdigit());
-        (id.len() == 8 && secret.len() - rest.len() >= SECRET_DIGITS).then(|| format!("{id}_***{rest}"))
-    };
     let mut parts = text.split("hw_");
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |out, part| out + "hw_" + hidden(part).as_deref().unwrap_or(part))
+    let mut out = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        out.push_str("hw_");
+        out.push_str(hide_key_secret(part).as_deref().unwrap_or(part));
+    }
+    out
+}
+
+/// Hides the secret of a text that begins with `ID_SECRET`. Returns `None` for any other text.
+fn hide_key_secret(text: &str) -> Option<String> {
+    /// Half the digits of a secret: a message may quote a truncated key, and a name rarely has so many.
+    const SECRET_DIGITS: usize = 32;
+
+    let (id, secret) = text.split_once('_')?;
+    let rest = secret.trim_start_matches(|c: char| c.is_ascii_hexdigit());
+    let is_key = id.len() == 8 && secret.len() - rest.len() >= SECRET_DIGITS;
+    is_key.then(|| format!("{id}_***{rest}"))
 }
 
 /// The hosts of a connection string, which a user types to confirm; empty if they cannot be determined.
@@ -118,7 +128,7 @@ pub fn hosts(text: &str) -> String {
 }
 
 /// Options without secrets, in lower case.
-const OPEN_OPTIONS: [&str; 22] = [
+const HARMLESS_OPTIONS: [&str; 22] = [
     "appname",
     "authmechanism",
     "authsource",
@@ -146,16 +156,17 @@ const OPEN_OPTIONS: [&str; 22] = [
 /// What of a connection string may be stored where others could read it: all of it if it contains no secret, otherwise
 /// the output of [`uri`], marked so that [`is_withheld`] recognises it.
 pub fn for_storage(text: &str) -> String {
-    let shown = uri(text);
-    let plain = text.split('?').next().unwrap_or_default();
-    let is_open = |(name, _): (&str, &str)| OPEN_OPTIONS.contains(&name.to_lowercase().as_str());
-    let open = Parts::of(text).options().all(is_open);
-    if open && !text.contains('@') && shown == plain {
+    let redacted = uri(text);
+    let before_options = text.split('?').next().unwrap_or_default();
+    let is_harmless = |(name, _): (&str, &str)| HARMLESS_OPTIONS.contains(&name.to_lowercase().as_str());
+    let options_are_harmless = Parts::of(text).options().all(is_harmless);
+    if options_are_harmless && !text.contains('@') && redacted == before_options {
         return text.to_owned();
     }
-    match shown.split_once("://") {
+
+    match redacted.split_once("://") {
         Some((scheme, rest)) if !rest.starts_with("***") => format!("{scheme}://***@{rest}"),
-        _ => shown,
+        _ => redacted,
     }
 }
 

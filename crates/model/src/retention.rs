@@ -51,7 +51,7 @@ impl Retention {
             .max_by_key(|feature| feature.level())
     }
 
-    /// The same without the tiers that daemons of a level cannot read.
+    /// This retention without the tiers that daemons of a level cannot read.
     pub fn readable_at(mut self, level: Level) -> Retention {
         for period in PERIODS {
             if period.feature.is_some_and(|feature| !level.has(feature)) {
@@ -160,7 +160,9 @@ pub struct Period {
     pub unit: Unit,
     /// The feature that it needs unless it is 0.
     pub feature: Option<Feature>,
+    /// Its field in a [`Retention`].
     in_value: fn(&mut Retention) -> &mut u32,
+    /// Its field in a [`RetentionChange`].
     in_change: fn(&mut RetentionChange) -> &mut Option<u32>,
 }
 

@@ -1,6 +1,6 @@
 //! The address of a backing store, as users write it:
 //!
-//! * `file:/path/to/folder`
+//! * `file:/path/to/directory`
 //! * `mongodb://user@host1,host2,host3/database?passwordFile=/path&…` (and `mongodb+srv:`); all other options are those
 //!   of the driver
 //! * `s3://bucket/prefix?region=…&endpoint=…&pathStyle=…&caFile=…&credentialsFile=…&profile=…&proxy=…&conditions=…&checksum=…&sse=…&sseKmsKeyId=…&asOf=…`
@@ -18,7 +18,7 @@ use crate::redact;
 /// The address of a backing store.
 #[derive(Clone, PartialEq, Eq)]
 pub enum StoreUri {
-    /// A folder on this machine, or one that all machines have mounted.
+    /// A directory on this machine, or one that all machines have mounted.
     File(PathBuf),
     /// A database of a MongoDB replica set.
     Mongodb(MongodbStore),
@@ -113,7 +113,7 @@ pub enum ChecksumKind {
     Crc64Nvme,
     /// SHA-256, which older services support.
     Sha256,
-    /// None, for services that refuse the header.
+    /// None, for services that reject the header.
     None,
 }
 
@@ -164,7 +164,7 @@ pub struct AzureStore {
 /// What to do with a service that ignores `If-None-Match`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Conditions {
-    /// The store is refused when it is opened.
+    /// The store is rejected when it is opened.
     #[default]
     Required,
     /// The store is used with a warning; two daemons that write to it at once may destroy each other's oplog.
@@ -239,10 +239,11 @@ fn mongodb(text: &str) -> Result<MongodbStore, String> {
         let detail = "the database is missing, or a / ? or @ in the password is not written as %2F %3F %40";
         return Err(format!("{detail}; {FORM}"));
     }
+
     let mut password_file = None;
-    let mut kept = Vec::new();
+    let mut driver_options = Vec::new();
     for (name, value) in options {
-        // In upper or lower case, as in the driver.
+        // The driver ignores the case of names too.
         match name.to_lowercase().as_str() {
             "passwordfile" => password_file = Some(PathBuf::from(decoded(value)?)),
             "w" | "j" | "journal" | "readpreference" | "readconcernlevel" | "directconnection" => {
@@ -250,13 +251,14 @@ fn mongodb(text: &str) -> Result<MongodbStore, String> {
                     "the option {name} must not be set: Headwater sets it to keep the store consistent"
                 ));
             }
-            _ => kept.push(format!("{name}={value}")),
+            _ => driver_options.push(format!("{name}={value}")),
         }
     }
-    let options = if kept.is_empty() {
+
+    let options = if driver_options.is_empty() {
         String::new()
     } else {
-        format!("?{}", kept.join("&"))
+        format!("?{}", driver_options.join("&"))
     };
     Ok(MongodbStore {
         connection: format!("{scheme}://{authority}/{database}{options}"),
@@ -277,6 +279,7 @@ fn s3(text: &str) -> Result<S3Store, String> {
         let detail = "the bucket is missing, or a / ? or @ in the secret is not written as %2F %3F %40";
         return Err(format!("{detail}; {FORM}"));
     }
+
     let mut store = S3Store {
         bucket: bucket.to_owned(),
         prefix: prefix(path)?,
@@ -288,6 +291,7 @@ fn s3(text: &str) -> Result<S3Store, String> {
             .ok_or("the credentials before the @ must be KEYID:SECRET; prefer the environment or credentialsFile")?;
         store.key = Some((decoded(id)?, decoded(secret)?));
     }
+
     for (name, value) in options {
         let value = decoded(value)?;
         match (name, value.as_str()) {
@@ -319,10 +323,13 @@ fn s3(text: &str) -> Result<S3Store, String> {
             }
         }
     }
-    if store.sse_kms_key_id.is_some()
-        && *store.sse.get_or_insert(ServerSideEncryption::Kms) == ServerSideEncryption::Aes256
-    {
-        return Err("sse=AES256 takes no sseKmsKeyId: write sse=aws:kms".to_owned());
+
+    if store.sse_kms_key_id.is_some() {
+        // A key implies KMS, unless the URI names a kind of encryption.
+        let sse = *store.sse.get_or_insert(ServerSideEncryption::Kms);
+        if sse == ServerSideEncryption::Aes256 {
+            return Err("sse=AES256 takes no sseKmsKeyId: write sse=aws:kms".to_owned());
+        }
     }
     Ok(store)
 }
@@ -333,6 +340,7 @@ fn google(text: &str) -> Result<GoogleStore, String> {
     if !is_name(bucket) {
         return Err(format!("the bucket is missing; {FORM}"));
     }
+
     let mut store = GoogleStore {
         bucket: bucket.to_owned(),
         prefix: prefix(path)?,
@@ -389,8 +397,8 @@ fn azure(text: &str) -> Result<AzureStore, String> {
 }
 
 fn is_name(text: &str) -> bool {
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    !text.is_empty() && text.chars().all(fits)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    !text.is_empty() && text.chars().all(is_allowed)
 }
 
 fn prefix(path: &str) -> Result<String, String> {
@@ -415,19 +423,20 @@ fn proxy(value: String) -> Result<String, String> {
     const FORM: &str = "write proxy=http://host:port, with user:password@ before the host if the proxy requires them";
     let rest = value.strip_prefix("http://").or_else(|| value.strip_prefix("https://"));
     let authority = rest.ok_or(FORM)?.trim_end_matches('/');
-    let place = authority.rsplit_once('@').map_or(authority, |(_, place)| place);
+    let address = authority.rsplit_once('@').map_or(authority, |(_, address)| address);
     // An IPv6 address is in brackets.
-    let (host, port) = match place.rsplit_once(':') {
+    let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, Some(port)),
-        _ => (place, None),
+        _ => (address, None),
     };
+
     let is_host = !host.is_empty()
         && host
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b':' | b'[' | b']'));
     let is_port = port.is_none_or(|port| port.parse::<u16>().is_ok());
-    let is_written = !authority.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '?' | '#'));
-    if is_host && is_port && is_written {
+    let is_escaped = !authority.contains(|c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '?' | '#'));
+    if is_host && is_port && is_escaped {
         Ok(value)
     } else {
         Err(FORM.to_owned())
@@ -444,7 +453,7 @@ fn conditions(value: &str) -> Result<Conditions, String> {
 
 /// Decodes percent-encoding.
 fn decoded(text: &str) -> Result<String, String> {
-    const FAULT: &str = "a % is not followed by two hexadecimal digits; write a % itself as %25";
+    const BAD_ESCAPE: &str = "a % is not followed by two hexadecimal digits; write a % itself as %25";
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {
@@ -453,18 +462,20 @@ fn decoded(text: &str) -> Result<String, String> {
             bytes.push(*first);
             continue;
         }
+
         let [high, low, after @ ..] = rest else {
-            return Err(FAULT.to_owned());
+            return Err(BAD_ESCAPE.to_owned());
         };
         let digit = |byte: &u8| char::from(*byte).to_digit(16);
-        let (high, low) = (digit(high).ok_or(FAULT)?, digit(low).ok_or(FAULT)?);
+        let high = digit(high).ok_or(BAD_ESCAPE)?;
+        let low = digit(low).ok_or(BAD_ESCAPE)?;
         bytes.push((high * 16 + low) as u8);
         rest = after;
     }
     String::from_utf8(bytes).map_err(|_| "it is not UTF-8 after decoding its % codes".to_owned())
 }
 
-fn shown(f: &mut fmt::Formatter<'_>, scheme: &str, bucket: &str, prefix: &str) -> fmt::Result {
+fn write_bucket(f: &mut fmt::Formatter<'_>, scheme: &str, bucket: &str, prefix: &str) -> fmt::Result {
     let slash = if prefix.is_empty() { "" } else { "/" };
     write!(f, "{scheme}://{bucket}{slash}{prefix}")
 }
@@ -474,9 +485,9 @@ impl fmt::Display for StoreUri {
         match self {
             StoreUri::File(path) => write!(f, "file:{}", path.display()),
             StoreUri::Mongodb(store) => f.write_str(&redact::uri(&store.connection)),
-            StoreUri::S3(store) => shown(f, "s3", &store.bucket, &store.prefix),
-            StoreUri::Google(store) => shown(f, "gs", &store.bucket, &store.prefix),
-            StoreUri::Azure(store) => shown(f, "az", &store.container, &store.prefix),
+            StoreUri::S3(store) => write_bucket(f, "s3", &store.bucket, &store.prefix),
+            StoreUri::Google(store) => write_bucket(f, "gs", &store.bucket, &store.prefix),
+            StoreUri::Azure(store) => write_bucket(f, "az", &store.container, &store.prefix),
         }
     }
 }

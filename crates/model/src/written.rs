@@ -41,6 +41,7 @@ pub fn text_of_any_size(bytes: &[u8]) -> Result<String, NotText> {
         [0, 1..=255, ..] => utf16(bytes, u16::from_be_bytes)?,
         _ => utf8(bytes)?,
     };
+
     if let Some((before, _)) = text.split_once('\0') {
         return Err(NotText::Binary(line_after(before)));
     }
@@ -52,8 +53,8 @@ pub fn text_of_any_size(bytes: &[u8]) -> Result<String, NotText> {
 }
 
 fn utf8(bytes: &[u8]) -> Result<String, NotText> {
-    let text = std::str::from_utf8(bytes).map_err(|fault| {
-        let before = bytes.get(..fault.valid_up_to()).unwrap_or_default();
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
         NotText::Encoding(line_after(&String::from_utf8_lossy(before)))
     })?;
     Ok(text.to_owned())
@@ -62,8 +63,8 @@ fn utf8(bytes: &[u8]) -> Result<String, NotText> {
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
-    for read in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        text.push(read.map_err(|_| NotText::Encoding(line_after(&text)))?);
+    for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
+        text.push(decoded.map_err(|_| NotText::Encoding(line_after(&text)))?);
     }
     match rest {
         [] => Ok(text),
@@ -87,15 +88,15 @@ pub fn http(address: &str) -> Option<(&'static str, &str)> {
 /// with its quotes. Quotes around parts of the value stay.
 pub fn value(text: &str) -> &str {
     const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
-    let text = bare(text);
+    let text = trim_invisible(text);
     let quoted = QUOTES.iter().find_map(|(begin, end)| {
         let inner = text.strip_prefix(*begin)?.strip_suffix(*end)?;
         (!inner.contains([*begin, *end])).then_some(inner)
     });
-    quoted.map_or(text, bare)
+    quoted.map_or(text, trim_invisible)
 }
 
-fn bare(text: &str) -> &str {
+fn trim_invisible(text: &str) -> &str {
     // Includes characters that are copied along from a web page or from the beginning of a file.
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'))
 }

@@ -2,16 +2,16 @@
 
 const MIB: u64 = super::MIB as u64;
 
-/// Backups leave this much of a directory store's file system.
+/// Backups leave this much free on the file system of a directory store.
 pub const FREE_AFTER_BACKUPS: u64 = 64 * MIB;
-/// A groom may use the difference, which holds two packs.
+/// A groom leaves this much free, so it has room for two packs when backups have stopped.
 pub const FREE_AFTER_GROOMS: u64 = 24 * MIB;
 /// Small records, without which nothing is deleted, leave two segments of the control state's database.
 pub const FREE_AFTER_RECORDS: u64 = 16 * MIB;
 
-/// The space that a daemon holds in case another program fills its disk. Backups cannot use it once it is released.
+/// The ballast: space that a daemon reserves in case another program fills its disk. Backups cannot use it once it is released.
 pub const BALLAST_BYTES: u64 = FREE_AFTER_BACKUPS;
-/// It is released when less is free: no pack of a groom would fit.
+/// The ballast is released when less is free: no pack of a groom would fit.
 pub const BALLAST_RELEASED_BELOW: u64 = FREE_AFTER_GROOMS + super::PACK_TARGET_BYTES as u64 + MIB;
-/// It is taken when this much is free, so that taking it does not fill the store.
+/// The ballast is reserved when this much is free, so that taking it does not fill the store.
 pub const BALLAST_TAKEN_FROM: u64 = BALLAST_BYTES + 2 * FREE_AFTER_BACKUPS;

@@ -1,6 +1,6 @@
-//! Finds the secrets in a URI, which need not be valid: people forget to escape the signs in their passwords.
+//! Finds the secrets in a URI, which need not be valid: people forget to escape the special characters in their passwords.
 
-/// A URI, split at its secrets. Where a sign can be read in two ways, the parts overlap.
+/// A URI, split at its secrets. Where a character can be read in two ways, the parts overlap.
 pub(super) struct Parts<'a> {
     /// What precedes `://`.
     pub scheme: Option<&'a str>,

@@ -29,16 +29,18 @@ impl Redactor {
                 pieces.extend(pieces_of(password));
                 pieces.extend(pieces_of(&percent_decoded(password)));
                 // The driver also quotes a single character that it takes for a database name.
-                let signs = password.chars().filter(|c| !c.is_alphanumeric());
-                secrets.extend(signs.map(|c| format!("database name: {c}")));
+                let punctuation = password.chars().filter(|c| !c.is_alphanumeric());
+                secrets.extend(punctuation.map(|c| format!("database name: {c}")));
             }
             secrets.push(login.to_owned());
         }
+
         for value in parts.secret_values() {
             secrets.push(value.to_owned());
             secrets.push(percent_decoded(value));
         }
         secrets.push(uri.to_owned());
+
         Redactor {
             secrets: longest_first(secrets),
             pieces: longest_first(pieces),
@@ -73,21 +75,23 @@ fn pieces_of(password: &str) -> Vec<String> {
 
 /// Replaces a piece that no letter or digit joins to the text around it, ignoring case.
 fn without_piece(text: &str, piece: &str) -> String {
-    let small = text.to_ascii_lowercase();
+    let lowercase = text.to_ascii_lowercase();
     let is_joined =
         |a: Option<char>, b: Option<char>| a.is_some_and(char::is_alphanumeric) && b.is_some_and(char::is_alphanumeric);
-    let (mut out, mut kept) = (String::new(), 0);
-    for (at, found) in small.match_indices(piece) {
+
+    let mut out = String::new();
+    let mut copied_until = 0;
+    for (at, found) in lowercase.match_indices(piece) {
         let end = at + found.len();
         let before = text[..at].chars().next_back();
         let after = text[end..].chars().next();
         if !is_joined(before, piece.chars().next()) && !is_joined(piece.chars().next_back(), after) {
-            out.push_str(&text[kept..at]);
+            out.push_str(&text[copied_until..at]);
             out.push_str(HIDDEN);
-            kept = end;
+            copied_until = end;
         }
     }
-    out + &text[kept..]
+    out + &text[copied_until..]
 }
 
 fn percent_decoded(text: &str) -> String {
@@ -95,16 +99,15 @@ fn percent_decoded(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut at = 0;
     while at < bytes.len() {
-        let pair = text.get(at + 1..at + 3).filter(|_| bytes[at] == b'%');
-        match pair.and_then(|pair| u8::from_str_radix(pair, 16).ok()) {
-            Some(byte) => {
-                out.push(byte);
-                at += 3;
-            }
-            None => {
-                out.push(bytes[at]);
-                at += 1;
-            }
+        if bytes[at] == b'%'
+            && let Some(digits) = text.get(at + 1..at + 3)
+            && let Ok(byte) = u8::from_str_radix(digits, 16)
+        {
+            out.push(byte);
+            at += 3;
+        } else {
+            out.push(bytes[at]);
+            at += 1;
         }
     }
     String::from_utf8_lossy(&out).into_owned()
