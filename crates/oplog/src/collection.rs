@@ -19,6 +19,7 @@ pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<By
     if let Some(spec) = id_index {
         return Ok(vec![Bytes::copy_from_slice(spec)]);
     }
+
     match raw::find(options, "clusteredIndex")? {
         Some(Element {
             kind: kind::DOCUMENT,
@@ -28,6 +29,7 @@ pub fn initial_indexes(options: &[u8], id_index: Option<&[u8]>) -> Result<Vec<By
         Some(clustered) if clustered.is_true() => return Ok(Vec::new()),
         _ => {}
     }
+
     if raw::find(options, "autoIndexId")?.is_some_and(|auto| !auto.is_true()) {
         return Ok(Vec::new());
     }
@@ -101,6 +103,7 @@ impl Capped {
         if !raw::find(options, "capped")?.is_some_and(|capped| capped.is_true()) {
             return Ok(None);
         }
+
         let number = |name| {
             let number = raw::find(options, name)?
                 .and_then(|number| number.number())
@@ -117,7 +120,9 @@ impl Capped {
     /// How many of the oldest documents are removed, given the sizes of all, newest first. Servers before 5.0 do this
     /// after every insert, without logging it. The newest document always stays.
     pub fn overflow(&self, newest_first: impl Iterator<Item = u64>) -> u64 {
-        let (mut bytes, mut kept, mut total) = (0u64, 0u64, 0u64);
+        let mut bytes = 0u64;
+        let mut kept = 0u64;
+        let mut total = 0u64;
         let mut full = false;
         for size in newest_first {
             total += 1;

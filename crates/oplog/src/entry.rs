@@ -42,7 +42,8 @@ pub struct Entry<'a> {
     pub since_5_0: Option<bool>,
     /// The filter that holds from this entry on; see [`crate::filter`].
     pub filter: Option<&'a [u8]>,
-    has_format: bool,
+    /// Whether the field `v` has been read so far, which decides `since_5_0`.
+    has_seen_v: bool,
 }
 
 /// How an `applyOps` belongs with others: its field `multiOpType`.
@@ -98,10 +99,10 @@ impl<'a> Entry<'a> {
             from_migrate: false,
             since_5_0: None,
             filter: None,
-            has_format: false,
+            has_seen_v: false,
         };
         for field in raw::elements(bytes) {
-            entry.take(field?)?;
+            entry.read_field(field?)?;
         }
         if entry.o.is_empty() {
             return Err(BsonError::NoField("o"));
@@ -109,7 +110,7 @@ impl<'a> Entry<'a> {
         Ok(entry)
     }
 
-    fn take(&mut self, field: Element<'a>) -> Result<(), BsonError> {
+    fn read_field(&mut self, field: Element<'a>) -> Result<(), BsonError> {
         match field.name {
             b"op" => self.op = Op::of(field.text()),
             b"ns" => self.ns = field.text().unwrap_or_default(),
@@ -130,8 +131,8 @@ impl<'a> Entry<'a> {
             b"fromMigrate" => self.from_migrate = field.is_true(),
             crate::filter::FIELD => self.filter = field.document(),
             b"h" => self.since_5_0 = Some(false),
-            b"v" => self.has_format = true,
-            b"wall" => self.since_5_0 = self.since_5_0.or(Some(self.has_format)),
+            b"v" => self.has_seen_v = true,
+            b"wall" => self.since_5_0 = self.since_5_0.or(Some(self.has_seen_v)),
             _ => {}
         }
         Ok(())
@@ -155,16 +156,16 @@ impl<'a> Entry<'a> {
 
     /// The operations within an `applyOps`, or else the entry itself. This ignores whether a transaction has committed.
     pub fn operations(self) -> impl Iterator<Item = Entry<'a>> {
-        let inner = match self.op {
+        let apply_ops = match self.op {
             Op::Command => self.command().ok().filter(|command| command.name == b"applyOps"),
             _ => None,
         };
-        let elements = inner
-            .and_then(|inner| inner.array())
-            .into_iter()
-            .flat_map(raw::elements);
-        let operations = elements.map_while(|element| Entry::read(element.ok()?.document()?).ok());
-        inner.is_none().then_some(self).into_iter().chain(operations)
+        let itself = if apply_ops.is_none() { Some(self) } else { None };
+
+        let array = apply_ops.and_then(|command| command.array());
+        let elements = array.into_iter().flat_map(raw::elements);
+        let inner = elements.map_while(|element| Entry::read(element.ok()?.document()?).ok());
+        itself.into_iter().chain(inner)
     }
 
     /// The name of a command: the first field of `o`.
@@ -200,7 +201,8 @@ impl<'a> Op<'a> {
 
 /// Reads only the optime of an entry. An entry without a term (protocol version 0) has -1.
 pub fn position(entry: &[u8]) -> Result<Optime, BsonError> {
-    let (mut ts, mut term) = (None, None);
+    let mut ts = None;
+    let mut term = None;
     for field in raw::elements(entry) {
         let field = field?;
         match field.name {

@@ -36,9 +36,11 @@ pub fn retain<'a>(is_kept: &dyn Fn(&Namespace) -> bool, bytes: &'a [u8]) -> Resu
     let is_included = || Namespace::parse(&String::from_utf8_lossy(entry.ns)).is_none_or(|name| is_kept(&name));
     let body = match entry.op {
         Op::Command if entry.command()?.name == b"applyOps" => {
-            let operations = mapped(entry.command()?.value, |one| retain(is_kept, one.value).map(Some))?;
-            let body = mapped(entry.o, |field| Ok(Some(replaced(field, b"applyOps", &operations))))?;
-            return mapped(bytes, |field| Ok(Some(replaced(field, b"o", &body)))).map(Cow::Owned);
+            let operations = map_fields(entry.command()?.value, |operation| {
+                retain(is_kept, operation.value).map(Some)
+            })?;
+            let body = map_fields(entry.o, |field| Ok(Some(replaced(field, b"applyOps", &operations))))?;
+            return map_fields(bytes, |field| Ok(Some(replaced(field, b"o", &body)))).map(Cow::Owned);
         }
         _ if entry.op == Op::Command || is_included() => return Ok(bytes.into()),
         // They change nothing, but may quote a document: a pre-image, or the write of a session that a migration moves.
@@ -46,7 +48,8 @@ pub fn retain<'a>(is_kept: &dyn Fn(&Namespace) -> bool, bytes: &'a [u8]) -> Resu
         Op::Insert => OMITTED_INSERT,
         _ => OMITTED,
     };
-    let blanked = mapped(bytes, |field| {
+
+    let blanked = map_fields(bytes, |field| {
         Ok(match field.name {
             b"op" => Some(NOOP.into()),
             b"o2" => None,
@@ -65,7 +68,8 @@ pub fn announce(filter: &NamespaceFilter, entry: &[u8]) -> Result<Vec<u8>, BsonE
     }
     raw::name(&mut out, kind::DOCUMENT, FIELD);
     out.extend(bson::serialize_to_vec(filter).map_err(|_| UNREADABLE)?);
-    writer.end(&mut out).map(|()| out)
+    writer.end(&mut out)?;
+    Ok(out)
 }
 
 /// The filter that [`announce`] has added to an entry.
@@ -79,17 +83,20 @@ pub fn announced(entry: &Entry<'_>) -> Result<Option<NamespaceFilter>, BsonError
 /// The effect of a no-op, if it stands for a change.
 pub(crate) fn omission(noop: &Entry<'_>) -> Option<Effect> {
     let inserted = noop.o == OMITTED_INSERT;
-    noop.collection
-        .filter(|_| inserted || noop.o == OMITTED)
-        .map(|collection| Effect::Omitted { collection, inserted })
+    if !inserted && noop.o != OMITTED {
+        return None;
+    }
+    let collection = noop.collection?;
+    Some(Effect::Omitted { collection, inserted })
 }
 
+/// `value` if the field has this name, and otherwise the field's own value.
 fn replaced<'a>(field: Element<'a>, name: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
     Cow::Borrowed(if field.name == name { value } else { field.value })
 }
 
 /// A copy of a document in which each field has another value of its type, or is removed.
-fn mapped<'a>(
+fn map_fields<'a>(
     document: &'a [u8],
     value: impl Fn(Element<'a>) -> Result<Option<Cow<'a, [u8]>>, BsonError>,
 ) -> Result<Vec<u8>, BsonError> {
@@ -102,7 +109,8 @@ fn mapped<'a>(
             out.extend_from_slice(&value);
         }
     }
-    writer.end(&mut out).map(|()| out)
+    writer.end(&mut out)?;
+    Ok(out)
 }
 
 #[cfg(test)]

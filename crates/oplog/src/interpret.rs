@@ -99,7 +99,7 @@ impl Interpreter {
     pub fn resume(version: SourceVersion, open_entries: Vec<Bytes>) -> Result<Self, EntryError> {
         let mut interpreter = Interpreter::new(version);
         for entry in &open_entries {
-            let read = Entry::read(entry).map_err(|fault| interpreter.unreadable(entry, fault))?;
+            let read = Entry::read(entry).map_err(|error| interpreter.unreadable(entry, error))?;
             // A commit is among them only if it was applied early.
             if read.command().is_ok_and(|command| command.name == b"commitTransaction") {
                 interpreter.open.record_early(entry, &read);
@@ -107,6 +107,7 @@ impl Interpreter {
                 interpreter.remember(entry)?;
             }
         }
+
         // The open entries may come from an older release.
         interpreter.source = version.into();
         Ok(interpreter)
@@ -129,11 +130,11 @@ impl Interpreter {
 
     /// Appends the effects of the entry to `effects`. After an error, nothing is appended and the interpreter is unchanged.
     pub fn interpret(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<Optime, EntryError> {
-        let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
+        let read = Entry::read(entry).map_err(|error| self.unreadable(entry, error))?;
         self.interpret_read(entry, &read, effects)
     }
 
-    /// The same for an entry whose fields the caller has read already.
+    /// Like [`Interpreter::interpret`], for an entry whose fields the caller has read already.
     pub fn interpret_read(
         &mut self,
         entry: &Bytes,
@@ -141,7 +142,7 @@ impl Interpreter {
         effects: &mut Vec<Effect>,
     ) -> Result<Optime, EntryError> {
         let before = effects.len();
-        let done = match read.op {
+        let outcome = match read.op {
             Op::Noop | Op::Storage => {
                 effects.extend(omission(read));
                 Ok(())
@@ -149,10 +150,11 @@ impl Interpreter {
             Op::Command => self.top_command(entry, read, effects),
             _ => crud::interpret(&self.crud_rules(false), entry, read, effects),
         };
-        done.map_err(|what| {
+        outcome.map_err(|problem| {
             effects.truncate(before);
-            self.entry_error(read.position, what)
+            self.entry_error(read.position, problem)
         })?;
+
         self.source.observe(read);
         self.open.observe(read.position);
         Ok(read.position)
@@ -160,17 +162,16 @@ impl Interpreter {
 
     /// Records an entry whose effects the data already include. Only transactions that commit later matter.
     pub fn remember(&mut self, entry: &Bytes) -> Result<Optime, EntryError> {
-        let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
+        let read = Entry::read(entry).map_err(|error| self.unreadable(entry, error))?;
         if read.op == Op::Command {
-            let recorded = transactions::is_part_of_chain(&read).and_then(|is_part| {
-                if is_part {
-                    Ok(self.open.record(entry, &read)?)
-                } else {
-                    Ok(())
-                }
-            });
-            recorded.map_err(|what| self.entry_error(read.position, what))?;
+            let is_part =
+                transactions::is_part_of_chain(&read).map_err(|problem| self.entry_error(read.position, problem))?;
+            if is_part {
+                let recorded = self.open.record(entry, &read);
+                recorded.map_err(|error| self.entry_error(read.position, error.into()))?;
+            }
         }
+
         self.source.observe(&read);
         self.open.observe(read.position);
         Ok(read.position)
@@ -186,17 +187,19 @@ impl Interpreter {
     /// then has none.
     pub fn commit_early(&mut self, entry: &Bytes, effects: &mut Vec<Effect>) -> Result<(), EntryError> {
         let before = effects.len();
-        let read = Entry::read(entry).map_err(|fault| self.unreadable(entry, fault))?;
-        let mut done = || -> Result<(), EntryProblem> {
+        let read = Entry::read(entry).map_err(|error| self.unreadable(entry, error))?;
+
+        let mut apply_parts = || -> Result<(), EntryProblem> {
             for part in self.open.decided_by(entry, &read)? {
                 self.apply_ops(&part, effects)?;
             }
             Ok(())
         };
-        done().map_err(|what| {
+        apply_parts().map_err(|problem| {
             effects.truncate(before);
-            self.entry_error(read.position, what)
+            self.entry_error(read.position, problem)
         })?;
+
         self.open.record_early(entry, &read);
         Ok(())
     }
@@ -225,7 +228,7 @@ impl Interpreter {
         crud::Rules {
             order,
             upsert,
-            forgets_in_silence: !self.source.logs_capped_overflow(),
+            capped_removals_unlogged: !self.source.logs_capped_overflow(),
         }
     }
 
@@ -260,17 +263,19 @@ impl Interpreter {
         if depth >= NESTING_MAX {
             return Err(EntryProblem::TooDeep);
         }
-        let fault = || EntryProblem::Shape {
+
+        let malformed = || EntryProblem::Shape {
             command: "applyOps".into(),
             field: "applyOps",
         };
-        let operations = entry.command()?.array().ok_or_else(fault)?;
+        let operations = entry.command()?.array().ok_or_else(malformed)?;
         let upsert = match upsert {
             Some(upsert) => upsert,
             None => self.upserts(entry)?,
         };
+
         for operation in crate::raw::elements(operations) {
-            let operation = Entry::read(operation?.document().ok_or_else(fault)?)?;
+            let operation = Entry::read(operation?.document().ok_or_else(malformed)?)?;
             match operation.op {
                 Op::Noop | Op::Storage => effects.extend(omission(&operation)),
                 Op::Command if operation.command()?.name == b"applyOps" => {
@@ -290,9 +295,9 @@ impl Interpreter {
     /// Whether updates within this `applyOps` create documents that do not exist, unless an update says otherwise. Only
     /// those of a user do, on servers before 8.1. Such an entry is in no transaction, and no other belongs to it.
     fn upserts(&self, entry: &Entry<'_>) -> Result<bool, BsonError> {
-        let says = crate::raw::find(entry.o, "alwaysUpsert")?.is_none_or(|always| always.is_true());
-        let is_users = entry.txn_number.is_none() && entry.previous.is_none();
-        Ok(says && is_users && self.source.at_least().lets_apply_ops_upsert())
+        let always_upsert = crate::raw::find(entry.o, "alwaysUpsert")?.is_none_or(|always| always.is_true());
+        let is_from_user = entry.txn_number.is_none() && entry.previous.is_none();
+        Ok(always_upsert && is_from_user && self.source.at_least().lets_apply_ops_upsert())
     }
 
     /// Whether the server itself wrote this update, for measurements that came into several buckets at once. 8.0 does
@@ -307,7 +312,7 @@ impl Interpreter {
         EntryError { at, version, what }
     }
 
-    fn unreadable(&self, entry: &[u8], fault: BsonError) -> EntryError {
-        self.entry_error(position(entry).unwrap_or(Optime::ZERO), fault.into())
+    fn unreadable(&self, entry: &[u8], error: BsonError) -> EntryError {
+        self.entry_error(position(entry).unwrap_or(Optime::ZERO), error.into())
     }
 }

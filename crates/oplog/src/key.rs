@@ -45,6 +45,7 @@ impl DocumentKey {
             bytes[1..].copy_from_slice(value);
             return Ok(DocumentKey(Bytes::copy_from_slice(&bytes)));
         }
+
         let mut out = Vec::with_capacity(usual_length(kind, value));
         value_key(&mut out, kind, value, 0)?;
         Ok(DocumentKey(out.into_boxed_slice().into()))
@@ -59,12 +60,13 @@ impl DocumentKey {
     /// Appends the key of a document, to collect many keys in one buffer. After an error, a part of the key may be there.
     #[inline]
     pub fn append(out: &mut Vec<u8>, document: &[u8]) -> Result<(), BsonError> {
-        // Most documents begin so, and an initial sync asks twice for the key of each.
+        // Most documents begin with an ObjectId as `_id`. This fast path pays, since an initial sync needs each key twice.
         if let Some([_, _, _, _, kind::OBJECT_ID, b'_', b'i', b'd', 0, id @ .., _]) = document.first_chunk::<22>() {
             out.push(class(kind::OBJECT_ID));
             out.extend_from_slice(id);
             return Ok(());
         }
+
         let id = raw::id_of(document)?;
         value_key(out, id.kind, id.value, 0)
     }

@@ -2,6 +2,16 @@
 //!
 //! `docs/internals/oplog.md` explains the rules; `tests/` compares the results with captures of real servers. Documents are raw
 //! BSON everywhere, because decoded forms lose duplicate field names and NaN payloads.
+//!
+//! Begin with the [`Interpreter`], which turns entries into [`Effect`]s. A [`Record`] is what a backup stores for one document,
+//! under its [`DocumentKey`].
+//!
+//! ```
+//! let before = bson::rawdoc! { "_id": 1, "stock": 5 };
+//! let delta = bson::rawdoc! { "u": { "stock": 4 } };
+//! let after = headwater_oplog::diff::v2::apply(before.as_bytes(), delta.as_bytes());
+//! assert_eq!(after, Ok(bson::rawdoc! { "_id": 1, "stock": 4 }.into_bytes()));
+//! ```
 
 pub mod collection;
 pub mod diff;

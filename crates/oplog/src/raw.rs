@@ -92,9 +92,10 @@ impl<'a> Element<'a> {
 
     /// The bytes of the text, if the value is a string.
     pub fn text(&self) -> Option<&'a [u8]> {
-        (self.kind == kind::STRING)
-            .then(|| self.value.get(4..self.value.len().saturating_sub(1)))
-            .flatten()
+        if self.kind != kind::STRING {
+            return None;
+        }
+        self.value.get(4..self.value.len().saturating_sub(1))
     }
 
     /// The text, if the value is a string in UTF-8.
@@ -124,9 +125,10 @@ impl<'a> Element<'a> {
 
     /// Seconds and increment of a timestamp as one number.
     pub fn timestamp(&self) -> Option<u64> {
-        (self.kind == kind::TIMESTAMP)
-            .then(|| self.value.try_into().ok().map(u64::from_le_bytes))
-            .flatten()
+        if self.kind != kind::TIMESTAMP {
+            return None;
+        }
+        self.value.try_into().ok().map(u64::from_le_bytes)
     }
 
     /// The 16 bytes of a UUID (binary of subtype 4).
@@ -142,17 +144,17 @@ impl<'a> Element<'a> {
 #[derive(Clone, Debug)]
 pub struct Elements<'a> {
     rest: &'a [u8],
-    fault: Option<BsonError>,
+    error: Option<BsonError>,
 }
 
 /// The elements of a document or array, which is given as all its bytes.
 #[inline]
 pub fn elements(document: &[u8]) -> Elements<'_> {
     match body(document) {
-        Ok(rest) => Elements { rest, fault: None },
-        Err(fault) => Elements {
+        Ok(rest) => Elements { rest, error: None },
+        Err(error) => Elements {
             rest: &[],
-            fault: Some(fault),
+            error: Some(error),
         },
     }
 }
@@ -175,7 +177,9 @@ impl<'a> Elements<'a> {
     fn step(&mut self) -> Result<Element<'a>, BsonError> {
         let (&kind, rest) = self.rest.split_first().ok_or(BsonError::Truncated)?;
         let end = zero_in(rest).ok_or(BsonError::Unterminated)?;
-        let (name, rest) = (&rest[..end], &rest[end + 1..]);
+        let name = &rest[..end];
+        let rest = &rest[end + 1..];
+
         let length = value_length(kind, rest)?;
         if length > rest.len() {
             return Err(BsonError::Truncated);
@@ -191,9 +195,9 @@ impl<'a> Iterator for Elements<'a> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
-        if let Some(fault) = self.fault.take() {
+        if let Some(error) = self.error.take() {
             self.rest = &[];
-            return Some(Err(fault));
+            return Some(Err(error));
         }
         if self.rest.is_empty() {
             return None;
@@ -213,6 +217,7 @@ fn zero_in(bytes: &[u8]) -> Option<usize> {
     let mut at = 0;
     while let Some(chunk) = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>()) {
         let chunk = u64::from_le_bytes(*chunk);
+        // The lowest bit that is set in `zeros` is the high bit of the first zero byte.
         let zeros = chunk.wrapping_sub(ONES) & !chunk & (ONES << 7);
         if zeros != 0 {
             return Some(at + zeros.trailing_zeros() as usize / 8);
@@ -225,7 +230,8 @@ fn zero_in(bytes: &[u8]) -> Option<usize> {
 /// How many bytes a value of this type takes at the beginning of `bytes`. This may be more than there are.
 #[inline(always)]
 pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonError> {
-    let counted = |least: i32, extra: usize| {
+    // For values that begin with a length of at least `least`, which does not count `extra` of their bytes.
+    let length_prefixed = |least: i32, extra: usize| {
         let length = length_at(bytes, 0)?;
         if length < least {
             Err(BsonError::Length(length))
@@ -235,10 +241,10 @@ pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonError> {
     };
     match kind {
         kind::DOUBLE | kind::DATE | kind::TIMESTAMP | kind::INT64 => Ok(8),
-        kind::STRING | kind::CODE | kind::SYMBOL => counted(1, 4),
-        kind::DOCUMENT | kind::ARRAY => counted(5, 0),
-        kind::CODE_WITH_SCOPE => counted(14, 0),
-        kind::BINARY => counted(0, 5),
+        kind::STRING | kind::CODE | kind::SYMBOL => length_prefixed(1, 4),
+        kind::DOCUMENT | kind::ARRAY => length_prefixed(5, 0),
+        kind::CODE_WITH_SCOPE => length_prefixed(14, 0),
+        kind::BINARY => length_prefixed(0, 5),
         kind::UNDEFINED | kind::NULL | kind::MIN_KEY | kind::MAX_KEY => Ok(0),
         kind::OBJECT_ID => Ok(12),
         kind::BOOL => Ok(1),
@@ -246,7 +252,7 @@ pub(crate) fn value_length(kind: u8, bytes: &[u8]) -> Result<usize, BsonError> {
             let mut zeros = bytes.iter().enumerate().filter(|(_, b)| **b == 0).map(|(at, _)| at);
             zeros.nth(1).map(|at| at + 1).ok_or(BsonError::Unterminated)
         }
-        kind::DB_POINTER => counted(1, 16),
+        kind::DB_POINTER => length_prefixed(1, 16),
         kind::INT32 => Ok(4),
         kind::DECIMAL128 => Ok(16),
         other => Err(BsonError::Kind(other)),

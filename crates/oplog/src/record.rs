@@ -140,7 +140,7 @@ impl Record {
                 doc: apply_all(doc, &changes)?,
                 place,
             },
-            (Record::Deleted, Record::Changes(changes)) => match begun(&changes)? {
+            (Record::Deleted, Record::Changes(changes)) => match upserted(&changes)? {
                 Some((doc, place)) => Record::Document {
                     doc,
                     place: place.fresh(),
@@ -182,7 +182,7 @@ impl Record {
             Record::Changes(changes) if changes.first().is_some_and(|change| change.upsert.is_none()) => {
                 ResolvedRecord::Missing(changes)
             }
-            Record::Changes(changes) => match begun(&changes)? {
+            Record::Changes(changes) => match upserted(&changes)? {
                 Some((doc, place)) => ResolvedRecord::Document {
                     doc,
                     place: place.number(),
@@ -250,7 +250,7 @@ fn apply_all(doc: Bytes, changes: &[Change]) -> Result<Bytes, DiffError> {
 }
 
 /// The document that the changes create if there is none: it starts with the first upsert.
-fn begun(changes: &[Change]) -> Result<Option<(Bytes, CappedOrder)>, DiffError> {
+fn upserted(changes: &[Change]) -> Result<Option<(Bytes, CappedOrder)>, DiffError> {
     for (at, change) in changes.iter().enumerate() {
         if let Some(start) = &change.upsert {
             return Ok(Some((apply_all(start.clone(), &changes[at..])?, change.place)));

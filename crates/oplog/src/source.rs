@@ -136,7 +136,10 @@ impl Source {
         }
         // Up to 5.0, a retryable `findAndModify` refers to a pre-image too.
         let is_for_a_retry = entry.txn_number.is_some() && self.compatibility.is_none_or(|known| known.major < 6);
-        (!entry.has_pre_image || !is_for_a_retry).then_some(entry.has_pre_image)
+        if entry.has_pre_image && is_for_a_retry {
+            return None;
+        }
+        Some(entry.has_pre_image)
     }
 }
 

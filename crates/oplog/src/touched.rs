@@ -28,20 +28,25 @@ pub fn keys(mut entries: &[u8], found: &mut dyn FnMut(&[u8])) {
     }
 }
 
-/// `None` if the entry does more than change documents of users.
+/// Reports the keys of one entry, with `key` as a buffer. Returns `None` if the entry does more than change documents of users.
 fn of_entry(entry: &[u8], key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
     let entry = Entry::read(entry).ok().filter(|entry| entry.filter.is_none())?;
     if entry.op != Op::Command {
         return of_operation(&entry, key, found);
     }
+
     let command = entry.command().ok()?;
     // A part of a chain has `partialTxn`, `prepare` or `count` beside its operations.
     let stands_alone = raw::elements(entry.o).count() == 1 && !matches!(entry.batch, Batch::Unknown(_));
-    let operations = command
-        .array()
-        .filter(|_| command.name == b"applyOps" && stands_alone)?;
-    raw::elements(operations)
-        .try_for_each(|inner| of_operation(&Entry::read(inner.ok()?.document()?).ok()?, key, found))
+    if command.name != b"applyOps" || !stands_alone {
+        return None;
+    }
+
+    for element in raw::elements(command.array()?) {
+        let operation = Entry::read(element.ok()?.document()?).ok()?;
+        of_operation(&operation, key, found)?;
+    }
+    Some(())
 }
 
 fn of_operation(operation: &Entry<'_>, key: &mut Vec<u8>, found: &mut dyn FnMut(&[u8])) -> Option<()> {
@@ -54,6 +59,7 @@ fn of_operation(operation: &Entry<'_>, key: &mut Vec<u8>, found: &mut dyn FnMut(
         Op::Insert | Op::Delete => operation.o,
         Op::Update => operation.o2?,
     };
+
     key.clear();
     DocumentKey::append(key, with_id).ok()?;
     found(key);
@@ -62,8 +68,8 @@ fn of_operation(operation: &Entry<'_>, key: &mut Vec<u8>, found: &mut dyn FnMut(
 
 fn holds_definitions(name: &[u8]) -> bool {
     // This spares ordinary entries the allocations of a parsed name.
-    let is_servers = name.starts_with(b"admin.") || name.starts_with(b"config.") || name.ends_with(b".system.views");
-    is_servers && Namespace::parse(&String::from_utf8_lossy(name)).is_none_or(|name| name.holds_definitions())
+    let is_candidate = name.starts_with(b"admin.") || name.starts_with(b"config.") || name.ends_with(b".system.views");
+    is_candidate && Namespace::parse(&String::from_utf8_lossy(name)).is_none_or(|name| name.holds_definitions())
 }
 
 #[cfg(test)]

@@ -46,12 +46,15 @@ fn scalar(kind: u8, value: &[u8]) -> Result<(), BsonError> {
 
 /// The scope document of a code with scope. The three lengths of such a value must agree.
 fn scope(value: &[u8]) -> Result<&[u8], BsonError> {
-    let code = raw::length_at(value, 4)?;
-    let end = usize::try_from(code).ok().filter(|code| *code > 0).map(|code| code + 8);
+    let code_length = raw::length_at(value, 4)?;
+    let end = usize::try_from(code_length)
+        .ok()
+        .filter(|code_length| *code_length > 0)
+        .map(|code_length| code_length + 8);
     match end.and_then(|end| Some((*value.get(end - 1)?, value.get(end..)?))) {
         Some((0, scope)) => Ok(scope),
         Some(_) => Err(BsonError::Unterminated),
-        None => Err(BsonError::Length(code)),
+        None => Err(BsonError::Length(code_length)),
     }
 }
 

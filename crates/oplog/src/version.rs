@@ -45,7 +45,7 @@ impl SourceVersion {
         self.major >= 5
     }
 
-    /// Whether updates in a user's `applyOps` are upserts by default. Servers from 8.1 on refuse that (SERVER-88158)
+    /// Whether updates in a user's `applyOps` are upserts by default. Servers from 8.1 on reject that (SERVER-88158)
     /// and log no update of a document that does not exist. So a head that has all documents may learn of 8.1 late, by
     /// the feature compatibility version; an initial sync knows the release from its beginning.
     pub(crate) fn lets_apply_ops_upsert(self) -> bool {

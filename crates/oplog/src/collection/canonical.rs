@@ -37,7 +37,7 @@ const OF_ONE_TYPE: [(&str, &[&str]); 3] = [
 /// Servers before 6.2 round the size of a capped collection up to a multiple of this.
 const CAPPED_STEP: u64 = 256;
 
-/// Each option and each index, by what it is and by its name.
+/// Each option and each index, by its kind (`option` or `index`) and its name.
 #[derive(Debug)]
 pub struct Canonical(BTreeMap<(&'static str, Vec<u8>), Vec<u8>>);
 
@@ -49,14 +49,16 @@ impl Canonical {
             // The server derives the validator of buckets, each version in its own way.
             settings.remove(&b"validator"[..]);
         }
+
         // A clustered index is an option, which a listing repeats as an index with further options of the collection.
         let clustered = raw::find(options, "clusteredIndex").ok().flatten();
         let clustered = clustered.and_then(|option| index_name(option.document()?).ok());
         let named = indexes
             .into_iter()
             .map(|spec| (index_name(spec).unwrap_or_default(), spec));
-        let own = named.filter(|(name, _)| Some(*name) != clustered);
-        let indexes = own.map(|(name, spec)| (("index", name.to_vec()), index(spec)));
+        let unclustered = named.filter(|(name, _)| Some(*name) != clustered);
+        let indexes = unclustered.map(|(name, spec)| (("index", name.to_vec()), index(spec)));
+
         let options = settings
             .into_iter()
             .map(|(name, value)| (("option", name.to_vec()), value));
@@ -103,6 +105,7 @@ impl Canonical {
     }
 }
 
+/// The canonical bytes of an index spec.
 fn index(spec: &[u8]) -> Vec<u8> {
     let key = raw::find(spec, "key").ok().flatten().and_then(|key| key.document());
     let types: Vec<&str> = key
@@ -110,9 +113,12 @@ fn index(spec: &[u8]) -> Vec<u8> {
         .flat_map(raw::elements)
         .filter_map(|field| field.ok()?.str())
         .collect();
+
     let mut settings = settings(spec);
     for (_, options) in OF_ONE_TYPE.iter().filter(|(name, _)| !types.contains(name)) {
-        options.iter().for_each(|option| _ = settings.remove(option.as_bytes()));
+        for option in *options {
+            settings.remove(option.as_bytes());
+        }
     }
     joined(settings)
 }
@@ -123,6 +129,7 @@ fn settings(document: &[u8]) -> BTreeMap<&[u8], Vec<u8>> {
     fields.filter_map(|field| Some((field.name, setting(field)?))).collect()
 }
 
+/// The canonical bytes of one setting; `None` if it is ignored or has its default.
 fn setting(field: Element<'_>) -> Option<Vec<u8>> {
     match (field.name, field.str(), field.number()) {
         (name, ..) if IGNORED.contains(&name) || field.bool() == Some(false) => None,
@@ -134,15 +141,18 @@ fn setting(field: Element<'_>) -> Option<Vec<u8>> {
         (b"size", _, Some(size)) => Some(size.unsigned_abs().div_ceil(CAPPED_STEP).to_le_bytes().to_vec()),
         (b"expireAfterSeconds" | b"bits", _, Some(whole)) => Some(whole.to_le_bytes().to_vec()),
         (b"unique" | b"sparse" | b"background" | b"hidden", ..) => field.is_true().then(|| vec![1]),
-        (name, ..) => match field.document() {
-            Some(inner) if UNORDERED.contains(&name) => Some(joined(settings(inner))),
-            Some(inner) => Some(ordered(inner)),
-            None => Some(value(field)),
+        (name, ..) => {
+            let bytes = match field.document() {
+                Some(inner) if UNORDERED.contains(&name) => joined(settings(inner)),
+                Some(inner) => ordered(inner),
+                None => value(field),
+            };
+            if bytes.is_empty() { None } else { Some(bytes) }
         }
-        .filter(|value| !value.is_empty()),
     }
 }
 
+/// The canonical bytes of a document in which the order of fields matters.
 fn ordered(document: &[u8]) -> Vec<u8> {
     joined(
         raw::elements(document)
@@ -156,6 +166,7 @@ fn joined<'a>(fields: impl IntoIterator<Item = (&'a [u8], Vec<u8>)>) -> Vec<u8> 
     fields.into_iter().flat_map(field).collect()
 }
 
+/// The canonical bytes of a value. Integers and booleans become doubles, so that their type does not matter.
 fn value(field: Element<'_>) -> Vec<u8> {
     let double = |number: i64| [&[kind::DOUBLE][..], &(number as f64).to_le_bytes()].concat();
     match field.kind {

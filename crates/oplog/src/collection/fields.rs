@@ -49,7 +49,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Sets a whole field, in its place; a new field comes last.
-    pub fn take(&mut self, Element { kind, name, value }: Element<'a>) {
+    pub fn set_element(&mut self, Element { kind, name, value }: Element<'a>) {
         self.put(Field {
             kind,
             name,

@@ -42,14 +42,16 @@ pub struct Modified {
 pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body: &[u8]) -> Result<Modified, BsonError> {
     let mut indexes = indexes.to_vec();
     let mut after = Fields::of(options)?;
+
     match raw::find(body, "recordPreImages")? {
         Some(record) if record.is_true() => {
-            after.take(record);
+            after.set_element(record);
             after.remove("changeStreamPreAndPostImages");
         }
         None if !version.coll_mod_resets_pre_images() => {}
         _ => after.remove("recordPreImages"),
     }
+
     let mut unknown = Vec::new();
     for change in raw::elements(body).skip(1) {
         let change = change?;
@@ -59,6 +61,7 @@ pub fn modified(version: SourceVersion, options: &[u8], indexes: &[Bytes], body:
             _ => modify_option(&mut after, change, &mut unknown)?,
         }
     }
+
     let says_mixed = raw::find(body, MIXED_SCHEMA)?.is_some_and(|mixed| mixed.is_true());
     Ok(Modified {
         options: after.write()?,
@@ -75,6 +78,7 @@ pub fn with_pre_images(options: &[u8], recorded: bool) -> Result<Option<Bytes>, 
     if raw::find(options, NAME)?.is_some_and(|option| option.is_true()) == recorded {
         return Ok(None);
     }
+
     let mut after = Fields::of(options)?;
     if recorded {
         after.set(NAME, kind::BOOL, &[1][..])
@@ -99,7 +103,7 @@ fn modify_option<'a>(
             if change.name == b"validator" && change.value == EMPTY_DOCUMENT {
                 options.remove("validator");
             } else {
-                options.take(change);
+                options.set_element(change);
             }
             // With any of these three options, the server also writes the defaults of the other two.
             for (name, text) in [("validationLevel", "strict"), ("validationAction", "error")] {
@@ -111,7 +115,7 @@ fn modify_option<'a>(
         b"changeStreamPreAndPostImages" => {
             let enabled = raw::find(change.document().unwrap_or(&EMPTY_DOCUMENT), "enabled")?;
             if enabled.is_some_and(|enabled| enabled.is_true()) {
-                options.take(change);
+                options.set_element(change);
                 options.remove("recordPreImages");
             } else {
                 options.remove("changeStreamPreAndPostImages");
@@ -124,7 +128,7 @@ fn modify_option<'a>(
                 options.set("timeseries", kind::DOCUMENT, series.to_vec());
             }
         }
-        b"size" | b"max" | b"expireAfterSeconds" | b"viewOn" | b"pipeline" => options.take(change),
+        b"size" | b"max" | b"expireAfterSeconds" | b"viewOn" | b"pipeline" => options.set_element(change),
         name if name.starts_with(b"$") || NO_OPTIONS.iter().any(|known| known.as_bytes() == name) => {}
         name => unknown.push(String::from_utf8_lossy(name).into_owned()),
     }
@@ -142,12 +146,12 @@ fn modify_index(indexes: &mut [Bytes], change: &[u8]) -> Result<(), BsonError> {
     let name = raw::find(change, "name")?;
     let key = raw::find(change, "keyPattern")?;
     for spec in indexes {
-        let meant = match (name, key) {
+        let is_target = match (name, key) {
             (Some(name), _) => raw::find(spec, "name")?.is_some_and(|own| own.value == name.value),
             (None, Some(key)) => raw::find(spec, "key")?.is_some_and(|own| own.value == key.value),
             (None, None) => false,
         };
-        if meant {
+        if is_target {
             let after = modified_index(spec, change)?;
             *spec = after;
         }
@@ -160,17 +164,17 @@ fn modified_index(spec: &[u8], change: &[u8]) -> Result<Bytes, BsonError> {
     for part in raw::elements(change) {
         let part = part?;
         match part.name {
-            b"expireAfterSeconds" => after.take(part),
-            b"hidden" if part.is_true() => after.take(part),
+            b"expireAfterSeconds" => after.set_element(part),
+            b"hidden" if part.is_true() => after.set_element(part),
             b"hidden" => after.remove("hidden"),
-            b"prepareUnique" if part.is_true() => after.take(part),
+            b"prepareUnique" if part.is_true() => after.set_element(part),
             b"prepareUnique" => after.remove("prepareUnique"),
             b"forceNonUnique" if part.is_true() => {
                 after.remove("unique");
                 after.remove("prepareUnique");
             }
             b"unique" => {
-                after.take(part);
+                after.set_element(part);
                 after.remove("prepareUnique");
             }
             _ => {}

@@ -69,6 +69,7 @@ pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result
     for name in ["validator", "validationLevel", "validationAction"] {
         after.remove(name);
     }
+
     let (namespace, view) = match form {
         SeriesForm::Single => {
             // The buckets may have been made with different spans, so the server promises nothing.
@@ -87,6 +88,7 @@ pub fn converted(options: &[u8], series: &Namespace, form: SeriesForm) -> Result
             (buckets, view)
         }
     };
+
     let bucketing = bucketing.write()?.to_vec();
     after.set("timeseries", kind::DOCUMENT, bucketing);
     Ok(Converted {
@@ -103,10 +105,11 @@ fn view(options: &[u8], bucketing: &[u8], series: &Namespace, buckets: &Namespac
     let stage = RawDocumentBuf::from_bytes(stage).map_err(|_| BsonError::NoField("timeseries"))?;
     let mut pipeline = RawArrayBuf::new();
     pipeline.push(rawdoc! { "$_internalUnpackBucket": stage });
+
     let view = rawdoc! { "_id": series.to_string(), "viewOn": buckets.coll.as_str(), "pipeline": pipeline };
     let mut view = Fields::of(view.as_bytes())?;
     if let Some(collation) = raw::find(options, "collation")? {
-        view.take(collation);
+        view.set_element(collation);
     }
     view.write()
 }
@@ -157,18 +160,18 @@ struct Bucketing<'a> {
 }
 
 impl<'a> Bucketing<'a> {
-    /// Either a granularity says it, or both numbers do.
+    /// Reads it from the `granularity`, or else from the explicit span and rounding.
     fn of(series: &'a [u8]) -> Result<Option<Self>, BsonError> {
         let granularity = raw::find(series, "granularity")?;
         let text = granularity.and_then(|granularity| granularity.str());
-        if let Some((_, span, rounding)) = GRANULARITIES.iter().find(|(name, ..)| Some(*name) == text) {
-            let (span, rounding) = (*span, *rounding);
+        if let Some(&(_, span, rounding)) = GRANULARITIES.iter().find(|(name, ..)| Some(*name) == text) {
             return Ok(Some(Bucketing {
                 granularity,
                 span,
                 rounding,
             }));
         }
+
         let number = |name| Ok::<_, BsonError>(raw::find(series, name)?.and_then(|number| number.number()));
         let numbers = number("bucketMaxSpanSeconds")?.zip(number("bucketRoundingSeconds")?);
         Ok(numbers.map(|(span, rounding)| Bucketing {
@@ -191,19 +194,20 @@ pub(super) fn rebucketed(series: Option<Element<'_>>, change: &[u8]) -> Result<O
     if old.is_some_and(|old| (old.span, old.rounding) == (new.span, new.rounding)) {
         return Ok(None);
     }
+
     let seconds = |number: i64| (number as i32).to_le_bytes().to_vec();
     let mut after = Fields::of(series)?;
-    let had_promise = after.get(FIXED).is_some();
+    let had_fixed_bucketing = after.get(FIXED).is_some();
     for name in ["granularity", "bucketRoundingSeconds", "bucketMaxSpanSeconds", FIXED] {
         after.remove(name);
     }
     // A server takes a granularity or both numbers, never a mixture.
     match new.granularity {
-        Some(granularity) => after.take(granularity),
+        Some(granularity) => after.set_element(granularity),
         None => after.set("bucketRoundingSeconds", kind::INT32, seconds(new.rounding)),
     }
     after.set("bucketMaxSpanSeconds", kind::INT32, seconds(new.span));
-    if had_promise {
+    if had_fixed_bucketing {
         after.set(FIXED, kind::BOOL, &[0][..]);
     }
     after.write().map(Some)

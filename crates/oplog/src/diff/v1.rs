@@ -46,12 +46,13 @@ pub fn check(modifiers: &[u8], order: NameOrder) -> Result<(), DiffError> {
 /// The order in which a server wrote these modifiers, if it can be seen: a server logs fields in the order in which it set them.
 pub fn written_in(modifiers: &[u8]) -> Result<Option<NameOrder>, BsonError> {
     let set = raw::find(modifiers, "$set")?.and_then(|set| set.document());
-    let mut before: Option<&[u8]> = None;
+    let mut previous: Option<&[u8]> = None;
     for path in set.into_iter().flat_map(raw::elements) {
         let path = path?.name;
         let dot = |b: &u8| *b == b'.';
-        let parted = before.and_then(|before| before.split(dot).zip(path.split(dot)).find(|(a, b)| a != b));
-        if let Some((first, second)) = parted {
+        // The first parts in which two consecutive paths differ reveal the order, if the two orders disagree about them.
+        let differing = previous.and_then(|previous| previous.split(dot).zip(path.split(dot)).find(|(a, b)| a != b));
+        if let Some((first, second)) = differing {
             let bytewise = NameOrder::Bytewise.compare(first, second);
             if bytewise != NameOrder::Numeric.compare(first, second) {
                 return Ok(Some(match bytewise {
@@ -60,7 +61,7 @@ pub fn written_in(modifiers: &[u8]) -> Result<Option<NameOrder>, BsonError> {
                 }));
             }
         }
-        before = Some(path);
+        previous = Some(path);
     }
     Ok(None)
 }
@@ -69,7 +70,7 @@ fn is_index(name: &[u8]) -> bool {
     matches!(name, [b'0'] | [b'1'..=b'9', ..]) && name.iter().all(u8::is_ascii_digit)
 }
 
-/// The array index that a name stands for; `None` if it is not one. Saturates, since a huge index is refused later.
+/// The array index that a name stands for; `None` if it is not one. Saturates, since a huge index is rejected later.
 fn array_index(name: &[u8]) -> Option<usize> {
     let digits = |sum: usize, digit: &u8| sum.saturating_mul(10).saturating_add(usize::from(digit - b'0'));
     is_index(name).then(|| name.iter().fold(0, digits))
@@ -117,6 +118,7 @@ impl<'a> Branch<'a> {
         Ok(root)
     }
 
+    /// Adds the leaf for a dotted path, and the branches that lead to it.
     fn add(&mut self, path: Element<'a>, kind: Kind) -> Result<(), DiffError> {
         let mut parts = path.name.split(|&b| b == b'.').peekable();
         let mut branch = self;
@@ -127,9 +129,9 @@ impl<'a> Branch<'a> {
             let node = match (found, parts.peek().is_some()) {
                 (Ok(at), true) => &mut branch.children[at].1,
                 (Ok(_), false) => return Err(DiffError::Grammar("two paths conflict")),
-                (Err(at), more) => {
+                (Err(at), has_more_parts) => {
                     let node = match kind {
-                        _ if more => Node::Branch(Branch {
+                        _ if has_more_parts => Node::Branch(Branch {
                             order,
                             children: Vec::new(),
                         }),
@@ -140,6 +142,7 @@ impl<'a> Branch<'a> {
                     &mut branch.children[at].1
                 }
             };
+
             branch = match node {
                 Node::Branch(inner) => inner,
                 _ if parts.peek().is_none() => return Ok(()),
@@ -179,6 +182,7 @@ impl<'a> Branch<'a> {
                 _ => raw::element(out, field),
             }
         }
+
         for ((name, node), _) in self.children.iter().zip(&found).filter(|(_, found)| !**found) {
             node.create(out, name)?;
         }
@@ -195,24 +199,27 @@ impl<'a> Branch<'a> {
                 })
             })
             .collect::<Result<Vec<_>, _>>()?;
+
         // In order, because one modifier may pad the array with elements that a later one changes.
         for (name, node) in &self.children {
             let Some(at) = array_index(name) else { continue };
             match items.get_mut(at) {
                 Some(item) => node.apply_to_item(item, depth)?,
                 None => {
-                    let mut made = Vec::new();
-                    if node.create(&mut made, name)? {
+                    let mut created = Vec::new();
+                    if node.create(&mut created, name)? {
                         pad(&mut items, at)?;
+                        // `created` is a whole element: the type byte, the name with its zero, and the value.
                         items.push(Item {
-                            kind: made[0],
+                            kind: created[0],
                             name: (*name).into(),
-                            value: made.split_off(name.len() + 2).into(),
+                            value: created.split_off(name.len() + 2).into(),
                         });
                     }
                 }
             }
         }
+
         let writer = Writer::begin(out);
         for item in &items {
             raw::element(
@@ -317,15 +324,15 @@ impl Node<'_> {
                 let start = out.len();
                 raw::name(out, kind::DOCUMENT, name);
                 let writer = Writer::begin(out);
-                let mut any = false;
+                let mut has_fields = false;
                 for (name, node) in &branch.children {
-                    any |= node.create(out, name)?;
+                    has_fields |= node.create(out, name)?;
                 }
                 writer.end(out)?;
-                if !any {
+                if !has_fields {
                     out.truncate(start);
                 }
-                Ok(any)
+                Ok(has_fields)
             }
         }
     }

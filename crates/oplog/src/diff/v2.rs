@@ -27,14 +27,14 @@ pub fn apply(document: &[u8], diff: &[u8]) -> Result<Vec<u8>, DiffError> {
 
 /// Whether the delta is valid. If so, [`apply`] can fail only because of size, a damaged document, or a change of `_id`.
 pub fn check(diff: &[u8]) -> Result<(), DiffError> {
-    check_at(diff, 0)
+    check_document(diff, 0)
 }
 
-fn check_at(diff: &[u8], depth: usize) -> Result<(), DiffError> {
+fn check_document(diff: &[u8], depth: usize) -> Result<(), DiffError> {
     let depth = deeper(depth)?;
     for edit in &Edits::read(diff)?.all {
         match edit.action {
-            Action::Sub(Sub::Document(inner)) => check_at(inner, depth)?,
+            Action::Sub(Sub::Document(inner)) => check_document(inner, depth)?,
             Action::Sub(Sub::Array(inner)) => check_array(inner, depth)?,
             _ => {}
         }
@@ -47,7 +47,7 @@ fn check_array(diff: &[u8], depth: usize) -> Result<(), DiffError> {
     let mut steps = ArrayEdits::read(diff)?;
     while let Some((_, edit)) = steps.next()? {
         match edit {
-            ArrayEdit::Sub(Sub::Document(inner)) => check_at(inner, depth)?,
+            ArrayEdit::Sub(Sub::Document(inner)) => check_document(inner, depth)?,
             ArrayEdit::Sub(Sub::Array(inner)) => check_array(inner, depth)?,
             ArrayEdit::Value(_) => {}
         }

@@ -104,13 +104,18 @@ impl<'a> Command<'a> {
         Ok(Namespace::new(db, collection))
     }
 
+    /// A copy of the command without its first field, which is its name, and without the field `excluded`.
+    fn arguments_without(&self, excluded: &[u8]) -> Result<Vec<u8>, raw::BsonError> {
+        let mut count = 0;
+        raw::filtered(self.entry.o, |field| {
+            count += 1;
+            count > 1 && field.name != excluded
+        })
+    }
+
     fn create(&self) -> Result<Effect, EntryProblem> {
         let id_index = raw::find(self.entry.o, "idIndex")?.and_then(|spec| spec.document());
-        let mut at = 0;
-        let options = raw::filtered(self.entry.o, |option| {
-            at += 1;
-            at > 1 && option.name != b"idIndex"
-        })?;
+        let options = self.arguments_without(b"idIndex")?;
         Ok(Effect::Create {
             collection: self.uuid()?,
             namespace: self.namespace()?,
@@ -174,11 +179,7 @@ impl<'a> Command<'a> {
     fn create_indexes(&self) -> Result<Effect, EntryProblem> {
         self.field("key")?;
         self.field("name")?;
-        let mut at = 0;
-        let spec = raw::filtered(self.entry.o, |field| {
-            at += 1;
-            at > 1 && field.name != b"ns"
-        })?;
+        let spec = self.arguments_without(b"ns")?;
         Ok(Effect::CreateIndexes {
             collection: self.uuid()?,
             specs: vec![spec.into()],

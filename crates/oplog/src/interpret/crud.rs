@@ -18,7 +18,7 @@ pub struct Rules {
     pub upsert: bool,
     /// Whether capped collections lose documents without a log entry. If so, the head may still have an old version of
     /// an inserted document, at a place that is no longer valid.
-    pub forgets_in_silence: bool,
+    pub capped_removals_unlogged: bool,
 }
 
 /// Appends the effect of the operation. Its fields are slices of `bytes`.
@@ -33,6 +33,7 @@ pub fn interpret(
             String::from_utf8_lossy(name).into_owned(),
         ));
     }
+
     let collection = operation.collection.ok_or(EntryProblem::NoUuid)?;
     let named = bytes.slice_ref(operation.ns);
     effects.push(match operation.op {
@@ -42,7 +43,7 @@ pub fn interpret(
             key: DocumentKey::of_document(operation.o)?,
             doc: bytes.slice_ref(operation.o),
             // Where updates are upserts, inserts may also replace a document.
-            is_new: rules.forgets_in_silence || !rules.upsert,
+            is_new: rules.capped_removals_unlogged || !rules.upsert,
             inserted: true,
         },
         Op::Delete => Effect::Delete {
@@ -64,7 +65,7 @@ pub fn interpret(
                     inserted: false,
                 },
                 Update::Part(body) => {
-                    let upsert = rules.upsert.then(|| only(id)).transpose()?;
+                    let upsert = if rules.upsert { Some(id_document(id)?) } else { None };
                     Effect::Change {
                         collection,
                         named,
@@ -89,6 +90,7 @@ fn with_id_first(bytes: &Bytes, document: &[u8]) -> Result<Bytes, BsonError> {
     if raw::elements(document).next().transpose()?.as_ref().is_some_and(is_id) {
         return Ok(bytes.slice_ref(document));
     }
+
     let mut out = Vec::with_capacity(document.len());
     let writer = Writer::begin(&mut out);
     raw::element(&mut out, raw::id_of(document)?);
@@ -113,6 +115,7 @@ fn update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProb
     if let Some(id) = raw::find(body, "_id")? {
         return Ok(Update::Whole(DocumentKey::of_id(id.kind, id.value)?));
     }
+
     let first = raw::elements(body).next().transpose()?;
     // `$v` is the first field if a server wrote the delta, but it can be anywhere in a user's `applyOps`.
     let version = raw::find(body, "$v")?;
@@ -132,8 +135,8 @@ fn update(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProb
 
 fn modifiers(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryProblem> {
     // In a user's `applyOps`, names are in the order of the user, not of the server.
-    let shown = if rules.upsert { None } else { v1::written_in(body)? };
-    let order = shown.unwrap_or(rules.order);
+    let visible_order = if rules.upsert { None } else { v1::written_in(body)? };
+    let order = visible_order.unwrap_or(rules.order);
     v1::check(body, order)?;
     Ok(Update::Part(ChangeBody::V1 {
         modifiers: bytes.slice_ref(body),
@@ -142,7 +145,7 @@ fn modifiers(rules: &Rules, bytes: &Bytes, body: &[u8]) -> Result<Update, EntryP
 }
 
 /// `{_id: …}`
-fn only(id: Element<'_>) -> Result<Bytes, BsonError> {
+fn id_document(id: Element<'_>) -> Result<Bytes, BsonError> {
     let mut out = Vec::with_capacity(id.value.len() + 10);
     let writer = Writer::begin(&mut out);
     raw::element(&mut out, id);

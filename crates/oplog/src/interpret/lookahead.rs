@@ -37,15 +37,22 @@ impl Lookahead {
         if self.undecided.is_empty() {
             return Ok(());
         }
+
         let read = Entry::read(entry)?;
         let name = match read.op {
             Op::Command => read.command()?.name,
             _ => return Ok(()),
         };
         let decides = matches!(name, b"commitTransaction" | b"abortTransaction") && read.is_in_session();
-        if !decides || self.undecided.remove(&transactions::key(&read)).is_none() || name == b"abortTransaction" {
+        if !decides {
             return Ok(());
         }
+
+        let was_undecided = self.undecided.remove(&transactions::key(&read)).is_some();
+        if !was_undecided || name == b"abortTransaction" {
+            return Ok(());
+        }
+
         let time = raw::find(read.o, "commitTimestamp")?.and_then(|time| time.timestamp());
         let time = time.ok_or(BsonError::NoField("commitTimestamp"))?;
         if Ts(time) <= self.checkpoint_time {

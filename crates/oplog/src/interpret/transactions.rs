@@ -66,12 +66,12 @@ enum Role {
 
 impl Role {
     fn of(entry: &Entry<'_>) -> Result<Role, BsonError> {
-        let says = |name| Ok::<_, BsonError>(raw::find(entry.o, name)?.is_some_and(|flag| flag.is_true()));
+        let has_flag = |name| Ok::<_, BsonError>(raw::find(entry.o, name)?.is_some_and(|flag| flag.is_true()));
         Ok(match entry.command()?.name {
             b"commitTransaction" => Role::Commit,
             b"abortTransaction" => Role::Abort,
-            _ if says("prepare")? => Role::Part { prepare: true },
-            _ if says("partialTxn")? => Role::Part { prepare: false },
+            _ if has_flag("prepare")? => Role::Part { prepare: true },
+            _ if has_flag("partialTxn")? => Role::Part { prepare: false },
             _ => Role::Last,
         })
     }
@@ -82,7 +82,7 @@ pub fn key(entry: &Entry<'_>) -> TransactionKey {
     key_after(entry, entry.previous.unwrap_or(Ts::ZERO))
 }
 
-/// The same, if the entry at `last` is the last one so far.
+/// The key of an entry's transaction, if the entry at `last` is its last one so far.
 fn key_after(entry: &Entry<'_>, last: Ts) -> TransactionKey {
     match entry.lsid {
         Some(session) => (session.to_vec(), entry.txn_number.unwrap_or_default()),
@@ -94,7 +94,7 @@ fn begins(entry: &Entry<'_>) -> bool {
     entry.previous.is_none_or(|previous| previous == Ts::ZERO)
 }
 
-/// Whether the entry can be the first of its chain. That of retryable writes does not show it.
+/// Whether the entry can be the first of its chain. The first entry of an atomic batch links to an earlier write.
 fn may_begin(entry: &Entry<'_>) -> bool {
     begins(entry) || entry.batch == Batch::Atomic
 }
@@ -130,8 +130,11 @@ impl OpenTransactions {
             }
             Role::Part { .. } => Ok(Vec::new()),
             Role::Last => {
-                let earlier = linked.filter(|_| !begins(entry)).into_iter().flat_map(Chain::bytes);
-                let chain: Vec<Bytes> = earlier.chain([bytes.clone()]).collect();
+                let mut chain: Vec<Bytes> = match linked {
+                    Some(earlier) if !begins(entry) => earlier.bytes().collect(),
+                    _ => Vec::new(),
+                };
+                chain.push(bytes.clone());
                 if entry.batch == Batch::Atomic && !is_complete(entry, &chain)? {
                     Err(EntryProblem::UnknownTransaction)
                 } else {
@@ -150,6 +153,7 @@ impl OpenTransactions {
             .chains
             .remove(&key)
             .filter(|chain| !begins(entry) && chain.is_before(entry));
+
         let Role::Part { prepare } = Role::of(entry)? else {
             return Ok(());
         };

@@ -57,13 +57,14 @@ impl Decimal {
 /// The largest finite double that is not above `coefficient * 10^exponent` (positive), and whether they are equal.
 pub fn floor_double(coefficient: u128, exponent: i32) -> (f64, bool) {
     let text = format!("{coefficient}e{exponent}");
-    let first = exponent + text.find('e').unwrap_or(0) as i32 - 1;
-    if first > 308 {
+    let magnitude = exponent + text.find('e').unwrap_or(0) as i32 - 1;
+    if magnitude > 308 {
         return (f64::MAX, false);
     }
-    if first < -324 {
+    if magnitude < -324 {
         return (0.0, false);
     }
+
     // The standard library rounds correctly to the nearest double. The exact comparison shows on which side that is.
     let nearest: f64 = text.parse().unwrap_or(0.0);
     if nearest.is_infinite() {
@@ -79,19 +80,30 @@ pub fn floor_double(coefficient: u128, exponent: i32) -> (f64, bool) {
 /// Compares a finite non-negative double with `coefficient * 10^exponent`, exactly.
 fn compare(double: f64, coefficient: u128, exponent: i32) -> Ordering {
     let bits = double.to_bits();
-    let (field, fraction) = ((bits >> 52) as i32, bits & ((1 << 52) - 1));
-    let (mantissa, power) = if field == 0 {
+    let biased_exponent = (bits >> 52) as i32;
+    let fraction = bits & ((1 << 52) - 1);
+    let (mantissa, power) = if biased_exponent == 0 {
         (fraction, -1074)
     } else {
-        (fraction | 1 << 52, field - 1075)
+        (fraction | 1 << 52, biased_exponent - 1075)
     };
+
     // Compares mantissa * 2^power with coefficient * 5^exponent * 2^exponent. Factors with a negative exponent go to
     // the other side.
     let mut left = BigUint::new(u128::from(mantissa));
     let mut right = BigUint::new(coefficient);
-    if exponent < 0 { &mut left } else { &mut right }.times_power_of_five(exponent.unsigned_abs());
+    if exponent < 0 {
+        left.times_power_of_five(exponent.unsigned_abs());
+    } else {
+        right.times_power_of_five(exponent.unsigned_abs());
+    }
+
     let shift = power - exponent;
-    if shift < 0 { &mut right } else { &mut left }.shift_left(shift.unsigned_abs());
+    if shift < 0 {
+        right.shift_left(shift.unsigned_abs());
+    } else {
+        left.shift_left(shift.unsigned_abs());
+    }
     left.cmp(&right)
 }
 

@@ -28,8 +28,8 @@ pub fn of(kind: u8, value: &[u8]) -> Result<i64, BsonError> {
 }
 
 /// The rank of a type in the server's order of types.
-fn rank(of: u8) -> i32 {
-    match of {
+fn rank(kind: u8) -> i32 {
+    match kind {
         kind::MIN_KEY => -1,
         kind::UNDEFINED => 0,
         kind::NULL => 5,
@@ -50,17 +50,19 @@ fn rank(of: u8) -> i32 {
     }
 }
 
-fn hash_element(md5: &mut Md5, of: u8, name: Option<&[u8]>, value: &[u8], depth: usize) -> Result<(), BsonError> {
+fn hash_element(md5: &mut Md5, kind: u8, name: Option<&[u8]>, value: &[u8], depth: usize) -> Result<(), BsonError> {
     if depth > limits::BSON_MAX_DEPTH {
         return Err(BsonError::TooDeep);
     }
-    md5.update(rank(of).to_le_bytes());
+
+    md5.update(rank(kind).to_le_bytes());
     if let Some(name) = name {
         md5.update(name);
         md5.update([0]);
     }
-    match of {
-        kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => md5.update(whole(of, value)?.to_le_bytes()),
+
+    match kind {
+        kind::DOUBLE | kind::INT32 | kind::INT64 | kind::DECIMAL128 => md5.update(whole(kind, value)?.to_le_bytes()),
         kind::DOCUMENT | kind::ARRAY => members(md5, value, depth)?,
         kind::CODE_WITH_SCOPE => {
             let length = usize::try_from(raw::length_at(value, 4)?).map_err(|_| BsonError::Truncated)?;
@@ -84,8 +86,8 @@ fn members(md5: &mut Md5, document: &[u8], depth: usize) -> Result<(), BsonError
 }
 
 /// Converts a number to an integer.
-fn whole(of: u8, value: &[u8]) -> Result<i64, BsonError> {
-    match of {
+fn whole(kind: u8, value: &[u8]) -> Result<i64, BsonError> {
+    match kind {
         kind::INT32 => Ok(i64::from(i32::from_le_bytes(fixed(value)?))),
         kind::INT64 => Ok(i64::from_le_bytes(fixed(value)?)),
         kind::DOUBLE => {
@@ -106,10 +108,11 @@ fn whole_decimal(text: &str) -> i64 {
         Some(rest) => (true, rest),
         None => (false, text),
     };
-    let most = if negative { i64::MIN } else { i64::MAX };
+    let saturated = if negative { i64::MIN } else { i64::MAX };
     if text.starts_with("Inf") {
-        return most;
+        return saturated;
     }
+
     let (digits, exponent) = text.split_once('E').unwrap_or((text, "0"));
     let (before, after) = digits.split_once('.').unwrap_or((digits, ""));
     let Ok(exponent) = exponent.parse::<i64>() else {
@@ -119,6 +122,7 @@ fn whole_decimal(text: &str) -> i64 {
     if !digits.iter().all(u8::is_ascii_digit) {
         return 0;
     }
+
     // How many digits are before the decimal point. If there are fewer, zeros follow.
     let places = before.len() as i64 + exponent;
     let split = usize::try_from(places).unwrap_or(0).min(digits.len());
@@ -130,17 +134,19 @@ fn whole_decimal(text: &str) -> i64 {
         }
         number *= 10;
     }
+
     // With a negative number of places, the first digit after the point is a zero, so nothing is rounded up.
     if places >= 0 {
-        let half = match rest.split_first() {
+        let rounds_up = match rest.split_first() {
             Some((b'5', more)) if more.iter().all(|digit| *digit == b'0') => number % 2 == 1,
             Some((first, _)) => *first >= b'5',
             None => false,
         };
-        number += i128::from(half);
+        number += i128::from(rounds_up);
     }
+
     let number = if negative { -number } else { number };
-    i64::try_from(number).unwrap_or(most)
+    i64::try_from(number).unwrap_or(saturated)
 }
 
 #[cfg(test)]

@@ -68,11 +68,13 @@ fn finite(out: &mut Vec<u8>, negative: bool, coefficient: u128, exponent: i32) {
     signed(out, negative, floor, (!exact).then_some((coefficient, exponent)));
 }
 
+/// Writes sign, `B` and rest. `rest` has the coefficient and the exponent of a magnitude that differs from `floor`.
 fn signed(out: &mut Vec<u8>, negative: bool, floor: f64, rest: Option<(u128, i32)>) {
     if floor == 0.0 && rest.is_none() {
         out.push(ZERO);
         return;
     }
+
     out.push(if negative { NEGATIVE } else { POSITIVE });
     let start = out.len();
     out.extend_from_slice(&floor.to_bits().to_be_bytes());
@@ -83,6 +85,7 @@ fn signed(out: &mut Vec<u8>, negative: bool, floor: f64, rest: Option<(u128, i32
             decimal_digits(out, coefficient, exponent);
         }
     }
+
     if negative {
         out[start..].iter_mut().for_each(|byte| *byte = !*byte);
     }

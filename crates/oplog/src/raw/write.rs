@@ -69,10 +69,10 @@ pub fn decimal(mut number: usize, digits: &mut [u8; 20]) -> &[u8] {
 pub fn filtered(document: &[u8], mut keep: impl FnMut(&Element<'_>) -> bool) -> Result<Vec<u8>, BsonError> {
     let mut out = Vec::with_capacity(document.len());
     let writer = Writer::begin(&mut out);
-    for each in elements(document) {
-        let each = each?;
-        if keep(&each) {
-            element(&mut out, each);
+    for field in elements(document) {
+        let field = field?;
+        if keep(&field) {
+            element(&mut out, field);
         }
     }
     writer.end(&mut out)?;

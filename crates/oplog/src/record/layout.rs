@@ -74,32 +74,33 @@ impl Record {
 
     /// Decodes a record; its documents are slices of `bytes` and keep that alive.
     pub fn decode_shared(bytes: &Bytes) -> Result<Record, RecordError> {
-        let mut rest = Reader { all: bytes, at: 0 };
-        let record = match rest.byte()? {
+        let mut reader = Reader { all: bytes, at: 0 };
+        let record = match reader.byte()? {
             DOCUMENT => Record::Document {
                 place: CappedOrder::None,
-                doc: rest.document()?,
+                doc: reader.document()?,
             },
             DOCUMENT_KEEP => Record::Document {
-                place: CappedOrder::Keep(rest.u64()?),
-                doc: rest.document()?,
+                place: CappedOrder::Keep(reader.u64()?),
+                doc: reader.document()?,
             },
             DOCUMENT_FRESH => Record::Document {
-                place: CappedOrder::Fresh(rest.u64()?),
-                doc: rest.document()?,
+                place: CappedOrder::Fresh(reader.u64()?),
+                doc: reader.document()?,
             },
             DELETED => Record::Deleted,
             CHANGES => {
-                let count = rest.u32()?;
+                let count = reader.u32()?;
                 Record::Changes(
                     (0..count)
-                        .map(|_| Change::decode(&mut rest))
+                        .map(|_| Change::decode(&mut reader))
                         .collect::<Result<_, _>>()?,
                 )
             }
             tag => return Err(RecordError::Tag(tag)),
         };
-        if rest.at == bytes.len() {
+
+        if reader.at == bytes.len() {
             Ok(record)
         } else {
             Err(RecordError::Length(bytes.len()))
@@ -123,6 +124,7 @@ impl Change {
         };
         let place = if self.place == CappedOrder::None { 0 } else { HAS_PLACE };
         let upsert = if self.upsert.is_none() { 0 } else { HAS_UPSERT };
+
         out.push(body | place | upsert);
         out.extend_from_slice(self.bytes());
         if place != 0 {
@@ -131,12 +133,13 @@ impl Change {
         out.extend_from_slice(self.upsert.as_deref().unwrap_or(&[]));
     }
 
-    fn decode(rest: &mut Reader<'_>) -> Result<Change, RecordError> {
-        let flags = rest.byte()?;
+    fn decode(reader: &mut Reader<'_>) -> Result<Change, RecordError> {
+        let flags = reader.byte()?;
         if flags & !(BODY | HAS_PLACE | HAS_UPSERT) != 0 {
             return Err(RecordError::Tag(flags));
         }
-        let document = rest.document()?;
+
+        let document = reader.document()?;
         let body = match flags & BODY {
             0 => ChangeBody::V2(document),
             1 => ChangeBody::V1 {
@@ -149,12 +152,17 @@ impl Change {
             },
             _ => ChangeBody::ReplaceExceptId(document),
         };
+
         let place = if flags & HAS_PLACE != 0 {
-            CappedOrder::Keep(rest.u64()?)
+            CappedOrder::Keep(reader.u64()?)
         } else {
             CappedOrder::None
         };
-        let upsert = (flags & HAS_UPSERT != 0).then(|| rest.document()).transpose()?;
+        let upsert = if flags & HAS_UPSERT != 0 {
+            Some(reader.document()?)
+        } else {
+            None
+        };
         Ok(Change { body, upsert, place })
     }
 }

@@ -13,10 +13,12 @@ pub enum ArrayEdit<'a> {
 
 /// The changes of an array, in ascending order of the index.
 pub struct ArrayEdits<'a> {
+    /// The new length of the array, if the diff sets one.
     length: Option<usize>,
     rest: raw::Elements<'a>,
     peeked: Option<Element<'a>>,
-    least: usize,
+    /// The least index that the next change may have.
+    min_index: usize,
 }
 
 impl<'a> ArrayEdits<'a> {
@@ -27,19 +29,27 @@ impl<'a> ArrayEdits<'a> {
         if head.and_then(|head| head.bool()) != Some(true) {
             return Err(DiffError::Grammar("an array diff must begin with a: true"));
         }
+
         let mut peeked = rest.next().transpose()?;
         let mut length = None;
-        if let Some(Element { name: b"l", kind, .. }) = peeked {
-            let given = peeked.filter(|_| kind == kind::INT32).and_then(|l| l.number());
-            let given = given.and_then(|l| usize::try_from(l).ok());
-            length = Some(given.ok_or(DiffError::Grammar("the length of an array must be a natural int32"))?);
+        if let Some(field) = peeked
+            && field.name == b"l"
+        {
+            let number = if field.kind == kind::INT32 {
+                field.number()
+            } else {
+                None
+            };
+            let natural = number.and_then(|number| usize::try_from(number).ok());
+            length = Some(natural.ok_or(DiffError::Grammar("the length of an array must be a natural int32"))?);
             peeked = rest.next().transpose()?;
         }
+
         Ok(ArrayEdits {
             length,
             rest,
             peeked,
-            least: 0,
+            min_index: 0,
         })
     }
 
@@ -49,6 +59,7 @@ impl<'a> ArrayEdits<'a> {
             return Ok(None);
         };
         self.peeked = self.rest.next().transpose()?;
+
         let (&letter, digits) = element
             .name
             .split_first()
@@ -58,12 +69,13 @@ impl<'a> ArrayEdits<'a> {
             b's' => ArrayEdit::Sub(Sub::read(&element)?),
             _ => return Err(DiffError::Grammar("an unknown array edit")),
         };
+
         let index = decimal(digits);
         let index = index.ok_or(DiffError::Grammar("an invalid array index"))?;
-        if index < self.least || self.length.is_some_and(|length| index >= length) {
+        if index < self.min_index || self.length.is_some_and(|length| index >= length) {
             return Err(DiffError::Grammar("array indexes out of order or beyond the length"));
         }
-        self.least = index + 1;
+        self.min_index = index + 1;
         Ok(Some((index, edit)))
     }
 }
@@ -76,25 +88,27 @@ fn decimal(digits: &[u8]) -> Option<usize> {
 
 /// Writes the changed array.
 pub fn apply(out: &mut Vec<u8>, array: &[u8], diff: &[u8], depth: usize) -> Result<(), DiffError> {
-    let inner = deeper(depth)?;
+    let inner_depth = deeper(depth)?;
     let mut edits = ArrayEdits::read(diff)?;
     let length = edits.length;
     let mut edit = edits.next()?;
     let mut old = raw::elements(array);
+
     let writer = Writer::begin(out);
     for at in 0.. {
         let current = old.next().transpose()?;
-        let within = length.map_or(current.is_some() || edit.is_some(), |length| at < length);
-        if !within {
+        let is_within_array = length.map_or(current.is_some() || edit.is_some(), |length| at < length);
+        if !is_within_array {
             break;
         }
         if out.len() > limits::BSON_MAX_BYTES {
             return Err(BsonError::TooLarge(out.len()).into());
         }
+
         let value = match &edit {
             Some((index, ArrayEdit::Value(value))) if *index == at => Some(*value),
             Some((index, ArrayEdit::Sub(sub))) if *index == at => {
-                sub.apply(out, raw::decimal(at, &mut [0; 20]), current, inner)?;
+                sub.apply(out, raw::decimal(at, &mut [0; 20]), current, inner_depth)?;
                 edit = edits.next()?;
                 continue;
             }

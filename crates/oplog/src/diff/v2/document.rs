@@ -41,6 +41,8 @@ impl<'a> Edits<'a> {
             all: Vec::new(),
             by_name: Vec::new(),
         };
+
+        // Sections must come in the order of their ranks. Only sub-diffs, which have rank 4, may repeat.
         let mut next_rank = 0;
         for section in raw::elements(diff) {
             let section = section?;
@@ -55,17 +57,18 @@ impl<'a> Edits<'a> {
             if rank < next_rank {
                 return Err(DiffError::Grammar("sections out of order"));
             }
+
             if rank == 4 {
                 next_rank = 4;
                 edits.add(&section.name[1..], Action::Sub(Sub::read(&section)?));
                 continue;
             }
+
             next_rank = rank + 1;
-            for field in raw::elements(
-                section
-                    .document()
-                    .ok_or(DiffError::Grammar("a section is not an object"))?,
-            ) {
+            let fields = section
+                .document()
+                .ok_or(DiffError::Grammar("a section is not an object"))?;
+            for field in raw::elements(fields) {
                 let field = field?;
                 let action = match rank {
                     0 => Action::Delete,
@@ -76,6 +79,7 @@ impl<'a> Edits<'a> {
                 edits.add(field.name, action);
             }
         }
+
         if next_rank == 0 {
             return Err(DiffError::Grammar("no section"));
         }
@@ -90,10 +94,12 @@ impl<'a> Edits<'a> {
         });
     }
 
+    /// Fills `by_name` if there are many changes, and rejects a name that occurs twice.
     fn indexed(mut self) -> Result<Self, DiffError> {
-        let twice = if self.all.len() <= FEW {
-            let names = |(at, edit): (usize, &Edit<'_>)| self.all[..at].iter().any(|other| other.name == edit.name);
-            self.all.iter().enumerate().any(names)
+        let has_duplicate = if self.all.len() <= FEW {
+            let repeats_name =
+                |(at, edit): (usize, &Edit<'_>)| self.all[..at].iter().any(|other| other.name == edit.name);
+            self.all.iter().enumerate().any(repeats_name)
         } else {
             self.by_name = (0..self.all.len() as u32).collect();
             self.by_name.sort_unstable_by_key(|&at| self.all[at as usize].name);
@@ -101,7 +107,7 @@ impl<'a> Edits<'a> {
                 .windows(2)
                 .any(|pair| self.all[pair[0] as usize].name == self.all[pair[1] as usize].name)
         };
-        if twice {
+        if has_duplicate {
             Err(DiffError::Grammar("a name occurs twice"))
         } else {
             Ok(self)
@@ -121,15 +127,16 @@ impl<'a> Edits<'a> {
 
     /// Writes the changed document.
     pub fn apply(&self, out: &mut Vec<u8>, document: &[u8], depth: usize) -> Result<(), DiffError> {
-        let inner = deeper(depth)?;
+        let inner_depth = deeper(depth)?;
         let writer = Writer::begin(out);
         for field in raw::elements(document) {
             let field = field?;
             match self.find(field.name) {
                 None => raw::element(out, field),
-                Some(edit) => edit.apply(out, field, inner)?,
+                Some(edit) => edit.apply(out, field, inner_depth)?,
             }
         }
+
         for edit in &self.all {
             match edit.action {
                 Action::Update(field) if !edit.found.get() => raw::element(out, field),
@@ -143,7 +150,7 @@ impl<'a> Edits<'a> {
 
 impl Edit<'_> {
     fn apply(&self, out: &mut Vec<u8>, old: Element<'_>, depth: usize) -> Result<(), DiffError> {
-        // The server restores a deleted `_id` and refuses a changed one. Depth 1 is the document itself.
+        // The server restores a deleted `_id` and rejects a changed one. Depth 1 is the document itself.
         let is_id = depth == 1 && old.name == b"_id";
         match self.action {
             Action::Delete if is_id => raw::element(out, old),
@@ -192,6 +199,7 @@ impl<'a> Binary<'a> {
             raw::element(out, old);
             return;
         };
+
         raw::name(out, kind::BINARY, old.name);
         out.extend_from_slice(&((kept.len() + self.data.len()) as u32).to_le_bytes());
         out.push(subtype);
