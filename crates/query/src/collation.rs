@@ -22,7 +22,7 @@ use crate::value;
 const LOCALES: [&str; 13] = [
     "de", "de_AT", "en", "en_US", "fr", "ga", "id", "it", "ms", "nl", "pt", "sw", "zu",
 ];
-const CURE: &str = "use the collation {locale: 'simple'}";
+const ADVICE: &str = "use the collation {locale: 'simple'}";
 
 /// The rules by which texts are compared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,8 @@ impl Collation {
     pub fn parse(collation: &RawDocument) -> Result<Collation> {
         let collation = value::checked(collation)?;
         let fields = value::members(collation)?;
-        let mut lacking = Vec::new();
+
+        let mut unsupported_parts = Vec::new();
         match raw::find(collation, "locale")?.and_then(|locale| locale.str()) {
             None if fields.is_empty() => return Ok(Collation::simple()),
             None => return Err(invalid("a collation needs a locale, as in {locale: 'en'}")),
@@ -57,8 +58,9 @@ impl Collation {
                 ));
             }
             Some(locale) if LOCALES.contains(&locale) => {}
-            Some(locale) => lacking.push(format!("locale {}", quoted(locale))),
+            Some(locale) => unsupported_parts.push(format!("locale {}", quoted(locale))),
         }
+
         let mut options = Options {
             strength: 3,
             ..Options::default()
@@ -68,10 +70,10 @@ impl Collation {
                 (b"strength", _, _, Some(strength @ 1..=5)) => options.strength = strength,
                 (b"caseLevel", _, Some(on), _) => options.case_level = on,
                 (b"numericOrdering", _, Some(on), _) => options.numeric = on,
-                (b"backwards", _, Some(true), _) => lacking.push("option backwards".to_owned()),
+                (b"backwards", _, Some(true), _) => unsupported_parts.push("option backwards".to_owned()),
                 (b"caseFirst", Some(first @ ("upper" | "lower")), ..) => options.upper_first = Some(first == "upper"),
-                (b"alternate", Some("shifted"), ..) => lacking.push("option alternate: 'shifted'".to_owned()),
-                // `maxVariable` applies only to `shifted`, and `normalization` only to texts that `root` refuses.
+                (b"alternate", Some("shifted"), ..) => unsupported_parts.push("option alternate: 'shifted'".to_owned()),
+                // `maxVariable` applies only to `shifted`, and `normalization` only to texts that `root` rejects.
                 (b"locale", ..)
                 | (b"caseFirst", Some("off"), ..)
                 | (b"backwards", _, Some(false), _)
@@ -79,7 +81,7 @@ impl Collation {
                 | (b"maxVariable", Some("punct" | "space"), ..)
                 | (b"normalization", _, Some(_), _)
                 | (b"version", Some("57.1"), ..) => {}
-                (b"version", Some(version), ..) => lacking.push(format!("version {}", quoted(version))),
+                (b"version", Some(version), ..) => unsupported_parts.push(format!("version {}", quoted(version))),
                 (name, ..) => {
                     return Err(invalid(format!(
                         "the collation option {} is unknown or has a wrong value",
@@ -88,8 +90,9 @@ impl Collation {
                 }
             }
         }
-        if !lacking.is_empty() {
-            let what = format!("the collation {}", lacking.join(" with "));
+
+        if !unsupported_parts.is_empty() {
+            let what = format!("the collation {}", unsupported_parts.join(" with "));
             return Ok(Collation(Some(Rules::Unsupported(what, options))));
         }
         if options.upper_first.is_some() && options.strength < 3 && !options.case_level {
@@ -116,7 +119,8 @@ impl Collation {
     /// A key that compares as the value does.
     pub(crate) fn key(&self, value: Element<'_>) -> Result<DocumentKey> {
         let bounds = self.bounds(value)?;
-        bounds.require_exact().map(|()| bounds.low)
+        bounds.require_exact()?;
+        Ok(bounds.low)
     }
 
     /// What is known about the key of a value.
@@ -125,22 +129,25 @@ impl Collation {
         let Some(rules) = &self.0 else {
             return Ok(Bounds {
                 low: simple()?,
-                doubt: None,
+                inexact: None,
             });
         };
+
         let bound = |is_high: bool| {
-            let (mut replaced, mut doubt) = (Vec::new(), None);
+            let mut replaced = Vec::new();
+            let mut first_error = None;
             let mut key = |text: &str| {
                 rules.key(text).unwrap_or_else(|([low, high], error)| {
-                    doubt.get_or_insert(error);
+                    first_error.get_or_insert(error);
                     if is_high { high } else { low }
                 })
             };
             replace_texts(&mut replaced, value, &mut key, 0)?;
-            Result::Ok((DocumentKey::of_id(value.kind, &replaced)?, doubt))
+            Result::Ok((DocumentKey::of_id(value.kind, &replaced)?, first_error))
         };
+
         let (low, error) = bound(false)?;
-        let doubt = match error {
+        let inexact = match error {
             Some(error) => Some(Box::new(KeyBounds {
                 high: bound(true)?.0,
                 simple: simple()?,
@@ -148,7 +155,7 @@ impl Collation {
             })),
             None => None,
         };
-        Ok(Bounds { low, doubt })
+        Ok(Bounds { low, inexact })
     }
 }
 
@@ -156,18 +163,19 @@ impl Rules {
     /// The key of a text, or its bounds and why it is not known.
     fn key(&self, text: &str) -> std::result::Result<Vec<u8>, ([Vec<u8>; 2], QueryError)> {
         match self {
-            Rules::Unsupported(what, _) => Err((root::unbounded(), unsupported(what, CURE))),
+            Rules::Unsupported(what, _) => Err((root::unbounded(), unsupported(what, ADVICE))),
             Rules::Root(options) => root::key(text, options).map_err(|character| {
                 let what = format!(
                     "the character {character:?} (U+{:04X}) under a collation",
                     u32::from(character)
                 );
-                (root::bounds(text, character, options), unsupported(what, CURE))
+                (root::bounds(text, character, options), unsupported(what, ADVICE))
             }),
         }
     }
 }
 
+/// Writes the bytes of a value in which each text, at any depth, is replaced by its `key`.
 fn replace_texts(
     out: &mut Vec<u8>,
     value: Element<'_>,
@@ -176,7 +184,7 @@ fn replace_texts(
 ) -> Result<()> {
     if value.kind == kind::SYMBOL {
         // The server applies the collation to a symbol in some operations and not in others.
-        return Err(unsupported("a value of the type symbol under a collation", CURE));
+        return Err(unsupported("a value of the type symbol under a collation", ADVICE));
     } else if let Some(text) = value.text() {
         let key = key(&String::from_utf8_lossy(text));
         out.extend_from_slice(&(key.len() as u32 + 1).to_le_bytes());

@@ -61,7 +61,8 @@ impl Context {
 
     /// This context with more variables, whose expressions are evaluated for `root`.
     pub(crate) fn with_variables(&self, definitions: &[u8], root: Value) -> Result<Context> {
-        let (mut inner, mut scope) = (self.clone(), Scope::new(root, self));
+        let mut inner = self.clone();
+        let mut scope = Scope::new(root, self);
         for definition in value::members(definitions)? {
             let value = scope.evaluate(&Expression::parse(definition, self)?)?;
             Arc::make_mut(&mut inner.variables).insert(variable_name(definition.name)?, value);
@@ -73,32 +74,36 @@ impl Context {
     /// `collation` is the document from which the collation of this context was parsed.
     pub fn selection(&self, filter: &RawDocument, collation: &RawDocumentBuf) -> Option<Vec<u8>> {
         let document = |bytes: &[u8]| Value::new(kind::DOCUMENT, bytes.to_vec());
+        let version = self
+            .version
+            .map_or_else(Value::missing, |version| version.to_string().as_str().into());
         let selection = Value::document([
             ("filter", document(filter.as_bytes())),
             ("collation", document(collation.as_bytes())),
-            (
-                "version",
-                self.version
-                    .map_or_else(Value::missing, |version| version.to_string().as_str().into()),
-            ),
+            ("version", version),
             ("variables", Value::document((*self.variables).clone()).ok()?),
         ]);
-        Some(selection.ok()?.bytes.to_vec()).filter(|selection| Filter::of_selection(selection).is_ok())
+        let selection = selection.ok()?.bytes.to_vec();
+
+        // A selection has no random numbers, for example, so a filter with `$rand` cannot be parsed from it.
+        Filter::of_selection(&selection).ok()?;
+        Some(selection)
     }
 
     /// The context and the filter of a selection.
     pub(crate) fn of_selection(selection: &[u8]) -> Result<(Context, &[u8])> {
         value::checked(value::framed(selection)?)?;
         let part = |name| raw::find(selection, name)?.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), value::document_of);
+
         let variables = value::members(part("variables")?)?.into_iter();
+        let variables = variables.map(|variable| (variable.name.to_vec(), Value::from(variable)));
+        let version = raw::find(selection, "version")?.and_then(|version| version.str()?.parse().ok());
+        let collation = Collation::parse(value::framed(part("collation")?)?)?;
+
         let context = Context {
-            variables: Arc::new(
-                variables
-                    .map(|variable| (variable.name.to_vec(), variable.into()))
-                    .collect(),
-            ),
-            version: raw::find(selection, "version")?.and_then(|version| version.str()?.parse().ok()),
-            ..Context::new(&Collation::parse(value::framed(part("collation")?)?)?)
+            variables: Arc::new(variables.collect()),
+            version,
+            ..Context::new(&collation)
         };
         Ok((context, part("filter")?))
     }

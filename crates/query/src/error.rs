@@ -18,7 +18,7 @@ pub enum QueryError {
         /// What is wrong there.
         problem: String,
     },
-    /// The query is wrong: MongoDB refuses it too.
+    /// The query is wrong: MongoDB rejects it too.
     #[error("{0}")]
     Invalid(String),
     /// The query uses something that this crate does not evaluate.
@@ -37,7 +37,7 @@ pub enum QueryError {
     Bson(#[from] BsonError),
 }
 
-/// The cure for what only a server evaluates.
+/// The advice for what only a server evaluates.
 pub(crate) const ON_A_SERVER: &str = "only a server evaluates it";
 
 pub(crate) fn invalid(problem: impl Into<String>) -> QueryError {
@@ -49,11 +49,11 @@ pub(crate) fn unsupported(what: impl Into<String>, cure: &'static str) -> QueryE
     QueryError::Unsupported { what, cure }
 }
 
-/// Refuses a `count` above `most`. `what` is the unit with its place, such as "fields in a sort".
-pub(crate) fn at_most(count: usize, most: usize, what: &str) -> Result<()> {
-    if count > most {
+/// Rejects a `count` above `limit`. `what` names the counted things, such as "fields in a sort".
+pub(crate) fn at_most(count: usize, limit: usize, what: &str) -> Result<()> {
+    if count > limit {
         return Err(QueryError::Limit(format!(
-            "there are more than {most} {what}: use a smaller query"
+            "there are more than {limit} {what}: use a smaller query"
         )));
     }
     Ok(())

@@ -30,7 +30,7 @@ pub(crate) const VALUE_OVERHEAD: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) enum Expression {
     Constant(Value),
-    /// A place in [`Scope::variables`].
+    /// An index into [`Scope::variables`].
     Variable(usize),
     Path(Box<Expression>, Vec<String>),
     Array(Vec<Expression>),
@@ -56,6 +56,7 @@ pub(crate) struct Scope<'a> {
     context: &'a Context,
     /// The document, and then the bound variables from the outermost on.
     variables: Vec<Value>,
+    /// The bytes of all values so far, which [`limits::EXPRESSION_MAX_BYTES`] limits.
     spent: usize,
 }
 
@@ -70,7 +71,8 @@ impl<'a> Scope<'a> {
 
     pub fn evaluate(&mut self, expression: &Expression) -> Result<Value> {
         let value = self.compute(expression)?;
-        self.charge(value.bytes.len()).map(|()| value)
+        self.charge(value.bytes.len())?;
+        Ok(value)
     }
 
     /// Counts a value of so many bytes against the limit.
@@ -87,18 +89,18 @@ impl<'a> Scope<'a> {
     fn compute(&mut self, expression: &Expression) -> Result<Value> {
         match expression {
             Expression::Constant(value) => Ok(value.clone()),
-            Expression::Variable(place) => Ok(self.variables[*place].clone()),
+            Expression::Variable(index) => Ok(self.variables[*index].clone()),
             Expression::Path(base, path) => {
                 let base = self.compute(base)?;
                 follow(self, base, path)
             }
-            Expression::Array(items) => Value::array(self.each(items)?),
+            Expression::Array(items) => Value::array(self.evaluate_all(items)?),
             Expression::Document(fields) => {
-                let values = self.each(fields.iter().map(|(_, value)| value))?;
+                let values = self.evaluate_all(fields.iter().map(|(_, value)| value))?;
                 Value::document(fields.iter().map(|(name, _)| name).zip(values))
             }
             Expression::Call(name, function, arguments) => {
-                function(&self.each(arguments)?, self.context).map_err(|error| within(name, error))
+                function(&self.evaluate_all(arguments)?, self.context).map_err(|error| within(name, error))
             }
             Expression::And(terms) => all(terms, |term| self.holds(term)).map(Value::from),
             Expression::Or(terms) => any(terms, |term| self.holds(term)).map(Value::from),
@@ -120,23 +122,30 @@ impl<'a> Scope<'a> {
                 Err(invalid("no branch of $switch matches: give a default"))
             }
             Expression::Let(values, body) => {
-                let values = self.each(values)?;
-                self.with(values, body)
+                let values = self.evaluate_all(values)?;
+                self.evaluate_with(values, body)
             }
-            Expression::Map(parts) => self.over("$map", &parts[0], |scope, items| {
-                let mapped = items.into_iter().map(|item| scope.with([item], &parts[1]));
-                Value::array(mapped.collect::<Result<Vec<_>>>()?)
-            }),
-            Expression::Filter(parts) => self.over("$filter", &parts[0], |scope, items| {
-                scope.filter(items, &parts[1], &parts[2])
-            }),
-            Expression::Reduce(parts) => self.over("$reduce", &parts[0], |scope, items| {
-                let mut value = scope.evaluate(&parts[1])?;
-                for item in items {
-                    value = scope.with([value, item], &parts[2])?;
-                }
-                Ok(value)
-            }),
+            Expression::Map(parts) => {
+                let [input, body] = &**parts;
+                self.with_items("$map", input, |scope, items| {
+                    let mapped = items.into_iter().map(|item| scope.evaluate_with([item], body));
+                    Value::array(mapped.collect::<Result<Vec<_>>>()?)
+                })
+            }
+            Expression::Filter(parts) => {
+                let [input, limit, condition] = &**parts;
+                self.with_items("$filter", input, |scope, items| scope.filter(items, limit, condition))
+            }
+            Expression::Reduce(parts) => {
+                let [input, initial, body] = &**parts;
+                self.with_items("$reduce", input, |scope, items| {
+                    let mut value = scope.evaluate(initial)?;
+                    for item in items {
+                        value = scope.evaluate_with([value, item], body)?;
+                    }
+                    Ok(value)
+                })
+            }
             Expression::Matches(input, pattern) => match self.evaluate(input)? {
                 text if text.kind == kind::STRING || text.is_nullish() => {
                     pattern.matches(text.element()).map(Value::from)
@@ -150,11 +159,14 @@ impl<'a> Scope<'a> {
         Ok(self.evaluate(condition)?.is_truthy())
     }
 
-    fn each<'e>(&mut self, expressions: impl IntoIterator<Item = &'e Expression>) -> Result<Vec<Value>> {
-        expressions.into_iter().map(|each| self.evaluate(each)).collect()
+    fn evaluate_all<'e>(&mut self, expressions: impl IntoIterator<Item = &'e Expression>) -> Result<Vec<Value>> {
+        expressions
+            .into_iter()
+            .map(|expression| self.evaluate(expression))
+            .collect()
     }
 
-    fn with(&mut self, variables: impl IntoIterator<Item = Value>, body: &Expression) -> Result<Value> {
+    fn evaluate_with(&mut self, variables: impl IntoIterator<Item = Value>, body: &Expression) -> Result<Value> {
         let outer = self.variables.len();
         self.variables.extend(variables);
         let value = self.evaluate(body);
@@ -163,7 +175,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Runs the body of an operator for the items of its input, unless that is null.
-    fn over(
+    fn with_items(
         &mut self,
         name: &str,
         input: &Expression,
@@ -182,9 +194,10 @@ impl<'a> Scope<'a> {
             _ if limit.is_nullish() || items.is_empty() => usize::MAX,
             _ => return Err(invalid("the limit of $filter must be an integer above 0")),
         };
+
         let mut kept = Vec::new();
         for item in items {
-            if kept.len() < limit && self.with([item.clone()], condition)?.is_truthy() {
+            if kept.len() < limit && self.evaluate_with([item.clone()], condition)?.is_truthy() {
                 kept.push(item);
             }
         }
@@ -200,16 +213,13 @@ fn follow(scope: &mut Scope<'_>, value: Value, path: &[String]) -> Result<Value>
     if value.kind != kind::ARRAY {
         return follow(scope, value.field(name)?, rest);
     }
-    let found = value.items()?.into_iter().map(|item| {
+
+    let mut found = Vec::new();
+    for item in value.items()? {
         scope.charge(0)?;
-        follow(scope, item.field(name)?, rest)
-    });
-    Value::array(
-        found
-            .collect::<Result<Vec<_>>>()?
-            .into_iter()
-            .filter(|value| !value.is_missing()),
-    )
+        found.push(follow(scope, item.field(name)?, rest)?);
+    }
+    Value::array(found.into_iter().filter(|value| !value.is_missing()))
 }
 
 /// Names the operator in the error about one of its arguments.

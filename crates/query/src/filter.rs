@@ -164,9 +164,13 @@ impl Search<'_> {
         if !rest.is_empty() {
             return self.through(value.value, rest);
         }
+
         let holds = |value| self.predicate.holds(value, self.collation);
         let has_elements = value.kind == kind::ARRAY && !self.predicate.is_about_arrays();
-        Ok((has_elements && any(raw::elements(value.value), |element| holds(element?))?) || holds(value)?)
+        if has_elements && any(raw::elements(value.value), |element| holds(element?))? {
+            return Ok(true);
+        }
+        holds(value)
     }
 
     /// Continues a path in an array. Its next part names a field of every document there, and also a position.

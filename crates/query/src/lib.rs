@@ -2,6 +2,7 @@
 //!
 //! A query gets the answer of a real server, or a [`QueryError`] that names what is not supported. `docs/reference/query-language.md`
 //! lists both; `tests/tests/end_to_end/query_language/` compares the answers with those of a mongod.
+//! Begin with [`Filter`]; aggregations are in [`pipeline`].
 //!
 //! ```
 //! use headwater_query::{Collation, Filter, parse_document};

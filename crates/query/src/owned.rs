@@ -134,7 +134,10 @@ impl Value {
 
     /// The milliseconds of a date.
     pub fn as_date(&self) -> Option<i64> {
-        let bytes = self.bytes.first_chunk().filter(|_| self.kind == kind::DATE)?;
+        if self.kind != kind::DATE {
+            return None;
+        }
+        let bytes = self.bytes.first_chunk()?;
         Some(i64::from_le_bytes(*bytes))
     }
 
@@ -164,6 +167,7 @@ impl Value {
         let Some((name, rest)) = path.split_first() else {
             return Ok(value);
         };
+
         let mut fields = if self.kind == kind::DOCUMENT {
             self.fields()?
         } else {

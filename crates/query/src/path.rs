@@ -14,6 +14,7 @@ pub fn parse(path: &[u8]) -> Result<Vec<String>> {
         // The server ignores the dot after an array, but not after a document.
         return Err(unsupported(format!("the final dot of {}", quoted(path)), "omit it"));
     }
+
     let parts = str::from_utf8(path).map_err(|_| BsonError::Text)?.split('.');
     at_most(parts.clone().count(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
     let positions = parts.clone().filter(|part| part.parse::<u32>().is_ok());
@@ -58,7 +59,10 @@ pub fn follow<'a>(mut document: &'a [u8], mut path: &'a [String]) -> Result<Opti
     while let Some((name, rest)) = path.split_first() {
         match raw::find(document, name)? {
             Some(value) if rest.is_empty() || value.kind == kind::ARRAY => return Ok(Some(Reached { value, rest })),
-            Some(value) if value.kind == kind::DOCUMENT => (document, path) = (value.value, rest),
+            Some(value) if value.kind == kind::DOCUMENT => {
+                document = value.value;
+                path = rest;
+            }
             _ => break,
         }
     }

@@ -42,20 +42,22 @@ impl Pattern {
     pub fn compile(source: &[u8], flags: &[u8]) -> Result<Pattern> {
         at_most(source.len(), limits::PATTERN_MAX_BYTES, "bytes in a regular expression")?;
         let source = str::from_utf8(source).map_err(|_| BsonError::Text)?;
-        let wrong = |problem: &str| {
+        let invalid_pattern = |problem: &str| {
             invalid(format!(
                 "the regular expression {} is invalid: {problem}",
                 quoted(source)
             ))
         };
+
         if source.contains('\0') {
-            return Err(wrong(r"a zero byte must be written as \x00"));
+            return Err(invalid_pattern(r"a zero byte must be written as \x00"));
         }
-        // The first would lift the limits. The second can split a character, after which PCRE's behaviour is undefined.
+        // `(*LIMIT_` would lift our limits. `\C` can split a character, after which PCRE's behaviour is undefined.
         let unescaped = source.replace(r"\\", "_");
-        if let Some(refused) = ["(*LIMIT_", r"\C"].into_iter().find(|each| unescaped.contains(each)) {
-            return Err(unsupported(format!("{refused} in a regular expression"), "omit it"));
+        if let Some(forbidden) = ["(*LIMIT_", r"\C"].into_iter().find(|part| unescaped.contains(part)) {
+            return Err(unsupported(format!("{forbidden} in a regular expression"), "omit it"));
         }
+
         let mut builder = RegexBuilder::new();
         builder
             .utf(true)
@@ -69,13 +71,14 @@ impl Pattern {
                 b'x' => builder.extended(true),
                 b'u' => continue,
                 _ => {
-                    return Err(wrong(&format!(
+                    return Err(invalid_pattern(&format!(
                         "the flag {} is not one of i, m, s, u and x",
                         quoted([*flag])
                     )));
                 }
             };
         }
+
         let pattern = Pattern {
             source: source.to_owned(),
             flags: flags.to_vec(),
@@ -84,7 +87,7 @@ impl Pattern {
             by_length: Arc::default(),
             by_window: Arc::default(),
         };
-        pattern.for_length(0).map_err(|error| wrong(&cause(error)))?;
+        pattern.for_length(0).map_err(|error| invalid_pattern(&cause(error)))?;
         Ok(pattern)
     }
 
@@ -95,6 +98,7 @@ impl Pattern {
             Some(Err(_)) => return Ok(false),
             None => return Ok(value::regex(value) == Some((self.source.as_bytes(), &self.flags))),
         };
+
         let regex = self.for_length(text.len()).map_err(|error| self.too_costly(error))?;
         regex
             .is_match(text.as_bytes())
@@ -105,11 +109,12 @@ impl Pattern {
     fn search_windows(&self, text: &str, starts: Range<usize>, level: usize, failure: &pcre2::Error) -> Result<bool> {
         let regex = self.for_window(level).ok_or_else(|| self.too_costly(failure))?;
         let end = starts.end;
-        let mut firsts = starts
+        let mut window_starts = starts
             .filter(|at| text.is_char_boundary(*at))
             .step_by(WINDOWS[level])
             .peekable();
-        let windows = std::iter::from_fn(|| Some(firsts.next()?..firsts.peek().copied().unwrap_or(end)));
+        let windows = std::iter::from_fn(|| Some(window_starts.next()?..window_starts.peek().copied().unwrap_or(end)));
+
         value::any(windows, |window| {
             regex
                 .is_match_at(text.as_bytes(), window.start)
@@ -117,18 +122,21 @@ impl Pattern {
         })
     }
 
+    /// The compiled pattern with the limit on steps for a text of this length.
     fn for_length(&self, length: usize) -> std::result::Result<&Regex, &pcre2::Error> {
         if !self.repeats_group {
             return self.by_length[0]
                 .get_or_init(|| self.build(&self.source, limits::PATTERN_MAX_STEPS))
                 .as_ref();
         }
+
         let class = LENGTHS.partition_point(|most| *most < length).min(LENGTHS.len() - 1);
         self.by_length[class]
             .get_or_init(|| self.build(&self.source, CALL_MAX_STEPS / LENGTHS[class]))
             .as_ref()
     }
 
+    /// The compiled pattern that tries only the start positions of one window of `WINDOWS[level]`, if the pattern allows windows.
     fn for_window(&self, level: usize) -> Option<&Regex> {
         let skipped = WINDOWS.get(level)? - 1;
         let body = self.source.trim_start_matches("(*UCP)");
@@ -136,9 +144,11 @@ impl Pattern {
         if !self.repeats_group || NOT_IN_WINDOWS.iter().any(|part| body.contains(part)) {
             return None;
         }
+
         // A leading `.*` does not change whether a text matches, and would scan the line from each position.
         let rest = body.strip_prefix(".*?").or(body.strip_prefix(".*"));
         let body = rest.filter(|rest| !rest.starts_with('+')).unwrap_or(body);
+
         let form = self.by_window[level].get_or_init(|| {
             // The end closes a quotation or a comment that the pattern has left open.
             let source = format!("{options}\\G(?s:.{{0,{skipped}}}?)(?:{body}\\E(?x)\n)");
@@ -154,7 +164,8 @@ impl Pattern {
     }
 
     fn too_costly(&self, error: &pcre2::Error) -> QueryError {
-        let (source, cause) = (quoted(&self.source), cause(error));
+        let source = quoted(&self.source);
+        let cause = cause(error);
         QueryError::Limit(format!(
             "the regular expression {source} backtracks too much ({cause}): simplify it"
         ))

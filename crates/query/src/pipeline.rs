@@ -55,6 +55,7 @@ impl Stage {
     pub fn parse_all(pipeline: &[u8], context: &Context) -> Result<Vec<Stage>> {
         let listed = members(value::checked(framed(pipeline)?)?)?;
         at_most(listed.len(), limits::PIPELINE_MAX_STAGES, "stages in the pipeline")?;
+
         let mut stages = Vec::new();
         for stage in listed {
             let [stage] = stage.document().map_or(Ok(Vec::new()), members)?[..] else {
@@ -128,9 +129,8 @@ impl Stage {
 
 /// A document with an array of documents in the field `name`.
 pub fn with_array(document: Bytes, name: &str, items: Vec<Bytes>) -> Result<Bytes> {
-    Ok(root(document)
-        .with(&[name.to_owned()], Value::array(items.into_iter().map(root))?)?
-        .bytes)
+    let array = Value::array(items.into_iter().map(root))?;
+    Ok(root(document).with(&[name.to_owned()], array)?.bytes)
 }
 
 fn root(document: Bytes) -> Value {
@@ -138,7 +138,8 @@ fn root(document: Bytes) -> Value {
 }
 
 fn nested(pipeline: Element<'_>, context: &Context) -> Result<Vec<Stage>> {
-    list(pipeline).and_then(|_| Stage::parse_all(pipeline.value, context))
+    list(pipeline)?;
+    Stage::parse_all(pipeline.value, context)
 }
 
 fn number(argument: Element<'_>, least: i64) -> Result<u64> {

@@ -54,7 +54,7 @@ enum Rule {
 
 /// Where a value is in its document.
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct Nesting {
     depth: usize,
     /// Whether the path leads through an array that is directly in another. `$slice` does not apply there.
     in_nested_array: bool,
@@ -87,23 +87,27 @@ impl Plain {
     fn apply(&self, document: &[u8]) -> Result<Vec<u8>> {
         let mut out = Vec::new();
         let writer = Writer::begin(&mut out);
-        self.write_fields(&mut out, document, &self.rules, Place::default())?;
-        for name in self.appended.iter().filter(|_| self.is_inclusion) {
-            if let (Some(field), Some(Rule::FirstMatch(wanted))) =
-                (raw::find(document, name)?, self.rules.get(name.as_bytes()))
-            {
-                self.write_first_match(&mut out, field, wanted)?;
+        self.write_fields(&mut out, document, &self.rules, Nesting::default())?;
+
+        if self.is_inclusion {
+            for name in &self.appended {
+                if let Some(field) = raw::find(document, name)?
+                    && let Some(Rule::FirstMatch(wanted)) = self.rules.get(name.as_bytes())
+                {
+                    self.write_first_match(&mut out, field, wanted)?;
+                }
             }
         }
+
         writer.end(&mut out)?;
         Ok(out)
     }
 
-    fn write_fields(&self, out: &mut Vec<u8>, document: &[u8], rules: &Rules, place: Place) -> Result<()> {
+    fn write_fields(&self, out: &mut Vec<u8>, document: &[u8], rules: &Rules, nesting: Nesting) -> Result<()> {
         for field in raw::elements(document) {
             let field = field?;
             match rules.get(field.name) {
-                Some(Rule::Slice { skip, limit }) if field.kind == kind::ARRAY && !place.in_nested_array => {
+                Some(Rule::Slice { skip, limit }) if field.kind == kind::ARRAY && !nesting.in_nested_array => {
                     let distance = skip.unsigned_abs() as usize;
                     let start = if *skip < 0 {
                         value::length(field.value)?.saturating_sub(distance)
@@ -116,7 +120,7 @@ impl Plain {
                 Some(Rule::Exclude) => {}
                 Some(Rule::Nested(rules)) if value::container(field).is_some() => {
                     raw::name(out, field.kind, field.name);
-                    self.write_container(out, field, rules, place)?;
+                    self.write_container(out, field, rules, nesting)?;
                 }
                 _ if self.is_inclusion => {}
                 Some(Rule::FirstMatch(wanted)) => self.write_first_match(out, field, wanted)?,
@@ -131,21 +135,22 @@ impl Plain {
         out: &mut Vec<u8>,
         container: Element<'_>,
         rules: &Rules,
-        mut place: Place,
+        mut nesting: Nesting,
     ) -> Result<()> {
-        place.depth += 1;
-        if place.depth >= limits::BSON_MAX_DEPTH {
+        nesting.depth += 1;
+        if nesting.depth >= limits::BSON_MAX_DEPTH {
             return Err(BsonError::TooDeep.into());
         }
+
         let writer = Writer::begin(out);
         match container.kind {
-            kind::ARRAY => self.write_elements(out, container.value, rules, place)?,
-            _ => self.write_fields(out, container.value, rules, place)?,
+            kind::ARRAY => self.write_elements(out, container.value, rules, nesting)?,
+            _ => self.write_fields(out, container.value, rules, nesting)?,
         }
         Ok(writer.end(out)?)
     }
 
-    fn write_elements(&self, out: &mut Vec<u8>, array: &[u8], rules: &Rules, place: Place) -> Result<()> {
+    fn write_elements(&self, out: &mut Vec<u8>, array: &[u8], rules: &Rules, nesting: Nesting) -> Result<()> {
         let is_scalar = |element: Element<'_>| value::container(element).is_none();
         let kept = raw::elements(array).filter(|element| !(self.is_inclusion && element.is_ok_and(is_scalar)));
         for (index, element) in kept.enumerate() {
@@ -154,14 +159,14 @@ impl Plain {
             if is_scalar(element) {
                 out.extend_from_slice(element.value);
             } else {
-                let in_nested_array = place.in_nested_array || element.kind == kind::ARRAY;
+                let in_nested_array = nesting.in_nested_array || element.kind == kind::ARRAY;
                 self.write_container(
                     out,
                     element,
                     rules,
-                    Place {
+                    Nesting {
                         in_nested_array,
-                        ..place
+                        ..nesting
                     },
                 )?;
             }

@@ -79,6 +79,7 @@ impl<'a> Reader<'a> {
                 );
                 return Err(reader.error(start, problem));
             }
+
             if !reader.skip(':') {
                 return Err(reader.expected("':'"));
             }
@@ -126,6 +127,7 @@ impl<'a> Reader<'a> {
         if name == "new" && self.peek().is_some_and(is_in_name) {
             name = self.take_while(is_in_name);
         }
+
         let value = match self.peek() {
             Some('(') => {
                 let arguments = self.values(')', depth)?;
@@ -159,7 +161,9 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self) -> Option<char> {
-        self.rest().chars().next().inspect(|next| self.at += next.len_utf8())
+        let next = self.rest().chars().next()?;
+        self.at += next.len_utf8();
+        Some(next)
     }
 
     fn take_while(&mut self, wanted: impl FnMut(char) -> bool) -> &'a str {

@@ -39,23 +39,31 @@ struct Field {
     descending: bool,
 }
 
-/// The place of a document in a [`Sort`], by which [`Sorted`](crate::Sorted) orders it.
+/// The position of a document in a [`Sort`], by which [`Sorted`](crate::Sorted) orders it.
 #[derive(Clone, Debug, Default)]
 pub struct SortKey {
     /// The smaller bytes come first, also in a descending sort.
     pub(crate) low: Vec<u8>,
-    /// If the collation gives only bounds: the upper one, and the error for an order that they do not decide.
-    pub(crate) doubt: Option<Box<(Vec<u8>, QueryError)>>,
+    /// Set if the collation gives only bounds for the key, of which `low` is the lower one.
+    pub(crate) inexact: Option<Box<UpperBound>>,
+}
+
+/// The upper bound of an inexact [`SortKey`].
+#[derive(Clone, Debug)]
+pub(crate) struct UpperBound {
+    pub high: Vec<u8>,
+    /// The error for an order that the bounds do not decide.
+    pub error: QueryError,
 }
 
 impl SortKey {
     /// Whether the collation has weighed all of its texts.
     pub fn is_exact(&self) -> bool {
-        self.doubt.is_none()
+        self.inexact.is_none()
     }
 
     fn high(&self) -> &[u8] {
-        self.doubt.as_ref().map_or(&self.low, |doubt| &doubt.0)
+        self.inexact.as_ref().map_or(&self.low, |bound| &bound.high)
     }
 
     fn min(self, other: SortKey) -> SortKey {
@@ -64,8 +72,10 @@ impl SortKey {
         } else {
             (other, self)
         };
-        if let Some(doubt) = first.doubt.as_mut().filter(|doubt| second.high() < &doubt.0[..]) {
-            doubt.0 = second.high().to_vec();
+        if let Some(bound) = &mut first.inexact
+            && second.high() < &bound.high[..]
+        {
+            bound.high = second.high().to_vec();
         }
         first
     }
@@ -100,18 +110,22 @@ impl Sort {
         }
     }
 
+    /// The least key that the cursors lead to. It enters one array in each recursion; `steps` counts the visited elements.
     fn first_key(&self, cursors: &[Cursor<'_>], steps: &mut usize) -> Result<SortKey> {
         let Some(array) = self.only_array(cursors)? else {
             return self.encode(cursors);
         };
+
         let is_empty = array == raw::EMPTY_DOCUMENT;
         let as_a_whole = !is_empty && cursors.iter().any(|cursor| cursor.is_open && cursor.is_nested);
         let positions: Vec<_> = cursors.iter().map(Cursor::by_position).collect::<Result<_>>()?;
+        // If every open cursor selects by position, all elements give the same key. They are still visited, for their errors.
         let is_constant = cursors
             .iter()
             .zip(&positions)
             .all(|(cursor, position)| !cursor.is_open || position.is_some());
-        let mut first = None;
+
+        let mut first: Option<SortKey> = None;
         for element in raw::elements(array).chain(is_empty.then_some(Ok(NO_ELEMENT))) {
             interrupt::check()?;
             *steps += 1;
@@ -120,6 +134,7 @@ impl Sort {
                 limits::SORT_KEY_MAX_STEPS,
                 "array elements to sort one document by",
             )?;
+
             let element = element?;
             let next = cursors
                 .iter()
@@ -127,10 +142,11 @@ impl Sort {
                 .map(|(cursor, position)| cursor.enter(element, *position, as_a_whole));
             let next = next.collect::<Result<Vec<_>>>()?;
             if first.is_none() || !is_constant {
-                first = first
-                    .into_iter()
-                    .chain([self.first_key(&next, steps)?])
-                    .reduce(SortKey::min);
+                let key = self.first_key(&next, steps)?;
+                first = Some(match first {
+                    Some(earlier) => earlier.min(key),
+                    None => key,
+                });
             }
         }
         Ok(first.unwrap_or_default())
@@ -140,13 +156,13 @@ impl Sort {
     fn only_array<'a>(&self, cursors: &[Cursor<'a>]) -> Result<Option<&'a [u8]>> {
         let open = cursors.iter().zip(&self.fields).filter(|(cursor, _)| cursor.is_open);
         let mut arrays = open.map(|(cursor, field)| (cursor.at.value.value, field));
-        let Some((array, one)) = arrays.next() else {
+        let Some((array, first)) = arrays.next() else {
             return Ok(None);
         };
         if let Some((_, other)) = arrays.find(|(other, _)| !std::ptr::eq(*other, array)) {
-            let [one, other] = [one, other].map(|field| quoted(field.path.join(".")));
+            let [first, other] = [first, other].map(|field| quoted(field.path.join(".")));
             return Err(invalid(format!(
-                "a document has parallel arrays at {one} and {other}: sort by only one of them"
+                "a document has parallel arrays at {first} and {other}: sort by only one of them"
             )));
         }
         Ok(Some(array))
@@ -162,13 +178,19 @@ impl Sort {
             if field.descending {
                 ends.reverse();
             }
+
             let [low, high] = ends.map(|end| end.as_bytes().iter().map(|byte| byte ^ mask));
             if let Err(error) = bounds.require_exact() {
-                key.doubt.get_or_insert_with(|| Box::new((key.low.clone(), error)));
+                key.inexact.get_or_insert_with(|| {
+                    Box::new(UpperBound {
+                        high: key.low.clone(),
+                        error,
+                    })
+                });
             }
             key.low.extend(low);
-            if let Some(doubt) = &mut key.doubt {
-                doubt.0.extend(high);
+            if let Some(bound) = &mut key.inexact {
+                bound.high.extend(high);
             }
         }
         Ok(key)
@@ -219,14 +241,13 @@ impl<'a> Cursor<'a> {
     /// The next cursor, if the path continues with a position that the array has.
     fn by_position(&self) -> Result<Option<Self>> {
         let array = self.at.value.value;
-        let Some(element) = self
-            .at
-            .rest
-            .first()
-            .map_or(Ok(None), |position| raw::find(array, position))?
-        else {
+        let Some(position) = self.at.rest.first() else {
             return Ok(None);
         };
+        let Some(element) = raw::find(array, position)? else {
+            return Ok(None);
+        };
+
         Ok(Some(Cursor {
             is_nested: element.kind == kind::ARRAY,
             ..Cursor::follow(array, self.at.rest)?
@@ -242,6 +263,7 @@ impl<'a> Cursor<'a> {
             self.is_open = false;
             return Ok(self);
         };
+
         let fields = element.document().unwrap_or(&raw::EMPTY_DOCUMENT);
         match by_position {
             Some(_) if raw::find(fields, name)?.is_some() => Err(invalid(format!(

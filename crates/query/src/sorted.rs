@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::SortKey;
-use crate::error::{QueryError, Result};
+use crate::error::Result;
+use crate::sort::UpperBound;
 
 /// Memory of a document beside its bytes: the node of the map, and the allocations of key and document.
 const OVERHEAD: usize = 128;
@@ -23,12 +24,13 @@ pub struct Sorted {
 struct Entry {
     document: Vec<u8>,
     /// As in [`SortKey`].
-    doubt: Option<Box<(Vec<u8>, QueryError)>>,
+    inexact: Option<Box<UpperBound>>,
 }
 
 impl Entry {
     fn bytes(&self, key: &[u8]) -> usize {
-        key.len() + self.document.len() + OVERHEAD + self.doubt.as_ref().map_or(0, |doubt| doubt.0.len() + OVERHEAD)
+        let bound_bytes = self.inexact.as_ref().map_or(0, |bound| bound.high.len() + OVERHEAD);
+        key.len() + self.document.len() + OVERHEAD + bound_bytes
     }
 }
 
@@ -48,16 +50,19 @@ impl Sorted {
     pub fn add(&mut self, key: SortKey, document: &[u8]) {
         let entry = Entry {
             document: document.to_vec(),
-            doubt: key.doubt,
+            inexact: key.inexact,
         };
         self.added += 1;
         self.bytes += entry.bytes(&key.low);
         self.documents.insert((key.low, self.added), entry);
+
         if self.documents.len() as u64 > self.limit
             && let Some(((key, _), last)) = self.documents.pop_last()
         {
             self.bytes -= last.bytes(&key);
-            self.first_removed = self.first_removed.take().into_iter().chain([key]).min();
+            if self.first_removed.as_ref().is_none_or(|first| key < *first) {
+                self.first_removed = Some(key);
+            }
         }
     }
 
@@ -71,14 +76,11 @@ impl Sorted {
         let Some((_, first)) = self.documents.pop_first() else {
             return Ok(None);
         };
-        let next = self
-            .documents
-            .keys()
-            .next()
-            .map(|(key, _)| key)
-            .or(self.first_removed.as_ref());
-        match first.doubt {
-            Some(doubt) if next.is_some_and(|next| *next <= doubt.0) => Err(doubt.1),
+
+        let next_kept = self.documents.keys().next().map(|(key, _)| key);
+        let next = next_kept.or(self.first_removed.as_ref());
+        match first.inexact {
+            Some(bound) if next.is_some_and(|next| *next <= bound.high) => Err(bound.error),
             _ => Ok(Some(first.document)),
         }
     }

@@ -50,7 +50,7 @@ pub fn checked(specification: &RawDocument) -> Result<&[u8]> {
     well_formed(bytes)
 }
 
-/// The same without the limit on their number.
+/// Like [`checked`], without the limit on the size.
 pub fn well_formed(bytes: &[u8]) -> Result<&[u8]> {
     validate::document(bytes)?;
     check_depth(bytes, 1)?;
@@ -132,12 +132,18 @@ pub fn text(value: Element<'_>) -> Option<&[u8]> {
 
 /// The bytes of binary data, without length and subtype.
 pub fn binary(value: Element<'_>) -> Option<&[u8]> {
-    value.value.get(5..).filter(|_| value.kind == kind::BINARY)
+    if value.kind != kind::BINARY {
+        return None;
+    }
+    value.value.get(5..)
 }
 
 /// The pattern and the flags of a regular expression.
 pub fn regex(value: Element<'_>) -> Option<(&[u8], &[u8])> {
-    let mut parts = (value.kind == kind::REGEX).then(|| value.value.split(|byte| *byte == 0))?;
+    if value.kind != kind::REGEX {
+        return None;
+    }
+    let mut parts = value.value.split(|byte| *byte == 0);
     parts.next().zip(parts.next())
 }
 
@@ -170,6 +176,7 @@ fn integer_part(value: Element<'_>) -> Option<(i64, bool)> {
         let fits = (i64::MIN as f64..-(i64::MIN as f64)).contains(&number);
         return fits.then(|| (number as i64, number.fract() == 0.0));
     }
+
     let Some(Decimal::Finite {
         negative,
         coefficient,
@@ -178,6 +185,7 @@ fn integer_part(value: Element<'_>) -> Option<(i64, bool)> {
     else {
         return value.number().map(|number| (number, true));
     };
+
     let scale = 10u128.saturating_pow(exponent.unsigned_abs());
     let (magnitude, exact) = if exponent < 0 {
         (coefficient / scale, coefficient.is_multiple_of(scale))
@@ -185,10 +193,8 @@ fn integer_part(value: Element<'_>) -> Option<(i64, bool)> {
         (coefficient.checked_mul(scale)?, true)
     };
     let magnitude = i128::try_from(magnitude).ok()?;
-    Some((
-        i64::try_from(if negative { -magnitude } else { magnitude }).ok()?,
-        exact,
-    ))
+    let signed = if negative { -magnitude } else { magnitude };
+    Some((i64::try_from(signed).ok()?, exact))
 }
 
 pub fn double(value: Element<'_>) -> Option<f64> {

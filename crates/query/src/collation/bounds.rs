@@ -1,4 +1,4 @@
-//! What is known about the place of a value whose texts a collation cannot weigh. Often that decides a comparison.
+//! Bounds for the key of a value that has a text without a known collation key. They often suffice to decide a comparison.
 
 use std::cmp::Ordering;
 
@@ -11,9 +11,10 @@ use crate::error::{QueryError, Result};
 pub struct Bounds {
     pub low: DocumentKey,
     /// `None` if `low` is the key.
-    pub doubt: Option<Box<KeyBounds>>,
+    pub inexact: Option<Box<KeyBounds>>,
 }
 
+/// What is known about an inexact key besides its lower bound.
 #[derive(Clone, Debug)]
 pub struct KeyBounds {
     pub high: DocumentKey,
@@ -25,20 +26,22 @@ pub struct KeyBounds {
 
 impl Bounds {
     pub fn high(&self) -> &DocumentKey {
-        self.doubt.as_ref().map_or(&self.low, |doubt| &doubt.high)
+        self.inexact.as_ref().map_or(&self.low, |inexact| &inexact.high)
     }
 
     /// Fails unless the key is known.
     pub fn require_exact(&self) -> Result<()> {
-        self.doubt.as_ref().map_or(Ok(()), |doubt| Err(doubt.error.clone()))
+        self.inexact
+            .as_ref()
+            .map_or(Ok(()), |inexact| Err(inexact.error.clone()))
     }
 
     /// The order of two values, if their bounds decide it.
     pub fn compare(&self, other: &Bounds) -> Result<Ordering> {
-        match (&self.doubt, &other.doubt) {
+        match (&self.inexact, &other.inexact) {
             (Some(one), Some(other)) if one.simple == other.simple => Ok(Ordering::Equal),
-            (Some(doubt), _) | (_, Some(doubt)) if self.low <= *other.high() && other.low <= *self.high() => {
-                Err(doubt.error.clone())
+            (Some(inexact), _) | (_, Some(inexact)) if self.low <= *other.high() && other.low <= *self.high() => {
+                Err(inexact.error.clone())
             }
             _ => Ok(self.low.cmp(&other.low)),
         }

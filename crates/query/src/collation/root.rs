@@ -70,6 +70,7 @@ static TABLE: LazyLock<BTreeMap<char, Vec<Weights>>> = LazyLock::new(|| {
             is_upper: false,
         }]
     };
+
     let mut table = BTreeMap::new();
     table.extend(
         BASES
@@ -83,18 +84,23 @@ static TABLE: LazyLock<BTreeMap<char, Vec<Weights>>> = LazyLock::new(|| {
             .zip(PLAIN + 1..)
             .map(|(accent, secondary)| (accent, plain(0, secondary))),
     );
+
     for (character, parts, tertiary) in EXPANSIONS {
         let parts = parts.chars().filter_map(|part| table.get(&part)).flatten();
         table.insert(character, parts.map(|part| Weights { tertiary, ..*part }).collect());
     }
     table.remove(&LIGATURE);
-    // The capitals of these three belong to other letters.
+
+    // Each capital weighs like its small letter. ß, ı and ς are skipped, since their capitals belong to other letters.
     for (lower, mut weights) in table.clone().into_iter().filter(|(lower, _)| !"ßıς".contains(*lower)) {
-        weights.iter_mut().for_each(|each| each.is_upper = each.primary != 0);
+        weights
+            .iter_mut()
+            .for_each(|element| element.is_upper = element.primary != 0);
         table
             .entry(lower.to_uppercase().next().unwrap_or(lower))
             .or_insert(weights);
     }
+
     for ignored in ('\0'..='\u{1f}').chain(['\u{7f}', '\u{ad}', '\u{200b}', '\u{feff}']) {
         table.entry(ignored).or_default();
     }
@@ -102,15 +108,24 @@ static TABLE: LazyLock<BTreeMap<char, Vec<Weights>>> = LazyLock::new(|| {
 });
 
 /// The key of a text, or its first character that is not supported.
+///
+/// The key has one level after the other, divided by zeros: base letters, accents, case, variants, and the text itself. The
+/// options say which levels follow the first.
 pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
     let mut key = Vec::with_capacity(text.len() * 3);
     let mut elements: Vec<Weights> = Vec::with_capacity(text.len());
+
     let is_number = |character: &char| options.numeric && character.is_ascii_digit();
-    for run in decomposed(text)?.chunk_by(|one, next| is_number(one) && is_number(next)) {
+    for run in decomposed(text)?.chunk_by(|previous, next| is_number(previous) && is_number(next)) {
         let character = if is_number(&run[0]) { '0' } else { run[0] };
         let weights = TABLE.get(&character).ok_or(character)?;
         elements.extend(weights);
-        key.extend(weights.iter().map(|each| each.primary).filter(|primary| *primary != 0));
+        key.extend(
+            weights
+                .iter()
+                .map(|element| element.primary)
+                .filter(|primary| *primary != 0),
+        );
         if is_number(&character) {
             let digits = run.iter().skip_while(|digit| **digit == '0').map(|digit| *digit as u8);
             // ICU splits a number of 255 digits or more.
@@ -118,25 +133,27 @@ pub fn key(text: &str, options: &Options) -> Result<Vec<u8>, char> {
             key.extend(digits);
         }
     }
-    let case = |each: &Weights| u8::from(each.is_upper != options.upper_first.unwrap_or(false));
+
+    let case = |element: &Weights| u8::from(element.is_upper != options.upper_first.unwrap_or(false));
     if options.strength >= 2 {
         key.push(0);
-        key.extend(elements.iter().map(|each| each.secondary));
+        key.extend(elements.iter().map(|element| element.secondary));
     }
     if options.case_level {
         key.push(0);
         key.extend(
             elements
                 .iter()
-                .filter(|each| each.primary != 0)
-                .map(|each| case(each) + 1),
+                .filter(|element| element.primary != 0)
+                .map(|element| case(element) + 1),
         );
     }
     if options.strength >= 3 {
         key.push(0);
         // With `caseFirst`, the case outranks every other tertiary difference.
         let case_weight = options.upper_first.map_or(0, |_| FINAL);
-        let tertiary = |each: &Weights| case(each) * case_weight + u8::from(each.is_upper) * UPPER + each.tertiary;
+        let tertiary =
+            |element: &Weights| case(element) * case_weight + u8::from(element.is_upper) * UPPER + element.tertiary;
         key.extend(elements.iter().map(tertiary));
     }
     if options.strength == 5 {
@@ -154,6 +171,7 @@ pub fn bounds(text: &str, unsupported: char, options: &Options) -> [Vec<u8>; 2] 
         ..*options
     };
     let weights = |text| key(text, &primary).unwrap_or_default();
+
     let mut known = text.split(unsupported).next().unwrap_or_default();
     let next = match unsupported {
         // Letters of scripts that follow Cyrillic: Armenian, Hebrew, Arabic, Devanagari, Thai, Georgian, kana, Han, Hangul.
@@ -173,14 +191,18 @@ pub fn bounds(text: &str, unsupported: char, options: &Options) -> [Vec<u8>; 2] 
         // The emoji that ICU 57 knows are among the symbols.
         '\u{1f300}'..='\u{1f579}' | '\u{1f600}'..='\u{1f64f}' => [weights("~"), weights("¤")],
         _ => {
-            // It may continue a number, or make й of и.
+            // The unsupported character may continue a number or turn и into й, which changes the weights before it.
             known = known.trim_end_matches(|last: char| {
                 last.is_ascii_digit() || canonical_combining_class(last) != 0 || "иИѝЍӣӢӥӤ".contains(last)
             });
             [Vec::new(), vec![u8::MAX]]
         }
     };
-    key(known, &primary).map_or_else(|_| unbounded(), |known| next.map(|next| [&known[..], &next].concat()))
+
+    match key(known, &primary) {
+        Ok(prefix) => next.map(|suffix| [&prefix[..], &suffix].concat()),
+        Err(_) => unbounded(),
+    }
 }
 
 /// The bounds of every key.
@@ -199,6 +221,7 @@ fn decomposed(text: &str) -> Result<Vec<char>, char> {
             parts.push(character);
             continue;
         }
+
         let mut is_supported = true;
         decompose_canonical(character, |part| {
             is_supported &= TABLE.contains_key(&part) && can_follow(&parts, part);
@@ -211,7 +234,7 @@ fn decomposed(text: &str) -> Result<Vec<char>, char> {
     Ok(parts)
 }
 
-/// Refuses the pairs that ICU weighs as one character, and accents that are not in their canonical order.
+/// Rejects the pairs that ICU weighs as one character, and accents that are not in their canonical order.
 fn can_follow(before: &[char], next: char) -> bool {
     match (before.last(), next) {
         _ if next.is_ascii() => true,

@@ -125,11 +125,13 @@ pub fn of_arguments(method: Method, arguments: &[Value], context: &Context) -> R
         [only] if only.kind == kind::ARRAY => &only.items()?,
         _ => arguments,
     };
+
     if method == Method::Merge {
         // All at once, since merging them one by one takes quadratic time.
         let documents = values.iter().filter(|value| !value.is_nullish());
         return arrays::merged(documents.map(Value::fields).collect::<Result<Vec<_>>>()?.concat());
     }
+
     let mut accumulator = Accumulator::new(method);
     for value in values {
         accumulator.push(value, &context.collation)?;

@@ -11,27 +11,28 @@ use crate::error::{Result, at_most, invalid};
 use crate::owned::Value;
 use crate::value::any;
 
-/// A negative position counts from the end.
+/// The item of an array at a position. A negative position counts from the end.
 pub fn item(array: &Value, position: i64) -> Result<Value> {
     let items = array.items()?;
-    let position = usize::try_from(if position < 0 {
+    let index = if position < 0 {
         items.len() as i64 + position
     } else {
         position
-    });
-    Ok(position
-        .ok()
-        .and_then(|at| items.get(at).cloned())
-        .unwrap_or_else(Value::missing))
+    };
+    let item = usize::try_from(index).ok().and_then(|index| items.get(index));
+    Ok(item.cloned().unwrap_or_else(Value::missing))
 }
 
+/// `$slice`, with the arguments `[array, count]` or `[array, start, count]`.
 pub fn slice(arguments: &[Value]) -> Result<Value> {
-    let (items, first) = (arguments[0].items()?, arguments[1].small_integer()?);
+    let items = arguments[0].items()?;
+    let first = arguments[1].small_integer()?;
     let (start, count) = match arguments.get(2).map(Value::small_integer).transpose()? {
         None => (first.min(0), first.abs()),
         Some(count @ 1..) => (first, count),
         Some(_) => return Err(invalid("the count must be above 0")),
     };
+
     let start = if start < 0 {
         (items.len() as i64 + start).max(0)
     } else {
@@ -41,31 +42,23 @@ pub fn slice(arguments: &[Value]) -> Result<Value> {
 }
 
 pub fn concat(arrays: &[Value]) -> Result<Value> {
-    at_most(
-        arrays.iter().map(|array| array.bytes.len()).sum(),
-        limits::BSON_MAX_BYTES,
-        "bytes in a computed value",
-    )?;
-    Value::array(
-        arrays
-            .iter()
-            .map(Value::items)
-            .collect::<Result<Vec<_>>>()?
-            .into_iter()
-            .flatten(),
-    )
+    let bytes = arrays.iter().map(|array| array.bytes.len()).sum();
+    at_most(bytes, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
+
+    let items = arrays.iter().map(Value::items).collect::<Result<Vec<_>>>()?;
+    Value::array(items.into_iter().flatten())
 }
 
 pub fn range(arguments: &[Value]) -> Result<Value> {
-    let (start, end) = (arguments[0].small_integer()?, arguments[1].small_integer()?);
+    let start = arguments[0].small_integer()?;
+    let end = arguments[1].small_integer()?;
     let step = arguments.get(2).map_or(Ok(1), Value::small_integer)?;
     if step == 0 {
         return Err(invalid("the step is zero"));
     }
-    let count = ((end - start) * step.signum())
-        .max(0)
-        .unsigned_abs()
-        .div_ceil(step.unsigned_abs()) as i64;
+
+    let distance = ((end - start) * step.signum()).max(0).unsigned_abs();
+    let count = distance.div_ceil(step.unsigned_abs()) as i64;
     // An item of a long array takes 13 bytes with its name.
     at_most(count as usize, limits::BSON_MAX_BYTES / 13, "numbers in a $range")?;
     Value::array((0..count).map(|index| Value::narrowest(start + index * step)))
@@ -98,7 +91,8 @@ pub fn intersection(arrays: &[Value], context: &Context) -> Result<Value> {
 }
 
 pub fn difference(pair: &[Value], context: &Context) -> Result<Vec<Value>> {
-    let (mut seen, mut kept) = (set(&pair[1], context)?, Vec::new());
+    let mut seen = set(&pair[1], context)?;
+    let mut kept = Vec::new();
     for item in pair[0].items()? {
         if seen.insert(item.key(&context.collation)?, Value::null()).is_none() {
             kept.push(item);
@@ -107,17 +101,14 @@ pub fn difference(pair: &[Value], context: &Context) -> Result<Vec<Value>> {
     Ok(kept)
 }
 
+/// `$objectToArray`.
 pub fn of_document(arguments: &[Value]) -> Result<Value> {
     let pair = |(name, value)| Value::document([("k", Value::from(&*String::from_utf8_lossy(name))), ("v", value)]);
-    Value::array(
-        arguments[0]
-            .fields()?
-            .into_iter()
-            .map(pair)
-            .collect::<Result<Vec<_>>>()?,
-    )
+    let pairs = arguments[0].fields()?.into_iter().map(pair);
+    Value::array(pairs.collect::<Result<Vec<_>>>()?)
 }
 
+/// `$arrayToObject`.
 pub fn to_document(arguments: &[Value]) -> Result<Value> {
     let mut pairs = Vec::new();
     for item in arguments[0].items()? {
@@ -135,11 +126,13 @@ pub fn to_document(arguments: &[Value]) -> Result<Value> {
     merged(pairs.iter().map(|(name, value)| (name.as_bytes(), value.clone())))
 }
 
-/// A document in which each name has its first place and its last value.
+/// A document in which each name has its first position and its last value.
 pub fn merged<'a>(fields: impl IntoIterator<Item = (&'a [u8], Value)>) -> Result<Value> {
-    let (mut places, mut merged) = (BTreeMap::new(), BTreeMap::new());
-    for (place, field) in fields.into_iter().enumerate() {
-        merged.insert(*places.entry(field.0).or_insert(place), field);
+    let mut first_positions = BTreeMap::new();
+    let mut merged = BTreeMap::new();
+    for (position, (name, value)) in fields.into_iter().enumerate() {
+        let first_position = *first_positions.entry(name).or_insert(position);
+        merged.insert(first_position, (name, value));
     }
     Value::document(merged.into_values())
 }

@@ -15,14 +15,17 @@ use crate::{Context, QueryError, value};
 
 /// `$convert`.
 pub fn with_options(arguments: &[Value], context: &Context) -> Result<Value> {
-    let (input, target, on_error, on_null) = (&arguments[0], &arguments[1], &arguments[2], &arguments[3]);
+    let input = &arguments[0];
+    let target = &arguments[1];
+    let on_error = &arguments[2];
+    let on_null = &arguments[3];
+
     let is_target =
         |(name, kind): &&(&str, u8)| target.text() == Ok(name) || target.small_integer() == Ok(i64::from(*kind));
-    match TYPES
-        .iter()
-        .find(is_target)
-        .map(|(_, kind)| checked(*kind, input, context))
-    {
+    let target_type = TYPES.iter().find(is_target);
+    let converted = target_type.map(|(_, kind)| checked(*kind, input, context));
+
+    match converted {
         None if target.kind == DOCUMENT => Err(unsupported("a document in \"to\" of $convert", "name the type")),
         None if target.text() == Ok("missing") => Err(unsupported("a conversion to \"missing\"", "use $$REMOVE")),
         None if !target.is_nullish() => Err(invalid("\"to\" names no type")),
@@ -49,6 +52,7 @@ pub fn checked(target: u8, input: &Value, context: &Context) -> Result<Value> {
     }
 }
 
+/// Converts a value to the BSON type `target`.
 pub fn to(target: u8, input: &Value) -> Result<Value> {
     let integer = |number: i64| match target {
         INT32 => i32::try_from(number).ok().map(Value::from),
@@ -56,6 +60,7 @@ pub fn to(target: u8, input: &Value) -> Result<Value> {
         _ => Some(Value::date(number)),
     };
     let text = |text: String| Some(Value::from(text.as_str()));
+
     let converted = match (input.kind, target) {
         _ if input.is_nullish() => Some(Value::null()),
         (_, BOOL) => Some(input.is_truthy().into()),
@@ -74,11 +79,10 @@ pub fn to(target: u8, input: &Value) -> Result<Value> {
         (INT32 | INT64 | DOUBLE, DECIMAL128) => Some(numbers::decimal(input)?.encode()?),
         (STRING, INT32 | INT64) => input.text()?.parse().ok().and_then(integer),
         (STRING, DOUBLE) => {
+            // Digits that overflow a double are an error, but the words for infinity and NaN are not.
             let has_digits = input.bytes[4..].iter().any(u8::is_ascii_digit);
-            input
-                .text()?
-                .parse::<f64>()
-                .ok()
+            let number = input.text()?.parse::<f64>().ok();
+            number
                 .filter(|number| number.is_finite() || !has_digits)
                 .map(Value::from)
         }
@@ -120,11 +124,10 @@ fn parse_date(text: &str) -> Result<Value> {
 /// The shortest text that gives the same double, with an exponent where the server writes one.
 fn double_text(number: f64) -> String {
     let scientific = format!("{number:e}");
-    match scientific
-        .split_once('e')
-        .map(|(digits, exponent)| (digits, exponent.parse::<i32>()))
+    if let Some((digits, exponent)) = scientific.split_once('e')
+        && let Ok(exponent @ (..-4 | 16..)) = exponent.parse::<i32>()
     {
-        Some((digits, Ok(exponent @ (..-4 | 16..)))) => format!("{digits}e{exponent:+03}"),
-        _ => number.to_string().replace("inf", "Infinity"),
+        return format!("{digits}e{exponent:+03}");
     }
+    number.to_string().replace("inf", "Infinity")
 }

@@ -35,25 +35,28 @@ pub fn zoned(date: &Value, zone: &Value) -> Result<Zoned> {
     } else {
         time_zone(zone.text()?)?
     };
-    Ok(Timestamp::from_millisecond(milliseconds(date)?)
-        .map_err(out_of_range)?
-        .to_zoned(zone))
+    let timestamp = Timestamp::from_millisecond(milliseconds(date)?).map_err(out_of_range)?;
+    Ok(timestamp.to_zoned(zone))
+}
+
+/// Parses an offset such as `+01`, `-0130` or `+01:30`.
+fn fixed_offset(text: &str) -> Option<Offset> {
+    let digits = text.strip_prefix(['+', '-'])?.replacen(':', "", 1);
+    let number = i32::from(digits.parse::<u16>().ok()?);
+    let minutes = match digits.len() {
+        2 => number * 60,
+        4 => number / 100 * 60 + number % 100,
+        _ => return None,
+    };
+
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    Offset::from_seconds(sign * minutes * 60).ok()
 }
 
 fn time_zone(name: &str) -> Result<TimeZone> {
-    let fixed = || {
-        let digits = name.strip_prefix(['+', '-'])?.replacen(':', "", 1);
-        let number = i32::from(digits.parse::<u16>().ok()?);
-        let minutes = match digits.len() {
-            2 => number * 60,
-            4 => number / 100 * 60 + number % 100,
-            _ => return None,
-        };
-        Offset::from_seconds(minutes * if name.starts_with('-') { -60 } else { 60 }).ok()
-    };
     // The library ignores the case of a name, and the server does not.
     let named = || TimeZone::get(name).ok().filter(|zone| zone.iana_name() == Some(name));
-    let zone = fixed().map(TimeZone::fixed).or_else(named);
+    let zone = fixed_offset(name).map(TimeZone::fixed).or_else(named);
     zone.ok_or_else(|| {
         invalid(format!(
             "{} is not a time zone such as \"Europe/Berlin\" or \"+01:00\"",
@@ -62,44 +65,48 @@ fn time_zone(name: &str) -> Result<TimeZone> {
     })
 }
 
+/// Whether the result is null because of an argument. The first one is the date; the others are options, which may be missing.
 fn has_null(arguments: &[Value]) -> bool {
     arguments[0].is_nullish() || arguments.iter().any(|value| value.kind == kind::NULL)
 }
 
+/// An operator such as `$year`, whose arguments are a date and an optional time zone.
 pub fn part(arguments: &[Value], part: fn(&Zoned) -> i16) -> Result<Value> {
     if has_null(arguments) {
         return Ok(Value::null());
     }
-    Ok(i32::from(part(&zoned(
-        &arguments[0],
-        arguments.get(1).unwrap_or(&Value::missing()),
-    )?))
-    .into())
+
+    let time = zoned(&arguments[0], arguments.get(1).unwrap_or(&Value::missing()))?;
+    Ok(i32::from(part(&time)).into())
 }
 
+/// `$dateToString`.
 pub fn to_string(arguments: &[Value], context: &Context) -> Result<Value> {
     match arguments {
         [date, zone, _, on_null] if date.is_nullish() && !on_null.is_missing() => {
+            // An invalid time zone is an error even without a date.
             if !zone.is_nullish() {
                 time_zone(zone.text()?)?;
             }
             on_null.field("value")
         }
-        [date, zone, format, _] if !has_null(arguments) => formatted(
-            &zoned(date, zone)?,
-            if format.is_missing() {
+        [date, zone, format, _] if !has_null(arguments) => {
+            let time = zoned(date, zone)?;
+            let format = if format.is_missing() {
                 default_format(zone, context)?
             } else {
                 format.text()?
-            },
-        ),
+            };
+            formatted(&time, format)
+        }
         _ => Ok(Value::null()),
     }
 }
 
 /// From 8.0 on, only a time in UTC ends in Z. Other names of that zone, such as GMT, do not count.
 fn default_format(zone: &Value, context: &Context) -> Result<&'static str> {
-    let is_utc = zone.is_missing() || zone.text()? == "UTC" || zone.text()?.chars().all(|each| "+-0:".contains(each));
+    let is_utc =
+        zone.is_missing() || zone.text()? == "UTC" || zone.text()?.chars().all(|character| "+-0:".contains(character));
     Ok(if is_utc || !context.is_since(8, 0) {
         ISO_FORMAT
     } else {
@@ -108,7 +115,8 @@ fn default_format(zone: &Value, context: &Context) -> Result<&'static str> {
 }
 
 pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
-    let (mut text, mut characters) = (String::new(), format.chars());
+    let mut text = String::new();
+    let mut characters = format.chars();
     while let Some(character) = characters.next() {
         if character != '%' {
             text.push(character);
@@ -120,7 +128,9 @@ pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
             Some('L') => format!("{:03}", time.millisecond()),
             Some('w') => time.weekday().to_sunday_one_offset().to_string(),
             Some('Z') => (time.offset().seconds() / 60).to_string(),
-            Some(same) if "YmdHMSjuUVGz%".contains(same) => time.strftime(&format!("%{same}")).to_string(),
+            Some(specifier) if "YmdHMSjuUVGz%".contains(specifier) => {
+                time.strftime(&format!("%{specifier}")).to_string()
+            }
             _ => {
                 return Err(invalid(format!(
                     "the format {} has an unknown specifier",
@@ -132,59 +142,72 @@ pub fn formatted(time: &Zoned, format: &str) -> Result<Value> {
     Ok(text.as_str().into())
 }
 
+/// `$dateTrunc`.
 pub fn truncate(arguments: &[Value]) -> Result<Value> {
-    // Only a week has a first day.
-    let used = if arguments[1].text() == Ok("week") {
+    let [date, unit, zone, size, first_day] = arguments else {
+        return Ok(Value::null());
+    };
+    // The last argument, `startOfWeek`, is ignored for all other units, even if it is null.
+    let used = if unit.text() == Ok("week") {
         arguments
     } else {
         &arguments[..4]
     };
-    let ([date, unit, zone, size, first_day], false) = (arguments, has_null(used)) else {
+    if has_null(used) {
         return Ok(Value::null());
-    };
-    let (time, unit) = (zoned(date, zone)?, unit.text()?);
-    let size = if size.is_missing() { 1 } else { size.small_integer()? };
-    let fixed = [
-        ("millisecond", 1),
-        ("second", 1000),
-        ("minute", 60_000),
-        ("hour", 3_600_000),
-    ];
-    let start_of = |day: jiff::civil::Date| {
-        Ok(day
-            .to_zoned(time.time_zone().clone())
-            .map_err(out_of_range)?
-            .timestamp()
-            .as_millisecond())
-    };
-    if let (Some((_, length)), 1..) = (fixed.iter().find(|(name, _)| *name == unit), size) {
-        // The server counts bins from this day.
-        let (origin, now) = (start_of(jiff::civil::date(2000, 1, 1))?, milliseconds(date)?);
-        return Ok(Value::date(now - (now - origin).rem_euclid(length * size)));
     }
+
+    let time = zoned(date, zone)?;
+    let unit = unit.text()?;
+    let size = if size.is_missing() { 1 } else { size.small_integer()? };
+
+    if size >= 1
+        && let Some(unit_ms) = fixed_length_ms(unit)
+    {
+        // The server counts bins from this day.
+        let origin_ms = start_of_day_ms(jiff::civil::date(2000, 1, 1), time.time_zone())?;
+        let date_ms = milliseconds(date)?;
+        return Ok(Value::date(date_ms - (date_ms - origin_ms).rem_euclid(unit_ms * size)));
+    }
+    if size != 1 {
+        return Err(unsupported(
+            "this binSize of $dateTrunc",
+            "give a positive number of hours",
+        ));
+    }
+
     let day = time.date();
     let first = match unit {
-        _ if size != 1 => {
-            return Err(unsupported(
-                "this binSize of $dateTrunc",
-                "give a positive number of hours",
-            ));
-        }
         "day" => day,
-        "week" => day.saturating_sub(
-            (day.weekday().to_sunday_zero_offset() - weekday(first_day)?)
-                .rem_euclid(7)
-                .days(),
-        ),
+        "week" => {
+            let days_into_week = (day.weekday().to_sunday_zero_offset() - weekday(first_day)?).rem_euclid(7);
+            day.saturating_sub(days_into_week.days())
+        }
         "month" => day.first_of_month(),
         "quarter" => day.first_of_month().saturating_sub(((day.month() - 1) % 3).months()),
         "year" => day.first_of_year(),
         _ => return Err(invalid(format!("{} is not a unit of time", quoted(unit)))),
     };
-    start_of(first).map(Value::date)
+    start_of_day_ms(first, time.time_zone()).map(Value::date)
 }
 
-/// Days after Sunday, which is the default.
+/// The length of a unit that does not depend on the calendar.
+fn fixed_length_ms(unit: &str) -> Option<i64> {
+    match unit {
+        "millisecond" => Some(1),
+        "second" => Some(1000),
+        "minute" => Some(60_000),
+        "hour" => Some(3_600_000),
+        _ => None,
+    }
+}
+
+fn start_of_day_ms(day: jiff::civil::Date, zone: &TimeZone) -> Result<i64> {
+    let start = day.to_zoned(zone.clone()).map_err(out_of_range)?;
+    Ok(start.timestamp().as_millisecond())
+}
+
+/// The number of a day of the week. Sunday is 0, and the default.
 fn weekday(name: &Value) -> Result<i8> {
     let name = if name.is_missing() { "sun" } else { name.text()? }.to_ascii_lowercase();
     let days = [

@@ -1,5 +1,5 @@
 //! Arithmetic of finite Decimal128 values. An operation is exact in 128 bits and then rounded as IEEE 754 requires; one that
-//! needs more bits is refused.
+//! needs more bits is rejected.
 
 use headwater_oplog::key;
 use headwater_oplog::raw::kind;
@@ -80,7 +80,9 @@ impl Decimal {
 
     pub fn plus(self, other: Decimal) -> Result<Decimal> {
         let exponent = self.exponent.min(other.exponent);
-        let (left, right) = (self.scaled(exponent)?, other.scaled(exponent)?);
+        let left = self.scaled(exponent)?;
+        let right = other.scaled(exponent)?;
+
         let (negative, coefficient) = if self.negative == other.negative {
             (self.negative, left.checked_add(right).ok_or_else(out_of_range)?)
         } else {
@@ -108,19 +110,19 @@ impl Decimal {
 
     /// Long division by a divisor other than zero.
     pub fn over(self, divisor: Decimal) -> Result<Decimal> {
-        let (mut coefficient, mut remainder) = (
-            self.coefficient / divisor.coefficient,
-            self.coefficient % divisor.coefficient,
-        );
+        let mut coefficient = self.coefficient / divisor.coefficient;
+        let mut remainder = self.coefficient % divisor.coefficient;
         let mut exponent = self.exponent - divisor.exponent;
         while remainder != 0 && coefficient < 10_u128.pow(DIGITS) {
             coefficient = coefficient * 10 + remainder * 10 / divisor.coefficient;
             remainder = remainder * 10 % divisor.coefficient;
             exponent -= 1;
         }
+
         // One more digit keeps an inexact quotient from looking like a tie.
         if remainder != 0 {
-            (coefficient, exponent) = (coefficient * 10 + 1, exponent - 1);
+            coefficient = coefficient * 10 + 1;
+            exponent -= 1;
         }
         Decimal {
             negative: self.negative != divisor.negative,
@@ -133,17 +135,22 @@ impl Decimal {
     /// The nearest value with this exponent.
     pub fn quantized(self, exponent: i32, rounding: Rounding) -> Result<Decimal> {
         if exponent <= self.exponent {
-            let coefficient = Some(self.scaled(exponent)?).filter(|scaled| *scaled < 10_u128.pow(DIGITS));
+            let coefficient = self.scaled(exponent)?;
+            if coefficient >= 10_u128.pow(DIGITS) {
+                return Err(out_of_range());
+            }
             return Ok(Decimal {
-                coefficient: coefficient.ok_or_else(out_of_range)?,
+                coefficient,
                 exponent,
                 ..self
             });
         }
+
         let unit = 10_u128.saturating_pow(exponent.abs_diff(self.exponent));
-        let (whole, fraction) = (self.coefficient / unit, self.coefficient % unit);
+        let whole = self.coefficient / unit;
+        let fraction = self.coefficient % unit;
         let grows = match rounding {
-            Rounding::HalfEven => (fraction, whole % 2) > (unit / 2, 0),
+            Rounding::HalfEven => fraction > unit / 2 || (fraction == unit / 2 && whole % 2 == 1),
             Rounding::Up => fraction != 0 && !self.negative,
             Rounding::Down => fraction != 0 && self.negative,
             Rounding::ToZero => false,
@@ -162,8 +169,10 @@ impl Decimal {
             .ok_or_else(out_of_range)
     }
 
+    /// This value, rounded to the digits that a Decimal128 has.
     fn fitted(self) -> Result<Decimal> {
-        match (self.coefficient.checked_ilog10().unwrap_or(0) + 1).saturating_sub(DIGITS) {
+        let digits = self.coefficient.checked_ilog10().unwrap_or(0) + 1;
+        match digits.saturating_sub(DIGITS) {
             0 => Ok(self),
             excess => self
                 .quantized(self.exponent + excess as i32, Rounding::HalfEven)?

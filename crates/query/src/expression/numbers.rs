@@ -60,9 +60,9 @@ pub fn decimal(number: &Value) -> Result<Decimal> {
     }
 }
 
-fn of_integer(number: i128, least: Width) -> Value {
+fn of_integer(number: i128, min_width: Width) -> Value {
     match i64::try_from(number) {
-        Ok(number) if least == Width::Int => Value::narrowest(number),
+        Ok(number) if min_width == Width::Int => Value::narrowest(number),
         Ok(number) => number.into(),
         Err(_) => (number as f64).into(),
     }
@@ -123,21 +123,24 @@ fn two_sum((sum, error): (f64, f64), term: f64) -> (f64, f64) {
     (next, error + ((sum - (next - taken)) + (term - taken)))
 }
 
-/// Unlike [`Sum`], it rounds after each term.
+/// `$add`. Unlike [`Sum`], it rounds after each term.
 pub fn add(terms: &[Value]) -> Result<Value> {
-    let (mut sum, mut least, mut date) = (Value::from(0), Width::Int, None);
+    let mut sum = Value::from(0);
+    let mut min_width = Width::Int;
+    let mut date = None;
     for term in terms {
         if date.is_none() && term.kind == kind::DATE {
             date = term.as_date();
             continue;
         }
-        least = least.max(width(term)?);
+        min_width = min_width.max(width(term)?);
         sum = match widest(&sum, term)? {
             Width::Decimal => decimal(&sum)?.plus(decimal(term)?)?.encode()?,
             Width::Double => (double(&sum) + double(term)).into(),
-            _ => of_integer(integer(&sum) + integer(term), least),
+            _ => of_integer(integer(&sum) + integer(term), min_width),
         };
     }
+
     match date {
         Some(date) => shifted(date, &sum, i64::checked_add),
         None => Ok(sum),
@@ -156,7 +159,8 @@ fn shifted(date: i64, by: &Value, shift: fn(i64, i64) -> Option<i64>) -> Result<
 }
 
 pub fn subtract(pair: &[Value]) -> Result<Value> {
-    let (left, right) = (&pair[0], &pair[1]);
+    let left = &pair[0];
+    let right = &pair[1];
     match (left.as_date(), right.as_date()) {
         (Some(later), Some(earlier)) => Ok(later.wrapping_sub(earlier).into()),
         (Some(date), None) => shifted(date, right, i64::checked_sub),
@@ -172,13 +176,14 @@ pub fn subtract(pair: &[Value]) -> Result<Value> {
 }
 
 pub fn multiply(factors: &[Value]) -> Result<Value> {
-    let (mut product, mut least) = (Value::from(1), Width::Int);
+    let mut product = Value::from(1);
+    let mut min_width = Width::Int;
     for factor in factors {
-        least = least.max(width(factor)?);
+        min_width = min_width.max(width(factor)?);
         product = match widest(&product, factor)? {
             Width::Decimal => decimal(&product)?.times(decimal(factor)?)?.encode()?,
             Width::Int | Width::Long if i64::try_from(integer(&product) * integer(factor)).is_ok() => {
-                of_integer(integer(&product) * integer(factor), least)
+                of_integer(integer(&product) * integer(factor), min_width)
             }
             _ => (double(&product) * double(factor)).into(),
         };
@@ -187,23 +192,23 @@ pub fn multiply(factors: &[Value]) -> Result<Value> {
 }
 
 /// The width of a division whose divisor is not zero.
-fn division(pair: &[Value]) -> Result<Width> {
+fn division_width(pair: &[Value]) -> Result<Width> {
     let width = widest(&pair[0], &pair[1])?;
-    pair[1]
-        .is_truthy()
-        .then_some(width)
-        .ok_or_else(|| invalid("the divisor is zero"))
+    if !pair[1].is_truthy() {
+        return Err(invalid("the divisor is zero"));
+    }
+    Ok(width)
 }
 
 pub fn divide(pair: &[Value]) -> Result<Value> {
-    match division(pair)? {
+    match division_width(pair)? {
         Width::Decimal => decimal(&pair[0])?.over(decimal(&pair[1])?)?.encode(),
         _ => Ok((double(&pair[0]) / double(&pair[1])).into()),
     }
 }
 
 pub fn remainder(pair: &[Value], context: &Context) -> Result<Value> {
-    match division(pair)? {
+    match division_width(pair)? {
         Width::Decimal => Err(unsupported("$mod of a decimal", "use $toLong or $toDouble")),
         // Before 8.0, the server takes a whole divisor for an integer.
         Width::Double if !context.is_since(8, 0) && pair[0].kind != kind::DOUBLE && pair[1].small_integer().is_ok() => {
@@ -238,12 +243,13 @@ pub fn round(arguments: &[Value], rounding: Rounding) -> Result<Value> {
         places @ -20..=100 => -places as i32,
         _ => return Err(invalid("the number of places must be from -20 to 100")),
     };
+
     match width(number)? {
         Width::Decimal => decimal(number)?.quantized(exponent, rounding)?.encode(),
         Width::Double => {
             let rounded = Decimal::of_double(double(number), decimal::DIGITS)
                 .and_then(|exact| exact.quantized(exponent, rounding));
-            // It fails for a double that has no digit at that place.
+            // Rounding fails for a double that has no digit at that decimal place, and such a double stays as it is.
             Ok(rounded.map_or_else(|_| number.clone(), |rounded| rounded.to_double().into()))
         }
         width => {

@@ -12,12 +12,12 @@ use crate::error::Result;
 use crate::owned::Value;
 use crate::{Context, value};
 
-/// It gets as many values as its [`Arguments`] allow.
+/// The implementation of an operator. It gets as many values as its [`Arguments`] allow.
 pub type Function = fn(&[Value], &Context) -> Result<Value>;
 
 /// How the arguments of an operator are written.
 pub enum Arguments {
-    /// In an array, with the least and the most.
+    /// In an array, with their least and greatest number.
     Listed(usize, usize),
     /// In a document, with the number of required ones. `onNull` and `onError` arrive as `{value: …}`, since their value
     /// can be missing.
@@ -32,6 +32,7 @@ const ANY: Arguments = Listed(0, usize::MAX);
 const TRIMMED: Arguments = Named(&["input", "chars"], 1);
 const REPLACED: Arguments = Named(&["input", "find", "replacement"], 3);
 
+/// The name, the form of arguments and the function of each operator. In the closures, `a` are the arguments and `c` the context.
 #[rustfmt::skip]
 pub static OPERATORS: &[(&str, Arguments, Function)] = &[
     ("$eq", TWO, |a, c| Ok(compare(a, c)?.is_eq().into())),
@@ -67,9 +68,9 @@ pub static OPERATORS: &[(&str, Arguments, Function)] = &[
     ("$toUpper", ONE, |a, _| Ok(strings::coerced(&a[0])?.to_ascii_uppercase().as_str().into())),
     ("$strLenBytes", ONE, |a, _| Ok((a[0].text()?.len() as i32).into())),
     ("$strLenCP", ONE, |a, _| Ok((a[0].text()?.chars().count() as i32).into())),
-    ("$substr", Listed(3, 3), |a, _| strings::some_bytes(a)),
-    ("$substrBytes", Listed(3, 3), |a, _| strings::some_bytes(a)),
-    ("$substrCP", Listed(3, 3), |a, _| strings::some_characters(a)),
+    ("$substr", Listed(3, 3), |a, _| strings::substring_by_bytes(a)),
+    ("$substrBytes", Listed(3, 3), |a, _| strings::substring_by_bytes(a)),
+    ("$substrCP", Listed(3, 3), |a, _| strings::substring_by_characters(a)),
     ("$split", TWO, |a, _| unless_null(a, strings::split)),
     ("$trim", TRIMMED, |a, _| strings::trim(a, true, true)),
     ("$ltrim", TRIMMED, |a, _| strings::trim(a, true, false)),

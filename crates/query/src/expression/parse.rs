@@ -20,7 +20,7 @@ impl Expression {
 /// Parses the expressions of one stage or filter, and counts them against the limits.
 pub struct Parser<'a> {
     context: &'a Context,
-    /// The names of the variables that a scope will have at the current place.
+    /// The names of the variables that a scope will have at the current point of the expression.
     bound: Vec<Vec<u8>>,
     patterns: usize,
 }
@@ -60,9 +60,9 @@ impl<'a> Parser<'a> {
     }
 
     fn variable(&self, name: &str) -> Result<Expression> {
-        let place = self.bound.iter().rposition(|bound| bound == name.as_bytes());
-        match (place, self.context.variables.get(name.as_bytes()), name) {
-            (Some(place), ..) => Ok(Expression::Variable(place)),
+        let index = self.bound.iter().rposition(|bound| bound == name.as_bytes());
+        match (index, self.context.variables.get(name.as_bytes()), name) {
+            (Some(index), ..) => Ok(Expression::Variable(index)),
             (_, Some(value), _) => Ok(Expression::Constant(value.clone())),
             (.., "CURRENT") => Ok(Expression::Variable(0)),
             (.., "REMOVE") => Ok(Expression::Constant(Value::missing())),
@@ -85,31 +85,29 @@ impl<'a> Parser<'a> {
                     _ => named(operator, ["if", "then", "else"], 3)?,
                 };
                 Ok(Expression::Switch(vec![
-                    (self.given(condition)?, self.given(then)?),
-                    (otherwise(), self.given(other)?),
+                    (self.optional(condition)?, self.optional(then)?),
+                    (otherwise(), self.optional(other)?),
                 ]))
             }
             b"$switch" => {
                 let [listed, default] = named(operator, ["branches", "default"], 1)?;
                 let mut branches = Vec::new();
                 for branch in listed.map_or(Ok(Vec::new()), list)? {
-                    let [case, then] = named(
-                        Element {
-                            name: b"a branch of $switch",
-                            ..branch
-                        },
-                        ["case", "then"],
-                        2,
-                    )?;
-                    branches.push((self.given(case)?, self.given(then)?));
+                    let branch = Element {
+                        name: b"a branch of $switch",
+                        ..branch
+                    };
+                    let [case, then] = named(branch, ["case", "then"], 2)?;
+                    branches.push((self.optional(case)?, self.optional(then)?));
                 }
                 if default.is_some() {
-                    branches.push((otherwise(), self.given(default)?));
+                    branches.push((otherwise(), self.optional(default)?));
                 }
                 Ok(Expression::Switch(branches))
             }
             b"$let" | b"$map" | b"$filter" | b"$reduce" => self.binder(operator),
             b"$regexMatch" => self.regex_match(operator),
+            // Drawing a number rejects `$rand` at once in a context without random numbers.
             b"$rand" => self.context.random().and_then(|_| self.call(operator)),
             _ => self.call(operator),
         }
@@ -117,12 +115,13 @@ impl<'a> Parser<'a> {
 
     /// An operator that binds variables.
     fn binder(&mut self, operator: Element<'_>) -> Result<Expression> {
-        let item =
+        let item_name =
             |name: Option<Element<'_>>| variable_name(name.map_or(b"this", |name| name.text().unwrap_or_default()));
         match operator.name {
             b"$let" => {
                 let [variables, body] = named(operator, ["vars", "in"], 2)?;
-                let (mut names, mut values) = (Vec::new(), Vec::new());
+                let mut names = Vec::new();
+                let mut values = Vec::new();
                 for variable in members(variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_of)?)? {
                     names.push(variable_name(variable.name)?);
                     values.push(self.expression(variable)?);
@@ -132,16 +131,16 @@ impl<'a> Parser<'a> {
             b"$map" => {
                 let [input, body, name] = named(operator, ["input", "in", "as"], 2)?;
                 Ok(Expression::Map(Box::new([
-                    self.given(input)?,
-                    self.body(vec![item(name)?], body)?,
+                    self.optional(input)?,
+                    self.body(vec![item_name(name)?], body)?,
                 ])))
             }
             b"$filter" => {
                 let [input, body, name, limit] = named(operator, ["input", "cond", "as", "limit"], 2)?;
-                let body = self.body(vec![item(name)?], body)?;
+                let body = self.body(vec![item_name(name)?], body)?;
                 Ok(Expression::Filter(Box::new([
-                    self.given(input)?,
-                    self.given(limit)?,
+                    self.optional(input)?,
+                    self.optional(limit)?,
                     body,
                 ])))
             }
@@ -149,8 +148,8 @@ impl<'a> Parser<'a> {
                 let [input, initial, body] = named(operator, ["input", "initialValue", "in"], 3)?;
                 let body = self.body(vec![b"value".to_vec(), b"this".to_vec()], body)?;
                 Ok(Expression::Reduce(Box::new([
-                    self.given(input)?,
-                    self.given(initial)?,
+                    self.optional(input)?,
+                    self.optional(initial)?,
                     body,
                 ])))
             }
@@ -159,21 +158,24 @@ impl<'a> Parser<'a> {
 
     fn regex_match(&mut self, operator: Element<'_>) -> Result<Expression> {
         let [input, regex, options] = named(operator, ["input", "regex", "options"], 2)?;
-        let (Expression::Constant(regex), Expression::Constant(options)) = (self.given(regex)?, self.given(options)?)
+        let (Expression::Constant(regex), Expression::Constant(options)) =
+            (self.optional(regex)?, self.optional(options)?)
         else {
             return Err(unsupported(
                 "a computed pattern in $regexMatch",
                 "write it as a constant",
             ));
         };
+
         self.patterns += 1;
         at_most(self.patterns, limits::FILTER_MAX_PATTERNS, "regular expressions")?;
+
         let options = if options.is_nullish() { "" } else { options.text()? };
         let pattern = match value::regex(regex.element()) {
             Some((source, flags)) => Pattern::compile(source, &[flags, options.as_bytes()].concat())?,
             None => Pattern::compile(regex.text()?.as_bytes(), options.as_bytes())?,
         };
-        Ok(Expression::Matches(Box::new(self.given(input)?), Box::new(pattern)))
+        Ok(Expression::Matches(Box::new(self.optional(input)?), Box::new(pattern)))
     }
 
     fn call(&mut self, operator: Element<'_>) -> Result<Expression> {
@@ -184,6 +186,7 @@ impl<'a> Parser<'a> {
                 ON_A_SERVER,
             ));
         };
+
         let arguments = match *arguments {
             Arguments::Listed(least, most) => self.listed(operator, least, most)?,
             Arguments::Named(names, required) => self.by_name(operator, names, required)?,
@@ -198,16 +201,21 @@ impl<'a> Parser<'a> {
     fn by_name(&mut self, operator: Element<'_>, names: &[&str], required: usize) -> Result<Vec<Expression>> {
         let mut found = vec![None; names.len()];
         fill(&mut found, operator, names, required)?;
+
         // Functions take a missing value for an option that is left out. One that is given and missing means null.
-        let arguments = found
-            .into_iter()
-            .zip(names)
-            .map(|(argument, name)| match self.given(argument)? {
-                given if argument.is_none() => Ok(given),
-                given if name.starts_with("on") => Ok(Expression::Document(vec![(b"value".to_vec(), given)])),
-                given => Ok(Expression::IfNull(vec![given, Expression::Constant(Value::null())])),
+        let mut arguments = Vec::new();
+        for (argument, name) in found.into_iter().zip(names) {
+            let expression = self.optional(argument)?;
+            arguments.push(if argument.is_none() {
+                expression
+            } else if name.starts_with("on") {
+                // `onNull` and `onError` are wrapped: see `Arguments::Named`.
+                Expression::Document(vec![(b"value".to_vec(), expression)])
+            } else {
+                Expression::IfNull(vec![expression, Expression::Constant(Value::null())])
             });
-        arguments.collect()
+        }
+        Ok(arguments)
     }
 
     /// The arguments in an array, or a single one without it.
@@ -223,16 +231,18 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn given(&mut self, argument: Option<Element<'_>>) -> Result<Expression> {
+    /// Parses an argument; one that is left out becomes the missing value.
+    fn optional(&mut self, argument: Option<Element<'_>>) -> Result<Expression> {
         argument.map_or(Ok(Expression::Constant(Value::missing())), |argument| {
             self.expression(argument)
         })
     }
 
+    /// Parses an expression in which further `variables` are bound.
     fn body(&mut self, variables: Vec<Vec<u8>>, body: Option<Element<'_>>) -> Result<Expression> {
         let outer = self.bound.len();
         self.bound.extend(variables);
-        let body = self.given(body);
+        let body = self.optional(body);
         self.bound.truncate(outer);
         body
     }
@@ -245,12 +255,13 @@ pub fn named<'a, const N: usize>(
     required: usize,
 ) -> Result<[Option<Element<'a>>; N]> {
     let mut found = [None; N];
-    fill(&mut found, operator, &names, required).map(|()| found)
+    fill(&mut found, operator, &names, required)?;
+    Ok(found)
 }
 
 fn fill<'a>(found: &mut [Option<Element<'a>>], operator: Element<'a>, names: &[&str], required: usize) -> Result<()> {
     for argument in members(document_of(operator)?)? {
-        let Some(place) = names.iter().position(|name| name.as_bytes() == argument.name) else {
+        let Some(index) = names.iter().position(|name| name.as_bytes() == argument.name) else {
             // Later servers have more options, so an unknown one need not be a mistake.
             let what = format!(
                 "beside {names:?}, the field {} of {}",
@@ -259,10 +270,11 @@ fn fill<'a>(found: &mut [Option<Element<'a>>], operator: Element<'a>, names: &[&
             );
             return Err(unsupported(what, "omit it"));
         };
-        found[place] = Some(argument);
+        found[index] = Some(argument);
     }
+
     match found[..required].iter().position(Option::is_none) {
-        Some(place) => Err(needs(operator, &format!("the field {:?}", names[place]))),
+        Some(index) => Err(needs(operator, &format!("the field {:?}", names[index]))),
         None => Ok(()),
     }
 }
@@ -272,11 +284,8 @@ pub fn variable_name(name: &[u8]) -> Result<Vec<u8>> {
     let begins_well = name
         .first()
         .is_some_and(|first| first.is_ascii_lowercase() || !first.is_ascii());
-    if begins_well
-        && name
-            .iter()
-            .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_' || !byte.is_ascii())
-    {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_' || !byte.is_ascii();
+    if begins_well && name.iter().all(is_allowed) {
         return Ok(name.to_vec());
     }
     Err(invalid(format!(

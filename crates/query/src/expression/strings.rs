@@ -29,37 +29,27 @@ pub fn coerced(value: &Value) -> Result<String> {
 }
 
 pub fn concat(parts: &[Value]) -> Result<Value> {
-    Ok(parts
-        .iter()
-        .map(Value::text)
-        .collect::<Result<String>>()?
-        .as_str()
-        .into())
+    let joined = parts.iter().map(Value::text).collect::<Result<String>>()?;
+    Ok(joined.as_str().into())
 }
 
-pub fn some_bytes(arguments: &[Value]) -> Result<Value> {
+pub fn substring_by_bytes(arguments: &[Value]) -> Result<Value> {
     let text = coerced(&arguments[0])?;
     let number = |value: &Value| value::truncated(value.element()).ok_or_else(|| value.is_not("a 64-bit number"));
     let start = natural(number(&arguments[1])?)?.min(text.len());
     // A negative count means all that follows.
     let count = usize::try_from(number(&arguments[2])?).unwrap_or(usize::MAX);
+
     let part = text.get(start..start.saturating_add(count).min(text.len()));
     part.map(Value::from)
         .ok_or_else(|| invalid("the range splits a character: use $substrCP"))
 }
 
-pub fn some_characters(arguments: &[Value]) -> Result<Value> {
-    let (start, count) = (
-        natural(arguments[1].small_integer()?)?,
-        natural(arguments[2].small_integer()?)?,
-    );
-    Ok(coerced(&arguments[0])?
-        .chars()
-        .skip(start)
-        .take(count)
-        .collect::<String>()
-        .as_str()
-        .into())
+pub fn substring_by_characters(arguments: &[Value]) -> Result<Value> {
+    let start = natural(arguments[1].small_integer()?)?;
+    let count = natural(arguments[2].small_integer()?)?;
+    let part: String = coerced(&arguments[0])?.chars().skip(start).take(count).collect();
+    Ok(part.as_str().into())
 }
 
 fn natural(number: i64) -> Result<usize> {
@@ -88,16 +78,19 @@ pub fn trim(pair: &[Value], at_start: bool, at_end: bool) -> Result<Value> {
     if pair.iter().any(|value| value.kind == kind::NULL) {
         return Ok(Value::null());
     }
-    let removed: BTreeSet<char> = if pair[1].is_missing() { SPACES } else { pair[1].text()? }
-        .chars()
-        .collect();
+
+    let characters = if pair[1].is_missing() { SPACES } else { pair[1].text()? };
+    let removed: BTreeSet<char> = characters.chars().collect();
     let text = pair[0].text()?.trim_start_matches(|c| at_start && removed.contains(&c));
     Ok(text.trim_end_matches(|c| at_end && removed.contains(&c)).into())
 }
 
-pub fn replace(arguments: &[Value], most: usize) -> Result<Value> {
-    let (text, old, new) = (arguments[0].text()?, searched(&arguments[1])?, arguments[2].text()?);
-    let added = text.matches(old).take(most).count().saturating_mul(new.len());
+pub fn replace(arguments: &[Value], max_count: usize) -> Result<Value> {
+    let text = arguments[0].text()?;
+    let old = searched(&arguments[1])?;
+    let new = arguments[2].text()?;
+
+    let added = text.matches(old).take(max_count).count().saturating_mul(new.len());
     at_most(added, limits::BSON_MAX_BYTES, "bytes in a computed value")?;
-    Ok(text.replacen(old, new, most).as_str().into())
+    Ok(text.replacen(old, new, max_count).as_str().into())
 }

@@ -8,12 +8,13 @@ use crate::error::{Result, at_most};
 use crate::value::{self, TYPES, list, needs};
 
 pub fn types(operator: Element<'_>) -> Result<Predicate> {
-    let wrong = || {
+    let invalid_type = || {
         needs(
             operator,
             &format!("one or more of: number, {}", TYPES.map(|(name, _)| name).join(", ")),
         )
     };
+
     let mut kinds = std::collections::BTreeSet::new();
     for given in operator.array().map_or(Ok(vec![operator]), value::members)? {
         if given.str() == Some("number") {
@@ -23,10 +24,11 @@ pub fn types(operator: Element<'_>) -> Result<Predicate> {
         let is_given = |(name, kind): &(&str, u8)| {
             given.str() == Some(name) || value::integer(given) == Some(kind.cast_signed().into())
         };
-        kinds.insert(TYPES.into_iter().find(is_given).ok_or_else(wrong)?.1);
+        kinds.insert(TYPES.into_iter().find(is_given).ok_or_else(invalid_type)?.1);
     }
+
     if kinds.is_empty() {
-        return Err(wrong());
+        return Err(invalid_type());
     }
     Ok(Predicate::Type(kinds))
 }
@@ -46,14 +48,15 @@ pub fn size(operator: Element<'_>) -> Result<Predicate> {
 }
 
 pub fn bits(operator: Element<'_>) -> Result<Bits> {
-    // One position more than the limit is enough to refuse a mask.
-    let most = limits::FILTER_MAX_CONDITIONS;
+    // One position more than the limit is enough to reject a mask.
+    let limit = limits::FILTER_MAX_CONDITIONS;
     let of_mask = |mask: &[u8]| {
         (0..mask.len() * 8)
             .filter(|at| bit(mask, *at) == Some(true))
-            .take(most + 1)
+            .take(limit + 1)
             .collect()
     };
+
     let positions: Option<Vec<usize>> = match operator.kind {
         kind::ARRAY => list(operator)?.into_iter().map(natural).collect(),
         kind::BINARY => value::binary(operator).map(of_mask),
@@ -63,7 +66,8 @@ pub fn bits(operator: Element<'_>) -> Result<Bits> {
     };
     let positions =
         positions.ok_or_else(|| needs(operator, "a mask or an array of positions, none of them negative"))?;
-    at_most(positions.len(), most, "bits in a mask")?;
+    at_most(positions.len(), limit, "bits in a mask")?;
+
     Ok(Bits {
         positions,
         all: operator.name.starts_with(b"$bitsAll"),

@@ -93,7 +93,9 @@ impl<'a> Parser<'a> {
     }
 
     fn operators(&mut self, operators: &[u8]) -> Result<Condition> {
-        let (regex, options) = (raw::find(operators, "$regex")?, raw::find(operators, "$options")?);
+        let regex = raw::find(operators, "$regex")?;
+        let options = raw::find(operators, "$options")?;
+
         let mut conditions = Vec::new();
         for operator in members(operators)? {
             conditions.push(match operator.name {
@@ -152,6 +154,7 @@ impl<'a> Parser<'a> {
             .any(|field| DBREF_FIELDS.contains(&field.name));
         let is_for_values =
             |first: Element<'_>| first.name.starts_with(b"$") && !CLAUSE_OPERATORS.contains(&first.name);
+
         if first_field(operator).is_some_and(is_for_values) && !is_reference {
             self.operators(argument).map(ElementMatch::Value)
         } else {
@@ -167,8 +170,11 @@ impl<'a> Parser<'a> {
         let element_matches: Option<Vec<_>> = list(operator)?.into_iter().map(element_match).collect();
         let conditions: Result<_> = match element_matches {
             Some(matches) if matches.is_empty() => return self.one_of(&[]),
-            Some(matches) => matches.into_iter().map(|each| self.operator(each)).collect(),
-            None => values(operator)?.into_iter().map(|each| self.one_of(&[each])).collect(),
+            Some(matches) => matches.into_iter().map(|member| self.operator(member)).collect(),
+            None => values(operator)?
+                .into_iter()
+                .map(|member| self.one_of(&[member]))
+                .collect(),
         };
         conditions.map(Condition::And)
     }
@@ -224,6 +230,7 @@ impl<'a> Parser<'a> {
             }
             flags = options.text().ok_or_else(|| needs(options, "a string"))?;
         }
+
         let mut set = Set::default();
         set.patterns.push(self.pattern(source, flags)?);
         self.condition(Predicate::In(set))
@@ -269,13 +276,18 @@ fn first_field(value: Element<'_>) -> Option<Element<'_>> {
 
 /// Whether a value is a document of operators, and not one to compare with.
 fn has_operators(value: Element<'_>) -> Result<bool> {
-    Ok(first_field(value).is_some_and(|first| first.name.starts_with(b"$"))
-        && (raw::find(value.value, "$ref")?.is_none() || raw::find(value.value, "$id")?.is_none()))
+    let begins_with_dollar = first_field(value).is_some_and(|first| first.name.starts_with(b"$"));
+    if !begins_with_dollar {
+        return Ok(false);
+    }
+
+    let is_dbref = raw::find(value.value, "$ref")?.is_some() && raw::find(value.value, "$id")?.is_some();
+    Ok(!is_dbref)
 }
 
-fn unknown(name: &[u8], place_and_cure: &str) -> QueryError {
+fn unknown(name: &[u8], subject_and_advice: &str) -> QueryError {
     match UNSUPPORTED.iter().find(|known| known.as_bytes() == name) {
         Some(name) => unsupported(format!("the operator {name}"), ON_A_SERVER),
-        None => invalid(format!("{} is not an operator for {place_and_cure}", quoted(name))),
+        None => invalid(format!("{} is not an operator for {subject_and_advice}", quoted(name))),
     }
 }

@@ -84,7 +84,7 @@ impl Set {
 
     pub fn insert(&mut self, kind: u8, key: Bounds) {
         self.classes.insert(class(kind));
-        if key.doubt.is_some() {
+        if key.inexact.is_some() {
             self.inexact.push(key);
         } else {
             self.keys.insert(key.low);
@@ -93,10 +93,11 @@ impl Set {
 
     fn has_key(&self, key: &Bounds) -> Result<bool> {
         let nearest = self.keys.range(&key.low..=key.high()).next();
-        if nearest.is_some() && key.doubt.is_none() {
+        if nearest.is_some() && key.inexact.is_none() {
             return Ok(true);
         }
-        let nearest = nearest.cloned().map(|low| Bounds { low, doubt: None });
+
+        let nearest = nearest.cloned().map(|low| Bounds { low, inexact: None });
         any(nearest.iter().chain(&self.inexact), |member| {
             Ok(key.compare(member)?.is_eq())
         })
@@ -137,6 +138,7 @@ impl Comparison {
                 (self.kind != kind::NULL || self.null_matches_undefined) && self.holds_for_other_class(value.kind)
             );
         }
+
         Ok(match collation.bounds(value)?.compare(&self.key)? {
             Ordering::Equal => self.inclusive,
             side => side == self.side && !self.is_nan && !value::is_nan(value),

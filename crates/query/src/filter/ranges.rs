@@ -51,17 +51,15 @@ pub fn of_clause(clause: &Clause, collation: &Collation) -> Vec<KeyRange> {
 
 fn of_condition(condition: &Condition, collation: &Collation) -> Vec<KeyRange> {
     match condition {
-        Condition::And(conditions) => intersection(conditions.iter().map(|each| of_condition(each, collation))),
+        Condition::And(conditions) => intersection(conditions.iter().map(|inner| of_condition(inner, collation))),
         Condition::Is(Predicate::In(set)) => {
             let texts = set.patterns.first().map(|_| of_class(class(kind::STRING)));
             let keys = set.keys.iter().chain(set.inexact.iter().map(|bounds| &bounds.low));
             union(keys.map(|key| equal_to(key, collation)).chain(texts))
         }
         Condition::Is(Predicate::Compare(comparison)) if !matches!(comparison.kind, kind::MIN_KEY | kind::MAX_KEY) => {
-            let (equal, class) = (
-                equal_to(&comparison.key.low, collation),
-                of_class(class(comparison.kind)),
-            );
+            let equal = equal_to(&comparison.key.low, collation);
+            let class = of_class(class(comparison.kind));
             let (from, to) = if comparison.side.is_lt() {
                 (class.from, equal.to)
             } else {
@@ -116,16 +114,17 @@ fn intersection(lists: impl Iterator<Item = Vec<KeyRange>>) -> Vec<KeyRange> {
         .unwrap_or_else(|| vec![KeyRange::ALL])
 }
 
+/// The intersection of two sorted lists of disjoint ranges.
 fn overlaps(mut left: &[KeyRange], mut right: &[KeyRange]) -> Vec<KeyRange> {
     let mut overlaps = Vec::new();
-    while let ([one, left_rest @ ..], [other, right_rest @ ..]) = (left, right) {
-        let from = one.from.as_ref().max(other.from.as_ref());
-        let earlier = if one.ends_before(other) {
+    while let ([left_range, left_rest @ ..], [right_range, right_rest @ ..]) = (left, right) {
+        let from = left_range.from.as_ref().max(right_range.from.as_ref());
+        let earlier = if left_range.ends_before(right_range) {
             left = left_rest;
-            one
+            left_range
         } else {
             right = right_rest;
-            other
+            right_range
         };
         if earlier.reaches(from) {
             overlaps.push(KeyRange {

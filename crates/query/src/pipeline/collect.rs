@@ -31,9 +31,11 @@ enum State {
 
 #[derive(Default)]
 struct Groups {
-    /// `$count` has none.
+    /// The expression by which documents are grouped. `$count` has none.
     id: Option<Expression>,
+    /// The name, the accumulator and the argument of each field of the result.
     fields: Vec<(Vec<u8>, Method, Expression)>,
+    /// The `_id` of each group and one accumulator for each field, by the key of the `_id`.
     groups: BTreeMap<DocumentKey, (Value, Vec<Accumulator>)>,
     bytes: usize,
 }
@@ -48,7 +50,7 @@ impl Collector {
         }
     }
 
-    /// It produces one document, with the different values on a path in `values`.
+    /// A collector that produces one document, with the different values on a path in `values`.
     pub fn distinct(key: &str, context: &Context) -> Result<Collector> {
         let state = State::Distinct(path::parse(key.as_bytes())?, BTreeMap::new(), 0);
         Ok(Collector {
@@ -57,7 +59,7 @@ impl Collector {
         })
     }
 
-    /// It produces a document with the number of documents in the field `name`, unless there are none.
+    /// A collector that produces a document with the number of documents in the field `name`, unless there are none.
     pub fn counting(name: &str, context: &Context) -> Result<Collector> {
         let fields = vec![counter(path::field_name(name.as_bytes())?)];
         Ok(Collector {
@@ -73,10 +75,10 @@ impl Collector {
         let state = match stage.name {
             b"$count" if stage.str() == Some("_id") => return Err(needs(stage, "a name other than _id")),
             b"$count" => return Collector::counting(text(Some(stage))?, context),
-            b"$sample" => State::Sort(
-                None,
-                Sorted::new(number(named(stage, ["size"], 1)?[0].unwrap_or(stage), 0)?),
-            ),
+            b"$sample" => {
+                let [size] = named(stage, ["size"], 1)?;
+                State::Sort(None, Sorted::new(number(size.unwrap_or(stage), 0)?))
+            }
             b"$sortByCount" => State::Group(Groups {
                 id: Some(Expression::parse(stage, context)?),
                 fields: vec![counter(b"count".to_vec())],
@@ -98,7 +100,7 @@ impl Collector {
                     Some(sort) => sort.key(&document)?,
                     None => SortKey {
                         low: self.context.random()?.to_le_bytes().to_vec(),
-                        doubt: None,
+                        inexact: None,
                     },
                 };
                 sorted.add(key, &document);
@@ -153,15 +155,24 @@ impl Collector {
             Some(Expression::Constant(id)) => id.clone().or_null(),
             Some(_) => return None,
         };
-        let counts = |field: &(_, _, _)| matches!(field, (_, Method::Sum, Expression::Constant(one)) if one.kind == kind::INT32 && one.small_integer() == Ok(1));
-        let result = groups.result(id, iter::repeat(Value::narrowest(count as i64)));
-        result.ok().filter(|_| groups.fields.iter().all(counts))
+
+        for (_, method, argument) in &groups.fields {
+            let Expression::Constant(term) = argument else {
+                return None;
+            };
+            let is_counter = *method == Method::Sum && term.kind == kind::INT32 && term.small_integer() == Ok(1);
+            if !is_counter {
+                return None;
+            }
+        }
+        groups.result(id, iter::repeat(Value::narrowest(count as i64))).ok()
     }
 }
 
 impl Groups {
     fn parse(stage: Element<'_>, context: &Context) -> Result<Groups> {
-        let (mut groups, mut parser) = (Groups::default(), Parser::new(context));
+        let mut groups = Groups::default();
+        let mut parser = Parser::new(context);
         for field in members(document_of(stage)?)? {
             let name = path::field_name(field.name)?;
             match field.document().map_or(Ok(Vec::new()), members)?[..] {
@@ -182,9 +193,11 @@ impl Groups {
                 }
             }
         }
-        Some(groups)
-            .filter(|groups| groups.id.is_some())
-            .ok_or_else(|| needs(stage, "an _id"))
+
+        if groups.id.is_none() {
+            return Err(needs(stage, "an _id"));
+        }
+        Ok(groups)
     }
 
     fn push(&mut self, document: Value, context: &Context) -> Result<usize> {
@@ -197,19 +210,14 @@ impl Groups {
             }
             Some(id) => scope.evaluate(id)?.or_null(),
         };
-        let (_, accumulators) = self
-            .groups
-            .entry(id.key(&context.collation)?)
-            .or_insert_with_key(|key| {
-                self.bytes += entry_bytes(key, &id) + self.fields.len() * size_of::<Accumulator>();
-                (
-                    id.detached(),
-                    self.fields
-                        .iter()
-                        .map(|(_, method, _)| Accumulator::new(*method))
-                        .collect(),
-                )
-            });
+
+        let key = id.key(&context.collation)?;
+        let (_, accumulators) = self.groups.entry(key).or_insert_with_key(|key| {
+            self.bytes += entry_bytes(key, &id) + self.fields.len() * size_of::<Accumulator>();
+            let accumulators = self.fields.iter().map(|(_, method, _)| Accumulator::new(*method));
+            (id.detached(), accumulators.collect())
+        });
+
         for (accumulator, (.., argument)) in accumulators.iter_mut().zip(&self.fields) {
             self.bytes -= accumulator.bytes;
             accumulator.push(&scope.evaluate(argument)?, &context.collation)?;

@@ -30,7 +30,7 @@ pub struct Lookup {
 #[derive(Default)]
 pub struct Foreign {
     documents: Vec<Bytes>,
-    /// The values on the foreign path, each with the place of its document.
+    /// The values on the foreign path, each with the position of its document in `documents`.
     index: BTreeSet<(DocumentKey, usize)>,
     bytes: usize,
 }
@@ -45,18 +45,18 @@ impl Lookup {
             _ => return Err(needs(stage, "localField and foreignField, or a pipeline")),
         };
         let variables = variables.map_or(Ok(&raw::EMPTY_DOCUMENT[..]), document_of)?;
-        // A wrong pipeline is refused even if no document reaches it. Its variables are empty strings for that.
+
+        // A wrong pipeline is rejected even if no document reaches it. Its variables are empty strings for that.
         let mut blanks = Vec::new();
         for variable in members(variables)? {
             Expression::parse(variable, context)?;
             blanks.push((variable.name, Value::from("")));
         }
         if let Some(pipeline) = pipeline {
-            nested(
-                pipeline,
-                &context.with_variables(&Value::document(blanks)?.bytes, Value::missing())?,
-            )?;
+            let blank_context = context.with_variables(&Value::document(blanks)?.bytes, Value::missing())?;
+            nested(pipeline, &blank_context)?;
         }
+
         Ok(Lookup {
             from: text(from)?.to_owned(),
             paths,
@@ -95,7 +95,8 @@ impl Lookup {
 
     /// Adds a candidate, and returns the memory of all.
     pub fn keep(&self, candidates: &mut Foreign, document: &[u8]) -> Result<usize> {
-        let (document, mut values) = (Bytes::copy_from_slice(document), Vec::new());
+        let document = Bytes::copy_from_slice(document);
+        let mut values = Vec::new();
         if let Some((_, foreign)) = &self.paths {
             root(document.clone()).leaves(foreign, &mut values)?;
         }
@@ -104,6 +105,7 @@ impl Lookup {
             candidates.bytes += key.0.len() + VALUE_OVERHEAD;
             candidates.index.insert((key, candidates.documents.len()));
         }
+
         candidates.bytes += document.len() + VALUE_OVERHEAD;
         candidates.documents.push(document);
         Ok(candidates.bytes)
@@ -115,6 +117,7 @@ impl Lookup {
             return Ok(candidates.documents.clone());
         };
         let values = self.local_values(local, std::slice::from_ref(document))?;
+
         // The index has neither missing fields nor whole arrays, and takes a number in a path only as a position.
         let is_indexed = values
             .values()
@@ -124,20 +127,21 @@ impl Lookup {
             let entries = values
                 .into_keys()
                 .flat_map(|key| candidates.index.range((key.clone(), 0)..(key, usize::MAX)));
-            let places: BTreeSet<usize> = entries.map(|(_, place)| *place).collect();
-            return Ok(places
+            let positions: BTreeSet<usize> = entries.map(|(_, position)| *position).collect();
+            return Ok(positions
                 .into_iter()
-                .map(|place| candidates.documents[place].clone())
+                .map(|position| candidates.documents[position].clone())
                 .collect());
         }
+
         let filter = Filter::in_context(&equal_to_any(foreign, &values)?.bytes, &self.context)?;
-        let kept = |candidate: &Bytes| {
-            filter
-                .matches(candidate)
-                .map(|matches| matches.then(|| candidate.clone()))
-                .transpose()
-        };
-        candidates.documents.iter().filter_map(kept).collect()
+        let mut matches = Vec::new();
+        for candidate in &candidates.documents {
+            if filter.matches(candidate)? {
+                matches.push(candidate.clone());
+            }
+        }
+        Ok(matches)
     }
 
     /// The pipeline for the matches of one document, with its variables.
@@ -153,9 +157,8 @@ impl Lookup {
 
     /// The document with the results of its pipeline.
     pub fn joined(&self, document: Bytes, results: Vec<Bytes>) -> Result<Bytes> {
-        Ok(root(document)
-            .with(&self.target, Value::array(results.into_iter().map(root))?)?
-            .bytes)
+        let array = Value::array(results.into_iter().map(root))?;
+        Ok(root(document).with(&self.target, array)?.bytes)
     }
 
     fn local_values(&self, path: &[String], documents: &[Bytes]) -> Result<BTreeMap<DocumentKey, Value>> {

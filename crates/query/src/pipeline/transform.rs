@@ -36,7 +36,10 @@ impl Transform {
         };
         match stage.name {
             b"$replaceWith" => replace(stage),
-            b"$replaceRoot" => replace(named(stage, ["newRoot"], 1)?[0].unwrap_or(stage)),
+            b"$replaceRoot" => {
+                let [new_root] = named(stage, ["newRoot"], 1)?;
+                replace(new_root.unwrap_or(stage))
+            }
             b"$unset" => {
                 let names = stage.array().map_or(Ok(vec![stage]), members)?;
                 let names: Option<Vec<_>> = names
@@ -52,11 +55,11 @@ impl Transform {
             b"$project" if !Computed::is_needed_for(stage.value)? => {
                 Transform::projecting(framed(stage.value)?, context)
             }
-            name => Ok(Transform(Change::Compute(Computed::parse(
-                document_of(stage)?,
-                name != b"$project",
-                context,
-            )?))),
+            name => {
+                let is_add_fields = name != b"$project";
+                let computed = Computed::parse(document_of(stage)?, is_add_fields, context)?;
+                Ok(Transform(Change::Compute(computed)))
+            }
         }
     }
 
@@ -90,9 +93,10 @@ impl Unwind {
         let field = text(field)?
             .strip_prefix('$')
             .ok_or_else(|| needs(stage, "a path that begins with $"))?;
+
         Ok(Unwind {
             path: path::parse_strictly(field.as_bytes())?,
-            index: index.map(|_| field_path(index)).transpose()?,
+            index: index.map(|name| field_path(Some(name))).transpose()?,
             keeps_empty: keeps_empty.map_or(Ok(false), |flag| {
                 flag.bool().ok_or_else(|| needs(flag, "true or false"))
             })?,
@@ -106,19 +110,23 @@ impl Unwind {
         for name in &self.path {
             found = found.field(name)?;
         }
+
         if found.kind == kind::ARRAY {
-            let (items, stage) = (found.items()?, self.clone());
+            let items = found.items()?;
+            let stage = self.clone();
             if !items.is_empty() {
-                let one = move |(index, item): (i64, _)| stage.indexed(document.with(&stage.path, item)?, index.into());
-                return Ok(Box::new((0..).zip(items).map(one)));
+                let with_item =
+                    move |(index, item): (i64, _)| stage.indexed(document.with(&stage.path, item)?, index.into());
+                return Ok(Box::new((0..).zip(items).map(with_item)));
             }
             found = Value::missing();
             document = document.with(&self.path, Value::missing())?;
         }
-        let is_kept = self.keeps_empty || !found.is_nullish();
-        Ok(Box::new(
-            is_kept.then(|| self.indexed(document, Value::null())).into_iter(),
-        ))
+
+        if found.is_nullish() && !self.keeps_empty {
+            return Ok(Box::new(std::iter::empty()));
+        }
+        Ok(Box::new(std::iter::once(self.indexed(document, Value::null()))))
     }
 
     fn indexed(&self, document: Value, index: Value) -> Result<Bytes> {

@@ -16,7 +16,7 @@ use crate::{Context, path};
 pub struct Computed {
     root: Node,
     /// Whether fields without a rule stay, and numbers are values: `$addFields`.
-    adds: bool,
+    is_add_fields: bool,
     context: Context,
 }
 
@@ -25,7 +25,7 @@ pub struct Computed {
 struct Node {
     /// In the order of the query, in which new fields are appended.
     rules: Vec<(String, Rule)>,
-    places: BTreeMap<Vec<u8>, usize>,
+    index_by_name: BTreeMap<Vec<u8>, usize>,
     /// Whether a rule in or below this node computes.
     computes: bool,
 }
@@ -39,29 +39,32 @@ enum Rule {
 }
 
 impl Computed {
-    pub fn parse(specification: &[u8], adds: bool, context: &Context) -> Result<Computed> {
+    pub fn parse(specification: &[u8], is_add_fields: bool, context: &Context) -> Result<Computed> {
         let mut leaves = Vec::new();
         flatten(specification, &[], &mut leaves)?;
-        let (mut root, mut parser) = (Node::default(), Parser::new(context));
+
+        let mut root = Node::default();
+        let mut parser = Parser::new(context);
         for (path, leaf) in leaves {
-            let wrong = |problem| invalid(format!("{} {problem}", quoted(path.join("."))));
+            let invalid_path = |problem| invalid(format!("{} {problem}", quoted(path.join("."))));
             let rule = match leaf {
-                _ if !adds && leaf.document() == Some(&raw::EMPTY_DOCUMENT) => {
-                    return Err(wrong("has an empty projection: use $literal"));
+                _ if !is_add_fields && leaf.document() == Some(&raw::EMPTY_DOCUMENT) => {
+                    return Err(invalid_path("has an empty projection: use $literal"));
                 }
-                _ if adds || !is_flag(leaf) => Rule::Compute(parser.expression(leaf)?),
+                _ if is_add_fields || !is_flag(leaf) => Rule::Compute(parser.expression(leaf)?),
                 _ if value::is_truthy(leaf) => Rule::Include,
                 _ if path == ["_id"] => Rule::Exclude,
-                _ => return Err(wrong("is excluded beside a computed field: only _id may be")),
+                _ => return Err(invalid_path("is excluded beside a computed field: only _id may be")),
             };
             if !root.insert(&path, rule) {
-                return Err(wrong("overlaps another path: keep one of them"));
+                return Err(invalid_path("overlaps another path: keep one of them"));
             }
         }
+
         root.insert(&["_id".to_owned()], Rule::Include);
         Ok(Computed {
             root,
-            adds,
+            is_add_fields,
             context: context.clone(),
         })
     }
@@ -81,44 +84,51 @@ impl Computed {
         Ok(result)
     }
 
+    /// Applies the rules of a node to a document, or to each item of an array.
     fn nested(&self, node: &Node, value: &Value, scope: &mut Scope<'_>, depth: usize) -> Result<Value> {
         if depth >= limits::BSON_MAX_DEPTH {
             return Err(BsonError::TooDeep.into());
         }
+
         let present = match value.kind {
             kind::ARRAY => {
-                let items = value.items()?.into_iter().map(|item| {
+                let mut items = Vec::new();
+                for item in value.items()? {
                     let item = self.nested(node, &item, scope, depth + 1)?;
-                    scope.charge(item.bytes.len()).map(|()| item)
-                });
-                return Value::array(
-                    items
-                        .collect::<Result<Vec<_>>>()?
-                        .into_iter()
-                        .filter(|item| !item.is_missing()),
-                );
+                    scope.charge(item.bytes.len())?;
+                    items.push(item);
+                }
+                return Value::array(items.into_iter().filter(|item| !item.is_missing()));
             }
             kind::DOCUMENT => value.fields()?,
             _ if node.computes => Vec::new(),
             _ => return Ok(Value::missing()),
         };
+
         let mut apply = |rule: &Rule, value| match rule {
             Rule::Include => Ok(value),
             Rule::Exclude => Ok(Value::missing()),
             Rule::Compute(expression) => scope.evaluate(expression),
             Rule::Nested(inner) => self.nested(inner, &value, scope, depth + 1),
         };
-        let (mut fields, mut is_applied) = (Vec::new(), vec![false; node.rules.len()]);
+        let mut fields = Vec::new();
+        let mut is_applied = vec![false; node.rules.len()];
         for (name, value) in present {
-            match node.places.get(name).map(|place| (*place, &node.rules[*place].1)) {
-                None | Some((_, Rule::Compute(_))) if !self.adds => {}
+            match node
+                .index_by_name
+                .get(name)
+                .map(|index| (*index, &node.rules[*index].1))
+            {
+                None | Some((_, Rule::Compute(_))) if !self.is_add_fields => {}
                 None => fields.push((name, value)),
-                Some((place, rule)) => {
-                    is_applied[place] = true;
+                Some((index, rule)) => {
+                    is_applied[index] = true;
                     fields.push((name, apply(rule, value)?));
                 }
             }
         }
+
+        // The remaining rules append their fields.
         for ((name, rule), _) in node.rules.iter().zip(is_applied).filter(|(_, is_applied)| !is_applied) {
             fields.push((name.as_bytes(), apply(rule, Value::missing())?));
         }
@@ -127,21 +137,25 @@ impl Computed {
 }
 
 impl Node {
-    /// Returns whether the path was free.
+    /// Adds a rule. Returns `false` if its path overlaps that of another rule.
     fn insert(&mut self, path: &[String], rule: Rule) -> bool {
         let Some((name, rest)) = path.split_first() else {
             return false;
         };
         self.computes |= matches!(rule, Rule::Compute(_));
-        let place = *self.places.entry(name.as_bytes().to_vec()).or_insert(self.rules.len());
-        if place == self.rules.len() {
+
+        let index = *self
+            .index_by_name
+            .entry(name.as_bytes().to_vec())
+            .or_insert(self.rules.len());
+        if index == self.rules.len() {
             if rest.is_empty() {
                 self.rules.push((name.clone(), rule));
                 return true;
             }
             self.rules.push((name.clone(), Rule::Nested(Node::default())));
         }
-        match &mut self.rules[place].1 {
+        match &mut self.rules[index].1 {
             Rule::Nested(inner) => inner.insert(rest, rule),
             _ => false,
         }

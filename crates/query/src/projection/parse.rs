@@ -21,6 +21,7 @@ pub(super) fn projection(specification: &[u8], context: &Context) -> Result<Form
     };
     let mut rules = Rules::new();
     parser.fields(specification, &mut rules)?;
+
     if parser.computes {
         if parser.has_slice || !parser.appended.is_empty() {
             let what = "a computed field beside $slice or $elemMatch";
@@ -28,10 +29,10 @@ pub(super) fn projection(specification: &[u8], context: &Context) -> Result<Form
         }
         return Computed::parse(specification, false, context).map(Form::Computed);
     }
+
     let includes_id = matches!(rules.get(&b"_id"[..]), Some(Rule::Include));
-    let is_inclusion = parser
-        .is_inclusion
-        .unwrap_or(includes_id || !(parser.has_slice || parser.appended.is_empty()));
+    let includes_matches = !parser.has_slice && !parser.appended.is_empty();
+    let is_inclusion = parser.is_inclusion.unwrap_or(includes_id || includes_matches);
     rules.entry(b"_id".to_vec()).or_insert(Rule::Include);
     Ok(Form::Plain(Plain {
         rules,
@@ -64,11 +65,13 @@ impl Parser<'_> {
                     "use $elemMatch",
                 ));
             }
+
             let parts = path::parse_strictly(field.name)?;
             self.parts += parts.len();
             self.path.extend_from_slice(&parts);
             at_most(self.parts, limits::FILTER_MAX_CONDITIONS, "fields in the projection")?;
             at_most(self.path.len(), limits::FILTER_MAX_DEPTH, "parts in a path")?;
+
             let rule = self.rule(field)?;
             self.insert(rules, &parts, rule, field)?;
             self.path.truncate(depth);
@@ -94,9 +97,10 @@ impl Parser<'_> {
                 }
             }
         }
+
         Err(invalid(format!(
             "{} overlaps another path of the projection: keep one of them",
-            self.shown()
+            self.quoted_path()
         )))
     }
 
@@ -107,11 +111,12 @@ impl Parser<'_> {
             if self.path != ["_id"] && *self.is_inclusion.get_or_insert(includes) != includes {
                 return Err(invalid(format!(
                     "the projection mixes 1 and 0 at {}: only _id may differ",
-                    self.shown()
+                    self.quoted_path()
                 )));
             }
             return Ok(Some(if includes { Rule::Include } else { Rule::Exclude }));
         }
+
         let Some(inner) = field.document() else {
             return Ok(Some(self.computed()));
         };
@@ -120,7 +125,7 @@ impl Parser<'_> {
             [operator] => self.operator(operator).map(Some),
             _ => Err(invalid(format!(
                 "the projection of {} needs fields or one operator",
-                self.shown()
+                self.quoted_path()
             ))),
         }
     }
@@ -139,7 +144,7 @@ impl Parser<'_> {
             }
             (b"$elemMatch", _) => Err(invalid(format!(
                 "$elemMatch projects only top-level fields, not {}",
-                self.shown()
+                self.quoted_path()
             ))),
             _ => Ok(self.computed()),
         }
@@ -151,7 +156,7 @@ impl Parser<'_> {
         Rule::Include
     }
 
-    fn shown(&self) -> String {
+    fn quoted_path(&self) -> String {
         quoted(self.path.join("."))
     }
 }

@@ -43,8 +43,9 @@ pub fn constant(name: &str) -> Result<Bson, String> {
 }
 
 pub fn call(name: &str, arguments: &[Bson]) -> Result<Bson, String> {
-    let only = arguments.first().filter(|_| arguments.len() == 1);
+    let only = if arguments.len() == 1 { arguments.first() } else { None };
     let text = only.and_then(Bson::as_str);
+
     let (value, needs) = match name {
         "ObjectId" | "ObjectID" => (
             text.and_then(|text| text.parse().ok()).map(Bson::ObjectId),
@@ -75,7 +76,8 @@ pub fn call(name: &str, arguments: &[Bson]) -> Result<Bson, String> {
         "Binary.createFromBase64" => (binary(name, arguments), "the encoded bytes and a subtype"),
         "RegExp" | "BSONRegExp" => (regex_call(arguments), "a pattern and optional flags, both in quotes"),
         "DBRef" => (reference(arguments), "a collection, an id and an optional database"),
-        "MinKey" | "MaxKey" => (constant(name).ok().filter(|_| arguments.is_empty()), "no arguments"),
+        "MinKey" | "MaxKey" if arguments.is_empty() => return constant(name),
+        "MinKey" | "MaxKey" => (None, "no arguments"),
         _ => {
             return Err(format!(
                 "the function {} is not supported: write its result",
@@ -94,7 +96,12 @@ pub fn extended_json(document: Document) -> Result<Bson, String> {
     else {
         return Ok(Bson::Document(document));
     };
-    let only = document.get(wrapper).filter(|_| document.len() == 1);
+
+    let only = if document.len() == 1 {
+        document.get(wrapper)
+    } else {
+        None
+    };
     let value = match (wrapper, document.get_document("$scope")) {
         ("$date", _) => only.and_then(|only| date(only, None)),
         ("$numberDecimal", _) => only.and_then(number).map(Bson::Decimal128),
@@ -143,6 +150,7 @@ fn date(value: &Bson, default_offset: Option<Offset>) -> Option<Bson> {
     let Bson::String(text) = value else {
         return number(value).map(|milliseconds| DateTime::from_millis(milliseconds).into());
     };
+
     let pieces = Pieces::parse(text)
         .ok()
         .filter(|pieces| pieces.time_zone_annotation().is_none())?;
@@ -150,10 +158,12 @@ fn date(value: &Bson, default_offset: Option<Offset>) -> Option<Bson> {
         Some(_) => pieces.to_numeric_offset().or(default_offset)?,
         None => Offset::UTC,
     };
+
     // A `jiff::Timestamp` cannot hold 9999-12-31, which many applications store for "never".
     let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     let since_epoch = local.duration_since(jiff::civil::date(1970, 1, 1).into()) - offset.duration_since(Offset::UTC);
-    Some(DateTime::from_millis(since_epoch.as_nanos().div_euclid(1_000_000).try_into().ok()?).into())
+    let milliseconds = since_epoch.as_nanos().div_euclid(1_000_000).try_into().ok()?;
+    Some(DateTime::from_millis(milliseconds).into())
 }
 
 fn timestamp(arguments: &[Bson]) -> Option<Bson> {

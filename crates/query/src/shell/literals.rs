@@ -24,7 +24,7 @@ impl Reader<'_> {
         }
     }
 
-    /// JavaScript drops the backslash of an unknown escape, which turns `'\d'` into `'d'`. This refuses it.
+    /// JavaScript drops the backslash of an unknown escape, which turns `'\d'` into `'d'`. Here such an escape is rejected.
     fn escape(&mut self) -> Option<char> {
         match self.take()? {
             'n' => Some('\n'),
@@ -38,7 +38,9 @@ impl Reader<'_> {
             'u' if self.rest().starts_with('{') => {
                 self.take();
                 let code = u32::from_str_radix(self.take_while(|digit| digit.is_ascii_hexdigit()), 16).ok()?;
-                char::from_u32(code).filter(|_| self.take() == Some('}'))
+                let character = char::from_u32(code)?;
+                let is_closed = self.take() == Some('}');
+                is_closed.then_some(character)
             }
             'u' => {
                 let first = self.code_unit(4)?;
@@ -79,6 +81,7 @@ impl Reader<'_> {
         if self.rest().starts_with('*') {
             return Err(self.error(start, "the comment is not closed"));
         }
+
         let mut in_class = false;
         loop {
             match self.take() {
@@ -90,6 +93,7 @@ impl Reader<'_> {
                 Some(_) => {}
             }
         }
+
         let source = &self.text[start + 1..self.at - 1];
         let regex = constructors::regex(source, self.take_while(char::is_alphabetic));
         regex.ok_or_else(|| self.error(start, r"a zero byte must be written as \x00"))
