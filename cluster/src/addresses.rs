@@ -52,11 +52,12 @@ impl Addresses {
         let state = control.state();
         let nodes = state.nodes.iter().map(|(id, node)| (id.0, node.address.clone()));
         let nodes: BTreeMap<u64, String> = nodes.filter(|(_, address)| !address.is_empty()).collect();
+
         if nodes.is_empty() {
             self.know(control.members().into_iter().map(|(id, address)| (id.0, address)))
         } else {
             let mut known = self.known.lock();
-            // The numbers of `--join` are above those of all nodes. They stay, since nodes may swap addresses.
+            // The addresses given with `--join` have numbers above those of all nodes. They stay, since nodes may swap addresses.
             known.retain(|id, address| *id > state.last_node || nodes.values().all(|present| present != address));
             known.extend(nodes);
         }

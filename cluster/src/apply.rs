@@ -35,13 +35,14 @@ use crate::records::response::{Answer, Response};
 use crate::records::trash::Requester;
 use crate::state::State;
 
-/// Carries out `command`. A refusal changes nothing.
+/// Carries out `command`. A rejection changes nothing.
 pub fn apply(state: &mut State, command: &Command) -> Response {
     apply_by(state, command, None)
 }
 
+/// Like [`apply()`]. If the command leaves an entry in the trash, the entry names the user `by`.
 fn apply_by(state: &mut State, command: &Command, by: Option<&Requester>) -> Response {
-    let answer = trash::guarded(state, command, by).unwrap_or_else(|refusal| refusal);
+    let answer = trash::guarded(state, command, by).unwrap_or_else(|rejection| rejection);
     if !answer.is_refused() {
         integrity::follow(state, command);
         audit::follow(state, command);
@@ -59,20 +60,21 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             key,
             directory,
             filter,
-        } => deployments::add(
-            state,
-            name,
-            uri,
-            *snapshot_interval_s,
-            *created_ms,
-            key.as_ref(),
-            directory.as_ref(),
-        )
-        .and_then(|added| {
-            filter
-                .as_ref()
-                .map_or(Ok(added), |filter| deployments::set_filter(state, name, filter))
-        }),
+        } => {
+            let added = deployments::add(
+                state,
+                name,
+                uri,
+                *snapshot_interval_s,
+                *created_ms,
+                key.as_ref(),
+                directory.as_ref(),
+            )?;
+            match filter {
+                Some(filter) => deployments::set_filter(state, name, filter),
+                None => Ok(added),
+            }
+        }
         Command::SetFilter { name, filter, .. } => deployments::set_filter(state, name, filter),
         Command::RemoveDeployment { name } => deployments::remove(state, name),
         Command::Trash(command) => trash::carry_out(state, command),
@@ -300,7 +302,7 @@ fn carry_out(state: &mut State, command: &Command) -> Answer {
             after,
             until,
             now_ms,
-        } => retention::trim_between(state, set, *incarnation, *epoch, (*after, *until), *now_ms),
+        } => retention::trim_between(state, set, *incarnation, *epoch, *after, *until, *now_ms),
         Command::PlaceHold { name, hold } => holds::place(state, name, hold),
         Command::ReleaseHold {
             name,

@@ -83,6 +83,7 @@ pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, CodecError> {
         Ok(bytes) => bytes,
         Err(_) => format_2::write(value).map_err(failed)?,
     };
+
     if bytes.len() <= limits::CONTROL_STATE_MAX_BYTES {
         Ok(bytes)
     } else {
@@ -130,11 +131,13 @@ pub fn unframe<'a>(what: &'static str, key: &[u8], framed: &'a [u8]) -> Result<&
     let (sum, payload) = rest
         .split_at_checked(CHECKSUM_BYTES)
         .ok_or(CodecError::Checksum { what })?;
+
     // Every format has this checksum, so that a flipped bit in the format byte is reported as damage and not as a newer
     // version.
     if sum != checksum(*format, key, payload) {
         return Err(CodecError::Checksum { what });
     }
+
     match (*format, format_2::written_by(payload)) {
         (1..=format_2::FORMAT, _) => Ok(payload),
         (_, Some((_, writer))) => Err(CodecError::Newer { what, writer }),
@@ -151,6 +154,7 @@ fn checksum(format: u8, key: &[u8], payload: &[u8]) -> [u8; CHECKSUM_BYTES] {
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(key);
     hasher.update(payload);
+
     let mut sum = [0; CHECKSUM_BYTES];
     sum.copy_from_slice(&hasher.finalize().as_bytes()[..CHECKSUM_BYTES]);
     sum

@@ -70,7 +70,7 @@ pub enum Command {
         /// See [`crate::Deployment::directory`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         directory: Option<DeploymentName>,
-        /// It is set in the same command, so that no agent begins without it.
+        /// Which collections are backed up. This is part of the command, so that no agent begins without it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         filter: Option<NamespaceFilter>,
     },
@@ -145,7 +145,7 @@ pub enum Command {
     SetProblem {
         set: ReplicaSetId,
         incarnation: Incarnation,
-        /// For users, with the cure; truncated to [`headwater_model::limits::PROBLEM_MAX_BYTES`]. `None`: the backup
+        /// For users, with the fix; truncated to [`headwater_model::limits::PROBLEM_MAX_BYTES`]. `None`: the backup
         /// goes on.
         problem: Option<String>,
     },
@@ -393,7 +393,7 @@ pub enum Command {
         kind: AlertKind,
         /// What it is about.
         subject: String,
-        /// For people, with the cure.
+        /// For people, with the fix.
         text: String,
         /// By the submitter's clock, milliseconds since 1970.
         begun_ms: i64,
@@ -560,10 +560,10 @@ pub enum Command {
     RewordAlert {
         /// The alert.
         id: String,
-        /// For people, with the cure.
+        /// For people, with the fix.
         text: String,
     },
-    /// Keeps the snapshots and the oplog of an instant until a user releases the hold; see [`crate::holds`].
+    /// Keeps the snapshots and the oplog of a point in time until a user releases the hold; see [`crate::holds`].
     PlaceHold {
         name: DeploymentName,
         /// The hold; its window is set to the point-in-time window of the deployment.

@@ -89,7 +89,7 @@ impl Control {
 
     /// Carries out a command. When this returns, the command is durable and [`Control::state`] shows its effect.
     ///
-    /// A refusal is an answer, not an error. If the future is dropped, the command may still be carried out.
+    /// A rejection is an answer, not an error. If the future is dropped, the command may still be carried out.
     pub async fn submit(&self, command: Command) -> Result<Response, ControlError> {
         self.check_level(&command)?;
         serve::submit(Some(&self.mailbox), command)
@@ -117,20 +117,22 @@ impl Control {
     /// effect on this node.
     ///
     /// The command may be submitted more than once, which is harmless: if it was carried out already, the answer may be
-    /// a refusal that says so.
+    /// a rejection that says so.
     pub async fn submit_to_leader(&self, command: Command) -> Result<Response, ControlError> {
         self.check_level(&command)?;
+
         let deadline = Instant::now() + FORWARD_PATIENCE;
-        let mut ended = ControlError::NoLeader;
+        let mut error = ControlError::NoLeader;
         loop {
             if self.is_partitioned() {
                 // A command submitted here would wait in a log that no other member follows.
                 if Instant::now() >= deadline {
-                    return Err(ended);
+                    return Err(error);
                 }
                 sleep(FORWARD_PAUSE).await;
                 continue;
             }
+
             let leader = match serve::submit(Some(&self.mailbox), command.clone()).await {
                 Err(ControlError::NotLeader { leader }) => leader.filter(|leader| *leader != self.node),
                 other => return other.map(|(response, _)| response),
@@ -139,15 +141,16 @@ impl Control {
                 match timeout(FORWARD_ANSWER, self.members.forward(leader, &command)).await {
                     Ok(Ok(SubmitAnswer::Done(response, index))) => {
                         // The caller wants to see the effect in the state of this node.
-                        let _ = timeout_at(deadline, self.applied(index)).await;
+                        let _ = timeout_at(deadline, self.wait_until_applied(index)).await;
                         return Ok(response);
                     }
                     Ok(Ok(SubmitAnswer::NotLeader(_))) => {}
-                    Ok(Ok(SubmitAnswer::Unknown)) | Ok(Err(_)) | Err(_) => ended = ControlError::Unknown,
+                    Ok(Ok(SubmitAnswer::Unknown)) | Ok(Err(_)) | Err(_) => error = ControlError::Unknown,
                 }
             }
+
             if Instant::now() >= deadline {
-                return Err(ended);
+                return Err(error);
             }
             sleep(FORWARD_PAUSE).await;
         }
@@ -164,7 +167,7 @@ impl Control {
         }
     }
 
-    async fn applied(&self, index: u64) {
+    async fn wait_until_applied(&self, index: u64) {
         let mut metrics = self.metrics.clone();
         // An error means that this member has ended.
         let _ = metrics
@@ -240,10 +243,10 @@ impl Control {
     /// vote both before and after: no majority can rely yet on a member that is being added.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.metrics.borrow();
-        let all = metrics.membership_config.membership().get_joint_config();
-        let everywhere = |id: &u64| all.iter().all(|voters| voters.contains(id));
+        let configurations = metrics.membership_config.membership().get_joint_config();
+        let votes_in_all = |id: &u64| configurations.iter().all(|voters| voters.contains(id));
         let voters = metrics.membership_config.voter_ids();
-        voters.filter(everywhere).map(NodeId).collect()
+        voters.filter(votes_in_all).map(NodeId).collect()
     }
 
     /// All members with their addresses, as far as is known here.
@@ -289,11 +292,12 @@ impl Control {
                 self.0.enable_elections();
             }
         }
+
         let _afterwards = Enable(&self.members);
         self.members.disable_elections().await;
     }
 
-    /// Stands for election without waiting for the election timeout, because the leader has ended. The `supporters` have
+    /// Stands for election without waiting for the election timeout, because the leader `lost` has ended. The `supporters` have
     /// lower numbers than this member, and are a majority only together with it, so that none of them wins first.
     pub async fn replace_leader(&self, lost: NodeId, supporters: &[NodeId]) {
         self.members.replace_leader(lost, supporters).await;

@@ -1,9 +1,9 @@
 //! The control state, on which all daemons agree: what is protected, which node owns which head at which epoch, which
 //! snapshots exist, which restores run.
 //!
-//! A folder uses only those below it in this table:
+//! Begin with [`State`] and [`Command`], and follow a command through [`apply()`]. A module uses only those below it:
 //!
-//! | folder | |
+//! | module | |
 //! |---|---|
 //! | [`control`], [`addresses`] | how the rest of the daemon submits commands and reads the state |
 //! | [`identity`] | the number and the cluster of this node, on its own disk |
@@ -15,7 +15,7 @@
 //! | `records/` | what is stored: plain data, one file a noun |
 //! | [`codec`], [`times`], `text` | encoding of control data, instants as text, truncation of long texts |
 //!
-//! Other crates find everything about a noun under its name, such as [`checkpoints`], whichever folder it is in.
+//! Other crates find everything about a noun under its name, such as [`checkpoints`], whichever directory it is in.
 
 pub mod addresses;
 pub mod apply;

@@ -65,16 +65,22 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
         if self.0.ptr_eq(&other.0) {
             return keys;
         }
+
+        // Both maps are walked in the order of their keys. A shared entry has the same address in both, which saves comparing it.
         let mut theirs = other.iter().peekable();
         for (key, ours) in self {
-            while let Some((gone, _)) = theirs.next_if(|(their, _)| !std::ptr::eq(*their, key) && *their < key) {
-                keys.push(gone);
+            while let Some((only_theirs, _)) =
+                theirs.next_if(|(their_key, _)| !std::ptr::eq(*their_key, key) && *their_key < key)
+            {
+                keys.push(only_theirs);
             }
-            let same = theirs.next_if(|(their, _)| std::ptr::eq(*their, key) || *their == key);
+
+            let same = theirs.next_if(|(their_key, _)| std::ptr::eq(*their_key, key) || *their_key == key);
             if same.is_none_or(|(_, value)| !std::ptr::eq(value, ours) && value != ours) {
                 keys.push(key);
             }
         }
+
         keys.extend(theirs.map(|(key, _)| key));
         keys
     }

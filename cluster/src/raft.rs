@@ -1,6 +1,6 @@
-//! Raft, by openraft 0.9. The only folder that names it.
+//! Raft, by openraft 0.9. The only module that names it.
 //!
-//! Rules of this folder, each the answer to a defect of openraft that a simulation found:
+//! Rules of this module, each the answer to a defect of openraft that a simulation found:
 //! - leader ids are the default kind; `single-term-leader` can leave a cluster without a leader permanently;
 //! - an entry carries a list of commands, since this version writes one entry per flush;
 //! - the log is purged only as far as the durable control image reaches ([`log_store`]);

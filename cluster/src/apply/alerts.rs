@@ -9,9 +9,9 @@ use crate::text::shorten;
 
 pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str, text: &str, begun_ms: i64) -> Answer {
     match state.alerts.get(id) {
-        Some(there) if there.ended_ms.is_none() => return Ok(Response::Done),
+        Some(existing) if existing.ended_ms.is_none() => return Ok(Response::Done),
         // The same command may come again after the alert has ended, and must not open it again.
-        Some(there) if there.begun_ms == begun_ms => return Ok(Response::Done),
+        Some(existing) if existing.begun_ms == begun_ms => return Ok(Response::Done),
         _ => {}
     }
     if text.len() > limits::PROBLEM_MAX_BYTES
@@ -22,24 +22,33 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str
             "the text of an alert is too long",
         ));
     }
+
     let mut alert = Alert::begun(kind, subject, text, begun_ms);
-    if let Some(mut former) = state
-        .alerts
-        .get(id)
-        .filter(|_| state.has(Feature::AlertDelivery))
-        .cloned()
+    if state.has(Feature::AlertDelivery)
+        && let Some(former) = state.alerts.get(id)
     {
-        alert.earlier = std::mem::take(&mut former.earlier);
-        alert.earlier.push(former);
-        alert
-            .earlier
-            .retain(|episode| !episode.end_delivered && episode.begun_ms != begun_ms);
-        alert
-            .earlier
-            .drain(..alert.earlier.len().saturating_sub(limits::ALERT_EPISODES_KEPT));
+        alert.earlier = undelivered_episodes(former.clone(), begun_ms);
     }
     state.alerts.insert(id.to_owned(), alert);
-    // The alert that ended longest ago is removed first, from level 3 on of the deployment with the most. Open ones never are.
+
+    forget_oldest(state);
+    Ok(Response::Done)
+}
+
+/// The former occurrences (episodes) of an alert that begins again at `begun_ms`, of whose end people still must be notified.
+fn undelivered_episodes(mut former: Alert, begun_ms: i64) -> Vec<Alert> {
+    let mut episodes = std::mem::take(&mut former.earlier);
+    episodes.push(former);
+    episodes.retain(|episode| !episode.end_delivered && episode.begun_ms != begun_ms);
+
+    let surplus = episodes.len().saturating_sub(limits::ALERT_EPISODES_KEPT);
+    episodes.drain(..surplus);
+    episodes
+}
+
+/// Beyond the limit, removes the alerts that ended longest ago, but never an open one. With `DeploymentShares`, they are taken
+/// from the deployment that has the most.
+fn forget_oldest(state: &mut State) {
     while state.alerts.len() > limits::ALERTS_KEPT {
         let ended = state.alerts.iter().filter_map(|(id, alert)| {
             let owner = state
@@ -52,7 +61,6 @@ pub(crate) fn begin(state: &mut State, id: &str, kind: &AlertKind, subject: &str
         };
         state.alerts.remove(&oldest);
     }
-    Ok(Response::Done)
 }
 
 pub(crate) fn reword(state: &mut State, id: &str, text: &str) -> Answer {
@@ -73,7 +81,7 @@ pub(crate) fn acknowledge(state: &mut State, id: &str, message: &str) -> Answer 
 
 pub(crate) fn mark_delivered(state: &mut State, id: &str, begun_ms: i64, end: bool, failure: Option<&str>) -> Answer {
     if let Some(alert) = episode(find(state, id)?, begun_ms) {
-        alert.undelivered = failure.map(|why| shorten(why, limits::FINDING_MAX_BYTES));
+        alert.undelivered = failure.map(|reason| shorten(reason, limits::FINDING_MAX_BYTES));
         match (failure, end) {
             (Some(_), _) => {}
             (None, true) => alert.end_delivered = true,
@@ -92,6 +100,7 @@ pub(crate) fn mark_notified(state: &mut State, id: &str, begun_ms: i64, end: boo
     Ok(Response::Done)
 }
 
+/// The occurrence of an alert that began at `begun_ms`: the present one, or an earlier one.
 fn episode(alert: &mut Alert, begun_ms: i64) -> Option<&mut Alert> {
     if alert.begun_ms == begun_ms {
         Some(alert)

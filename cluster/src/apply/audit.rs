@@ -11,13 +11,14 @@ use crate::state::State;
 use crate::text::shorten;
 
 pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
-    if known(state, entry.token).is_some() {
+    if find(state, entry.token).is_some() {
         return Ok(Response::Done);
     }
     if entry.outcome.is_some() || entry.restore.is_some() {
         let message = "an audit entry must begin without an outcome";
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     let shortened = |text: &str| shorten(text, limits::AUDIT_TEXT_MAX_BYTES);
     let entry = AuditEntry {
         caller: shortened(&entry.caller),
@@ -28,16 +29,26 @@ pub(crate) fn begin(state: &mut State, entry: &AuditEntry) -> Answer {
     };
     state.last_audit += 1;
     state.audit.insert(state.last_audit, entry);
-    // Daemons of level 1 count reads like all other actions.
-    let keeps_reads_apart = state.has(Feature::SeparateReadAudit);
-    let is_apart = |entry: &AuditEntry| entry.is_read() && keeps_reads_apart;
-    for (apart, kept) in [(false, limits::AUDIT_KEPT), (true, limits::AUDIT_READS_KEPT)] {
-        let entries = state.audit.iter().filter(|(_, entry)| is_apart(entry) == apart);
-        if let Some(number) = surplus(entries.collect(), kept, state.level) {
+
+    forget_oldest(state);
+    Ok(Response::Done)
+}
+
+/// Reads of the past have a limit of their own, so that they cannot push out other actions. Daemons of level 1 count them like
+/// all other actions.
+fn forget_oldest(state: &mut State) {
+    let reads_have_own_limit = state.has(Feature::SeparateReadAudit);
+    let counts_as_read = |entry: &AuditEntry| entry.is_read() && reads_have_own_limit;
+
+    for (of_reads, limit) in [(false, limits::AUDIT_KEPT), (true, limits::AUDIT_READS_KEPT)] {
+        let entries = state
+            .audit
+            .iter()
+            .filter(|(_, entry)| counts_as_read(entry) == of_reads);
+        if let Some(number) = surplus(entries.collect(), limit, state.level) {
             state.audit.remove(&number);
         }
     }
-    Ok(Response::Done)
 }
 
 /// The entry that has to go if there are more than `kept`.
@@ -46,6 +57,8 @@ fn surplus(mut entries: Vec<(&u64, &AuditEntry)>, kept: usize, level: Level) -> 
     if !level.has(Feature::DeploymentShares) {
         return Some(**oldest);
     }
+
+    // Too many rejected requests displace only each other. Among the candidates, the key with the most entries loses one.
     if entries.iter().filter(|(_, entry)| entry.is_refused()).count() > limits::AUDIT_REFUSALS_KEPT {
         entries.retain(|(_, entry)| entry.is_refused());
     }
@@ -60,22 +73,25 @@ pub(crate) fn end(
     outcome: &str,
 ) -> Answer {
     // A small restore may have ended before its begin is reported.
-    let ended = restore.and_then(|id| {
+    let final_outcome = restore.and_then(|id| {
         let restore = state.restores.get(&id)?;
-        ended_as(id, restore.state, restore.error.as_deref())
+        restore_outcome(id, restore.state, restore.error.as_deref())
     });
-    let Some(entry) = known(state, token) else {
+
+    let Some(entry) = find(state, token) else {
         return Err(Response::refused(
             RejectionKind::NotFound,
             "there is no such audit entry",
         ));
     };
+
     if entry.outcome.is_none() {
-        let outcome = ended.as_deref().unwrap_or(outcome);
+        let outcome = final_outcome.as_deref().unwrap_or(outcome);
         entry.outcome = Some(shorten(outcome, limits::AUDIT_TEXT_MAX_BYTES));
         entry.deployment = deployment.cloned().or(entry.deployment.take());
         entry.restore = restore;
         let ended = entry.clone();
+
         if state.has(Feature::SeparateReadAudit) && state.audit.values().any(|other| ended.repeats(other)) {
             state.audit.retain(|_, entry| entry.token != token);
         }
@@ -91,19 +107,21 @@ pub(crate) fn follow(state: &mut State, command: &Command) {
         Command::RecordReadBack { summary, .. } => &summary.id,
         _ => return,
     };
+
     let Some(restore) = state.restores.get(id) else {
         return;
     };
-    let Some(outcome) = ended_as(*id, restore.state, restore.error.as_deref()) else {
+    let Some(outcome) = restore_outcome(*id, restore.state, restore.error.as_deref()) else {
         return;
     };
+
     let begun = newest(state, |entry| entry.restore == Some(*id));
     if let Some(entry) = begun {
         entry.outcome = Some(shorten(&outcome, limits::AUDIT_TEXT_MAX_BYTES));
     }
 }
 
-fn ended_as(id: u64, state: RestoreState, error: Option<&str>) -> Option<String> {
+fn restore_outcome(id: u64, state: RestoreState, error: Option<&str>) -> Option<String> {
     match state {
         RestoreState::Running => None,
         RestoreState::Finished => Some(format!("restore {id} finished")),
@@ -112,7 +130,7 @@ fn ended_as(id: u64, state: RestoreState, error: Option<&str>) -> Option<String>
     }
 }
 
-fn known(state: &mut State, token: u64) -> Option<&mut AuditEntry> {
+fn find(state: &mut State, token: u64) -> Option<&mut AuditEntry> {
     newest(state, |entry| entry.token == token)
 }
 

@@ -23,22 +23,24 @@ pub(crate) fn record_outcome(state: &mut State, name: &DeploymentName, step: u64
         let message = format!("step {step} of the balancer of {name} has ended");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
-    let quiet = match outcome {
+
+    let for_checkpoint = match outcome {
         BalancerStep::Found(mode) if mode == OFF => Some(BalancerState::Stopped),
         BalancerStep::Found(mode) => {
             balancer.owed = Some(shorten(mode, limits::NAME_MAX_BYTES));
             None
         }
         BalancerStep::Stopped => Some(BalancerState::Stopped),
-        BalancerStep::Failed(why) => Some(BalancerState::Failed(shorten(why, limits::PROBLEM_MAX_BYTES / 2))),
+        BalancerStep::Failed(reason) => Some(BalancerState::Failed(shorten(reason, limits::PROBLEM_MAX_BYTES / 2))),
         BalancerStep::PutBack => {
             balancer.owed = None;
             None
         }
     };
+
     balancer.step += 1;
-    if let Some(quiet) = quiet {
-        checkpoints::balancer_stopped(state, name, quiet);
+    if let Some(for_checkpoint) = for_checkpoint {
+        checkpoints::balancer_stopped(state, name, for_checkpoint);
     }
     Ok(Response::Done)
 }

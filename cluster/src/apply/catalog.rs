@@ -40,6 +40,7 @@ pub(crate) fn import_entry(state: &mut State, piece: &CatalogEntry) -> Answer {
     {
         return begin(state, *recoveries, *last_epoch, *last_restore);
     }
+
     if !state.recovering {
         let message = "no recovery is running: a recovery requires a new cluster";
         return Err(Response::refused(RejectionKind::Conflict, message));
@@ -62,7 +63,7 @@ pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
             let record = ReplicaSet { epoch, node, ..record };
             state.replica_sets.insert(set, record);
         }
-        // Added already, or carried out above or by `Directories::arrange`.
+        // `import_entry` handles `Begin`, and `Directories::arrange` handles `Named`. This replica set was added before.
         CatalogEntry::Begin { .. } | CatalogEntry::ReplicaSet { .. } | CatalogEntry::Named { .. } => {}
         CatalogEntry::Snapshot { set, id, snapshot } => state.snapshots.insert((set, id), snapshot),
         CatalogEntry::Retired { set, incarnation } => _ = state.retired.insert(set, incarnation),
@@ -95,7 +96,8 @@ pub(super) fn insert(state: &mut State, piece: CatalogEntry) {
         }
         CatalogEntry::Trash { id, entry } => trash::import(state, id, entry),
         CatalogEntry::Deletions { delay_s, last_id } => {
-            (state.deletions.delay_s, state.deletions.last_id) = (delay_s, last_id)
+            state.deletions.delay_s = delay_s;
+            state.deletions.last_id = last_id;
         }
         CatalogEntry::Erasing { directory, remains } => _ = state.deletions.erasing.insert(directory, remains),
         CatalogEntry::RevokedKeys { keys } => {
@@ -112,6 +114,7 @@ fn begin(state: &mut State, recoveries: u64, last_epoch: Epoch, last_restore: u6
         let message = "this cluster already has backups: recover into a new cluster";
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
+
     state.recovering = true;
     state.recoveries = recoveries;
     state.last_epoch = state.last_epoch.max(last_epoch);

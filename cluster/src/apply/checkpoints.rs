@@ -20,8 +20,9 @@ pub(crate) fn remove_together(state: &mut State, set: &ReplicaSetId, id: &Snapsh
     for key in sharded_members(state, set, id) {
         state.snapshots.remove(&key);
     }
-    if let Some(all) = state.checkpoints.get_mut(set.deployment()) {
-        all.all
+    if let Some(checkpoints) = state.checkpoints.get_mut(set.deployment()) {
+        checkpoints
+            .all
             .retain(|other, checkpoint| other != id || checkpoint.outcome == Outcome::Open);
     }
 }
@@ -31,6 +32,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
     if reason.len() > limits::NAME_MAX_BYTES {
         return Err(Response::refused(RejectionKind::Limit, "the reason is too long"));
     }
+
     if let Some((open, _)) = open_of(state, name) {
         if open == id {
             return Ok(Response::Done);
@@ -38,12 +40,17 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         let message = format!("checkpoint {open} of {name} is already in progress; wait for it");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
-    let taken = state.checkpoints.get(name).is_some_and(|all| all.all.contains_key(id));
+
+    let taken = state
+        .checkpoints
+        .get(name)
+        .is_some_and(|known| known.all.contains_key(id));
     if taken || state.snapshots_of_deployment(name).any(|((_, other), _)| other == id) {
         let message = format!("{name} has another snapshot with the id {id}; choose a different id");
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
-    let members = ready(state, name).map_err(|why| Response::refused(RejectionKind::NotReady, why))?;
+
+    let members = ready(state, name).map_err(|reason| Response::refused(RejectionKind::NotReady, reason))?;
     let part = |(set, incarnation)| {
         let part = Part {
             incarnation,
@@ -68,12 +75,13 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         doubt: None,
         number: state.has(Feature::CheckpointNumbers).then(|| next_number(state, name)),
     };
-    let all = state.checkpoints.entry(name.clone()).or_default();
+
+    let checkpoints = state.checkpoints.entry(name.clone()).or_default();
     if reason != DEMAND {
-        all.last_ms = Some(asked_ms);
+        checkpoints.last_ms = Some(asked_ms);
     }
-    forget_failed(all);
-    all.all.insert(id.clone(), checkpoint);
+    forget_failed(checkpoints);
+    checkpoints.all.insert(id.clone(), checkpoint);
     Ok(Response::Done)
 }
 
@@ -88,29 +96,34 @@ fn next_number(state: &State, name: &DeploymentName) -> u64 {
 }
 
 /// Keeps only the newest few of the checkpoints that failed.
-fn forget_failed(all: &mut Checkpoints) {
+fn forget_failed(checkpoints: &mut Checkpoints) {
     const REMEMBERED: usize = 8;
     let failed = |checkpoint: &Checkpoint| matches!(checkpoint.outcome, Outcome::Failed(_));
-    let mut oldest: Vec<_> = all
+    let mut oldest_first: Vec<_> = checkpoints
         .all
         .iter()
         .filter(|(_, checkpoint)| failed(checkpoint))
         .map(|(id, checkpoint)| (checkpoint.sequence(), id.clone()))
         .collect();
-    oldest.sort();
-    for (_, id) in oldest.iter().rev().skip(REMEMBERED - 1) {
-        all.all.remove(id);
+    oldest_first.sort();
+
+    for (_, id) in oldest_first.iter().rev().skip(REMEMBERED - 1) {
+        checkpoints.all.remove(id);
     }
 }
 
 /// Records in the open checkpoint whether the balancer was stopped, if it waits for that.
-pub(crate) fn balancer_stopped(state: &mut State, name: &DeploymentName, quiet: BalancerState) {
-    let all = state.checkpoints.get_mut(name).into_iter();
-    let mut open = all.flat_map(|all| all.all.values_mut());
-    let waiting =
-        open.find(|checkpoint| checkpoint.outcome == Outcome::Open && checkpoint.quiet == BalancerState::Wanted);
+pub(crate) fn balancer_stopped(state: &mut State, name: &DeploymentName, balancer: BalancerState) {
+    let Some(checkpoints) = state.checkpoints.get_mut(name) else {
+        return;
+    };
+
+    let waiting = checkpoints
+        .all
+        .values_mut()
+        .find(|checkpoint| checkpoint.outcome == Outcome::Open && checkpoint.quiet == BalancerState::Wanted);
     if let Some(checkpoint) = waiting {
-        checkpoint.quiet = quiet;
+        checkpoint.quiet = balancer;
     }
 }
 
@@ -121,7 +134,7 @@ pub(crate) fn resume(state: &mut State, name: &DeploymentName, id: &SnapshotId, 
             checkpoint.waits_for = None;
             Ok(Response::Done)
         }
-        _ => Err(over(name, id)),
+        _ => Err(already_ended(name, id)),
     }
 }
 
@@ -129,7 +142,7 @@ fn find<'a>(state: &'a mut State, name: &DeploymentName, id: &SnapshotId) -> Opt
     state.checkpoints.get_mut(name)?.all.get_mut(id)
 }
 
-fn over(name: &DeploymentName, id: &SnapshotId) -> Response {
+fn already_ended(name: &DeploymentName, id: &SnapshotId) -> Response {
     Response::refused(
         RejectionKind::OutOfOrder,
         format!("checkpoint {id} of {name} has ended"),
@@ -138,7 +151,7 @@ fn over(name: &DeploymentName, id: &SnapshotId) -> Response {
 
 /// The open checkpoint to which the owner of a member reports. Refused if the attempt, the epoch or the incarnation is
 /// out of date.
-fn own_part<'a>(
+fn checkpoint_for_report<'a>(
     state: &'a mut State,
     set: &ReplicaSetId,
     id: &SnapshotId,
@@ -148,13 +161,15 @@ fn own_part<'a>(
     let record = replica_sets::find(state, set)?;
     check_epoch(set, record, epoch)?;
     let record = record.clone();
+
     let checkpoint = find(state, set.deployment(), id);
-    let present = |checkpoint: &&mut Checkpoint| {
+    let is_current = |checkpoint: &&mut Checkpoint| {
         checkpoint.outcome == Outcome::Open && checkpoint.attempt == attempt && checkpoint.concerns_members()
     };
-    let over = || over(set.deployment(), id);
-    let checkpoint = checkpoint.filter(present).ok_or_else(over)?;
-    let part = checkpoint.members.get(set.set()).ok_or_else(over)?;
+    let already_ended = || already_ended(set.deployment(), id);
+    let checkpoint = checkpoint.filter(is_current).ok_or_else(already_ended)?;
+
+    let part = checkpoint.members.get(set.set()).ok_or_else(already_ended)?;
     check_incarnation(set, &record, part.incarnation)?;
     Ok(checkpoint)
 }
@@ -167,7 +182,7 @@ pub(crate) fn record_noop(
     epoch: Epoch,
     at: Ts,
 ) -> Answer {
-    let checkpoint = own_part(state, set, id, attempt, epoch)?;
+    let checkpoint = checkpoint_for_report(state, set, id, attempt, epoch)?;
     if let Some(part) = checkpoint.members.get_mut(set.set()) {
         // The first entry that is reported counts: the head may have gone on up to it.
         part.noop.get_or_insert(at);
@@ -186,7 +201,8 @@ pub(crate) fn record_image(
     let image = &reported.image;
     check_image(image)?;
     check_incarnation(set, replica_sets::find(state, set)?, image.incarnation)?;
-    let checkpoint = own_part(state, set, id, attempt, epoch)?;
+
+    let checkpoint = checkpoint_for_report(state, set, id, attempt, epoch)?;
     let Some(at) = checkpoint.at().filter(|at| image.at.ts <= *at) else {
         let message = format!(
             "the image {} of {set} is not at the cluster time of checkpoint {id}",
@@ -194,6 +210,7 @@ pub(crate) fn record_image(
         );
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     };
+
     if let Some(part) = checkpoint.members.get_mut(set.set())
         && part.image.is_none()
     {
@@ -201,6 +218,7 @@ pub(crate) fn record_image(
         let texts = reported.under_way.iter().take(limits::UNDER_WAY_KEPT);
         part.under_way = texts.map(|text| shorten(text, limits::UNDER_WAY_MAX_BYTES)).collect();
     }
+
     if checkpoint.members.values().any(|part| part.image.is_none()) {
         return Ok(Response::Done);
     }
@@ -209,7 +227,8 @@ pub(crate) fn record_image(
             checkpoint.attempt += 1;
             checkpoint.waits_for = Some(waits_for);
             for part in checkpoint.members.values_mut() {
-                (part.noop, part.image) = (None, None);
+                part.noop = None;
+                part.image = None;
                 part.under_way.clear();
             }
         }
@@ -233,13 +252,14 @@ enum Verdict {
 }
 
 /// Running operations, and collections that are being copied, are waited for up to a limit. After that, or if the balancer could
-/// not be stopped, the checkpoint is marked.
+/// not be stopped, the checkpoint is marked as possibly inconsistent.
 fn verdict(checkpoint: &Checkpoint) -> Verdict {
     let texts = checkpoint.members.iter().flat_map(|(set, part)| {
-        let of = move |text: &String| format!("{text} ({set})");
-        part.under_way.iter().map(of)
+        let with_set = move |text: &String| format!("{text} ({set})");
+        part.under_way.iter().map(with_set)
     });
     let under_way: Vec<String> = texts.take(limits::UNDER_WAY_KEPT).collect();
+
     let images = checkpoint.members.values().filter_map(|part| part.image.as_ref());
     let missing = images.flat_map(|(image, _)| &image.coverage.missing_names);
     let copies = missing.take(1).map(|name| format!("the copy of {name}"));
@@ -247,14 +267,20 @@ fn verdict(checkpoint: &Checkpoint) -> Verdict {
     if !awaited.is_empty() && checkpoint.attempt + 1 < limits::CHECKPOINT_ATTEMPTS {
         return Verdict::Again(awaited.join(", "));
     }
+
     let mut doubts = Vec::new();
-    if let BalancerState::Failed(why) = &checkpoint.quiet {
-        doubts.push(format!("the balancer was not stopped: {why}"));
+    if let BalancerState::Failed(reason) = &checkpoint.quiet {
+        doubts.push(format!("the balancer was not stopped: {reason}"));
     }
     if !under_way.is_empty() {
         doubts.push(format!("under way at the checkpoint time: {}", under_way.join(", ")));
     }
-    Verdict::Seal((!doubts.is_empty()).then(|| shorten(&doubts.join("; "), limits::PROBLEM_MAX_BYTES)))
+
+    if doubts.is_empty() {
+        Verdict::Seal(None)
+    } else {
+        Verdict::Seal(Some(shorten(&doubts.join("; "), limits::PROBLEM_MAX_BYTES)))
+    }
 }
 
 /// Gives every member its snapshot; all of them are kept equally long.
@@ -275,16 +301,17 @@ fn seal(state: &mut State, name: &DeploymentName, id: &SnapshotId, sealed: &Chec
         integrity::record_head_image(state, &set, id);
         members.insert(set, snapshot);
     }
+
     snapshots::add_complete(state, id, members);
 }
 
-pub(crate) fn fail(state: &mut State, name: &DeploymentName, id: &SnapshotId, why: &str) -> Answer {
+pub(crate) fn fail(state: &mut State, name: &DeploymentName, id: &SnapshotId, reason: &str) -> Answer {
     match find(state, name, id) {
         Some(checkpoint) if checkpoint.outcome == Outcome::Open => {
-            checkpoint.outcome = Outcome::Failed(shorten(why, limits::PROBLEM_MAX_BYTES));
+            checkpoint.outcome = Outcome::Failed(shorten(reason, limits::PROBLEM_MAX_BYTES));
             Ok(Response::Done)
         }
-        Some(_) => Err(over(name, id)),
+        Some(_) => Err(already_ended(name, id)),
         None => Err(Response::refused(
             RejectionKind::NotFound,
             format!("there is no checkpoint {id} of {name}"),

@@ -10,12 +10,14 @@ use crate::state::State;
 pub(super) fn carry_out(state: &mut State, command: &CopyCommand) -> Answer {
     match command {
         CopyCommand::Configure { copies, now_ms } => {
+            // A copy that was removed, or moved to another store, loses its record and the history of its markers.
             state
                 .copies
                 .retain(|name, known| copies.get(name).is_some_and(|(store, _)| *store == known.store));
             let is_kept =
                 |store: &StoreName| !matches!(store, StoreName::Copy(name) if !state.copies.contains_key(name));
             state.history.stores.retain(|store, _| is_kept(store));
+
             for (name, (store, interval_s)) in copies {
                 let new = || StoreCopy {
                     store: store.clone(),

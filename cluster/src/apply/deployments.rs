@@ -17,58 +17,33 @@ pub(crate) fn add(
     state: &mut State,
     name: &DeploymentName,
     uri: &str,
-    interval: u64,
+    interval_s: u64,
     created_ms: i64,
     key: Option<&WrappedKey>,
     directory: Option<&DeploymentName>,
 ) -> Answer {
-    let schedule = schedules::begin(interval, created_ms)?;
+    let schedule = schedules::begin(interval_s, created_ms)?;
     check_uri(uri)?;
-    if let Some(known) = state
-        .deployments
-        .get_mut(name)
-        .filter(|known| redact::is_withheld(&known.uri) && !redact::is_withheld(uri))
+
+    if let Some(known) = state.deployments.get_mut(name)
+        && redact::is_withheld(&known.uri)
+        && !redact::is_withheld(uri)
     {
         // This deployment was recovered from a store, which has no secrets, and now gets its connection string again.
         uri.clone_into(&mut known.uri);
         known.active = true;
         return Ok(Response::Done);
     }
-    match state.deployments.get(name) {
-        // The known key stays: stored data may be encrypted with it.
-        Some(known)
-            if known.uri == uri
-                // A sharded cluster that was added without an interval has another default.
-                && (known.schedule.timetable.interval_s == interval || known.sharding.is_some())
-                && known.key.is_some() == key.is_some() =>
-        {
-            return Ok(Response::Done);
-        }
-        Some(known) if known.key.is_some() != key.is_some() => {
-            let message = format!(
-                "{name} already exists, {}; encryption cannot be changed later: remove the deployment first",
-                if known.key.is_some() {
-                    "encrypted"
-                } else {
-                    "not encrypted"
-                }
-            );
-            return Err(Response::refused(RejectionKind::Conflict, message));
-        }
-        Some(_) => {
-            let message = format!(
-                "{name} already exists with another source or interval: `headwater deployment update {name} --uri URI` \
-                 changes the source, `headwater schedule set {name} --interval DURATION` the interval"
-            );
-            return Err(Response::refused(RejectionKind::Conflict, message));
-        }
-        None => {}
+    if let Some(known) = state.deployments.get(name) {
+        return add_again(known, name, uri, interval_s, key.is_some());
     }
+
     check_room(state)?;
     if state.has(Feature::Trash) && state.is_directory_taken(directory.unwrap_or(name)) {
         let message = format!("another deployment called {name} was removed just now; try again");
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
+
     let deployment = Deployment {
         uri: uri.to_owned(),
         active: true,
@@ -83,6 +58,33 @@ pub(crate) fn add(
     };
     state.deployments.insert(name.clone(), deployment);
     Ok(Response::Done)
+}
+
+/// Answers a request to add a deployment that exists. Nothing changes, not even the key: stored data may be encrypted with it.
+fn add_again(known: &Deployment, name: &DeploymentName, uri: &str, interval_s: u64, is_encrypted: bool) -> Answer {
+    if known.key.is_some() != is_encrypted {
+        let encryption = if known.key.is_some() {
+            "encrypted"
+        } else {
+            "not encrypted"
+        };
+        let message = format!(
+            "{name} already exists, {encryption}; encryption cannot be changed later: remove the deployment first"
+        );
+        return Err(Response::refused(RejectionKind::Conflict, message));
+    }
+
+    // A sharded cluster that was added without an interval has another default.
+    let interval_matches = known.schedule.timetable.interval_s == interval_s || known.sharding.is_some();
+    if known.uri == uri && interval_matches {
+        return Ok(Response::Done);
+    }
+
+    let message = format!(
+        "{name} already exists with another source or interval: `headwater deployment update {name} --uri URI` \
+             changes the source, `headwater schedule set {name} --interval DURATION` the interval"
+    );
+    Err(Response::refused(RejectionKind::Conflict, message))
 }
 
 pub(crate) fn set_filter(state: &mut State, name: &DeploymentName, filter: &NamespaceFilter) -> Answer {
@@ -127,19 +129,23 @@ pub(crate) fn set_source(
         let message = "the deployment has too many replica sets";
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     find(state, name)?;
     for (set, incarnation) in ending {
         replica_sets::check_incarnation(set, replica_sets::find(state, set)?, *incarnation)?;
     }
+
     let known = find(state, name)?;
     // A deployment that was recovered from a store stands still until its connection string is given again.
     known.active |= redact::is_withheld(&known.uri);
     uri.clone_into(&mut known.uri);
     known.stored_as.clone_from(stored_as);
+
     // The members of the former source must not lead an agent back to it.
     for set in state.sets_of(name).cloned().collect::<Vec<_>>() {
         replica_sets::find(state, &set)?.members.clear();
     }
+
     for (set, incarnation) in ending {
         replica_sets::start_incarnation(state, set, *incarnation)?;
     }
@@ -148,10 +154,13 @@ pub(crate) fn set_source(
 
 pub(crate) fn remove(state: &mut State, name: &DeploymentName) -> Answer {
     find(state, name)?;
+
+    // A replica set that is added again under the same name continues after this incarnation.
     for (set, known) in state.replica_sets.range(ReplicaSetId::all_of(name)) {
         let last = state.retired.entry(set.clone()).or_default();
         *last = known.incarnation.max(*last);
     }
+
     forget(state, name);
     restores::fail_all_of(state, name);
     Ok(Response::Done)
@@ -202,6 +211,7 @@ pub(super) fn replace_key(deployment: &mut Deployment, name: &DeploymentName, wr
         let message = format!("{name} is not encrypted");
         return Err(Response::refused(RejectionKind::Conflict, message));
     };
+
     if known == wrapped {
         return Ok(Response::Done);
     }
@@ -209,6 +219,7 @@ pub(super) fn replace_key(deployment: &mut Deployment, name: &DeploymentName, wr
         let message = format!("the data key of {name} was rotated concurrently; try again");
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
+
     *known = wrapped.clone();
     Ok(Response::Done)
 }

@@ -24,6 +24,7 @@ pub(crate) fn condemn(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs
         let message = format!("at most {PACKS_PER_COMMAND} packs can be condemned at once");
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     let grooming = state.grooms.get_or_default(set);
     grooming.condemned.extend(packs.iter().cloned());
     Ok(Response::Done)
@@ -31,9 +32,11 @@ pub(crate) fn condemn(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs
 
 pub(crate) fn removed(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs: &[String]) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
+
     if let Some(grooming) = state.grooms.get_mut(set) {
         grooming.condemned.retain(|key| !packs.contains(key));
     }
+
     // Damage of a removed pack no longer matters.
     if let Some(known) = state.integrity.get_mut(set) {
         known.damage.retain(|object, _| !packs.contains(object));
@@ -43,10 +46,12 @@ pub(crate) fn removed(state: &mut State, set: &ReplicaSetId, epoch: Epoch, packs
 
 pub(crate) fn record_groom(state: &mut State, set: &ReplicaSetId, epoch: Epoch, report: &GroomReport) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
+
     let grooming = state.grooms.get_or_default(set);
     if grooming.asked.is_some_and(|asked| Some(asked.at_ms) == report.asked_ms) {
         grooming.asked = None;
     }
+
     grooming.last = Some(GroomReport {
         why: shorten(&report.why, limits::PROBLEM_MAX_BYTES),
         error: report

@@ -17,9 +17,11 @@ pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryC
             format!("there is no copy {name}"),
         ));
     }
+
     let history = &mut state.history;
     let known = history.stores.entry(store.clone()).or_default();
     let before = known.disagreement.clone();
+
     match command {
         HistoryCommand::Issue { token } if known.issued.values().any(|other| other == token) => {}
         HistoryCommand::Issue { token } => {
@@ -53,13 +55,15 @@ pub(super) fn carry_out(state: &mut State, store: &StoreName, command: &HistoryC
             state.last_epoch = state.last_epoch.max(*last_epoch);
         }
     }
+
     if *store == StoreName::First && state.history.disagreement(store) != before.as_ref() {
         reopen_all(state);
     }
     Ok(Response::Done)
 }
 
-/// Owners remember which blocks and oplog the store has, and would rely on what is gone.
+/// Gives every replica set a new epoch, so that its owner opens it again. An owner remembers which blocks and oplog the store
+/// has, and would otherwise rely on objects that are gone.
 fn reopen_all(state: &mut State) {
     for set in state.replica_sets.keys().cloned().collect::<Vec<_>>() {
         let epoch = next_epoch(state);

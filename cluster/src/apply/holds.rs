@@ -15,6 +15,7 @@ pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> 
     let window_hours = state.longest_window(name);
     let holds = &mut state.holds.entry(name.clone()).or_default().all;
     let reason = shorten(&wanted.reason, limits::FINDING_MAX_BYTES);
+
     let is_same = |hold: &&mut Hold| (hold.at, hold.cause) == (wanted.at, wanted.cause);
     if let Some(known) = holds.values_mut().find(is_same) {
         // Only a user can place a hold again that a user has released.
@@ -26,6 +27,7 @@ pub(crate) fn place(state: &mut State, name: &DeploymentName, wanted: &Hold) -> 
         }
         return Ok(Response::Done);
     }
+
     let hold = Hold {
         window_hours,
         reason,
@@ -44,6 +46,7 @@ pub(super) fn reinstate(state: &mut State, name: &DeploymentName, hold: Hold) ->
     else {
         return add(holds, name, hold);
     };
+
     known.released_ms = None;
     known.window_hours = known.window_hours.max(hold.window_hours);
     Ok(())
@@ -62,6 +65,7 @@ fn add(holds: &mut BTreeMap<u64, Hold>, name: &DeploymentName, hold: Hold) -> Re
         };
         holds.remove(&number);
     }
+
     let number = holds.keys().next_back().map_or(1, |last| last.saturating_add(1));
     holds.insert(number, hold);
     Ok(())
@@ -74,6 +78,7 @@ pub(crate) fn release(state: &mut State, name: &DeploymentName, number: u64, rel
         let message = format!("{name} has no hold {number}: `headwater hold list {name}` lists them");
         return Err(Response::refused(RejectionKind::NotFound, message));
     };
+
     hold.released_ms = hold.released_ms.or(Some(released_ms));
     Ok(Response::Done)
 }
@@ -89,6 +94,7 @@ pub(crate) fn expect_purges(state: &mut State, name: &DeploymentName, patterns: 
         );
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     state.holds.entry(name.clone()).or_default().purges.clone_from(patterns);
     Ok(Response::Done)
 }

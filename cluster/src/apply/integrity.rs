@@ -28,6 +28,7 @@ pub(crate) fn ask(
     {
         return Err(snapshots::not_found(set, id));
     }
+
     let checks = || state.integrity.get(set).into_iter().flat_map(|known| &known.checks);
     if let Some((number, _)) = checks().find(|(_, check)| check.token == token) {
         return Ok(Response::CheckAsked { number: *number });
@@ -37,6 +38,7 @@ pub(crate) fn ask(
         let message = format!("{waiting} checks of {set} are already queued or running; wait for one of them");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
+
     let known = state.integrity.get_or_default(set);
     known.last_check = known.last_check.saturating_add(1);
     let check = Check {
@@ -47,6 +49,7 @@ pub(crate) fn ask(
         standing: CheckProgress::default(),
     };
     known.checks.insert(known.last_check, check);
+
     forget_old(known);
     Ok(Response::CheckAsked {
         number: known.last_check,
@@ -55,7 +58,7 @@ pub(crate) fn ask(
 
 /// Keeps the last checks of every kind, so that a rare check is not pushed out by frequent ones.
 fn forget_old(known: &mut Integrity) {
-    let name = |check: &Check| match check.kind {
+    let kind_number = |check: &Check| match check.kind {
         CheckKind::Structure => 0,
         CheckKind::Data => 1,
         CheckKind::Scrub => 2,
@@ -63,15 +66,17 @@ fn forget_old(known: &mut Integrity) {
         CheckKind::Source { .. } => 4,
         CheckKind::Copy { .. } => 5,
     };
+
     let mut kept: BTreeMap<u8, usize> = BTreeMap::new();
     let mut gone = Vec::new();
     for (number, check) in known.checks.iter().rev().filter(|(_, check)| !check.is_running()) {
-        let count = kept.entry(name(check)).or_default();
+        let count = kept.entry(kind_number(check)).or_default();
         *count += 1;
         if *count > limits::CHECKS_KEPT_PER_KIND {
             gone.push(*number);
         }
     }
+
     for number in gone {
         known.checks.remove(&number);
     }
@@ -82,7 +87,7 @@ pub(crate) fn update(
     set: &ReplicaSetId,
     epoch: Epoch,
     number: u64,
-    standing: &CheckProgress,
+    progress: &CheckProgress,
 ) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
     let known = state.integrity.get_mut(set);
@@ -93,12 +98,14 @@ pub(crate) fn update(
     if !check.is_running() {
         return Ok(Response::Done);
     }
-    let mut standing = standing.clone();
-    standing.findings.truncate(limits::CHECK_FINDINGS_KEPT);
-    for text in standing.findings.iter_mut().chain(standing.error.iter_mut()) {
+
+    let mut progress = progress.clone();
+    progress.findings.truncate(limits::CHECK_FINDINGS_KEPT);
+    for text in progress.findings.iter_mut().chain(progress.error.iter_mut()) {
         *text = shorten(text, limits::FINDING_MAX_BYTES);
     }
-    check.standing = standing;
+    check.standing = progress;
+
     forget_old(state.integrity.get_or_default(set));
     Ok(Response::Done)
 }
@@ -117,28 +124,33 @@ pub(crate) fn record_damage(
     damage: &Damage,
 ) -> Answer {
     check_epoch(set, replica_sets::find(state, set)?, epoch)?;
+
     let mut damage = damage.clone();
     damage.detail = shorten(&damage.detail, limits::FINDING_MAX_BYTES);
     // Snapshots may have been removed since the check looked at them.
     damage.snapshots.retain(|id| is_stored(state, set, id));
+
+    // Beyond the limit, all further objects share the one record `MORE_OBJECTS`.
     let known = &mut state.integrity.get_or_default(set).damage;
-    let is_one_too_many = !known.contains_key(object) && known.len() + 1 >= limits::DAMAGE_KEPT_PER_SET;
-    let object = if is_one_too_many { MORE_OBJECTS } else { object };
+    let is_beyond_limit = !known.contains_key(object) && known.len() + 1 >= limits::DAMAGE_KEPT_PER_SET;
+    let object = if is_beyond_limit { MORE_OBJECTS } else { object };
+
     if let Some(before) = known.get(object) {
         damage.found_ms = before.found_ms;
-        damage.oplog = around(before.oplog, damage.oplog);
-        if is_one_too_many {
+        damage.oplog = enclosing_range(before.oplog, damage.oplog);
+        if is_beyond_limit {
             damage.snapshots.extend(before.snapshots.iter().cloned());
             damage.head |= before.head;
             damage.blocks += before.blocks;
         }
     }
+
     known.insert(object.to_owned(), damage);
     Ok(Response::Done)
 }
 
 /// A segment may be damaged in several places: everything from the first to the last counts as lost.
-fn around(
+fn enclosing_range(
     known: Option<(Incarnation, Optime, Optime)>,
     found: Option<(Incarnation, Optime, Optime)>,
 ) -> Option<(Incarnation, Optime, Optime)> {
@@ -162,13 +174,14 @@ pub(crate) fn clear(state: &mut State, set: &ReplicaSetId, epoch: Epoch, object:
 /// Marks a snapshot that was taken from a damaged head as damaged.
 pub(crate) fn record_head_image(state: &mut State, set: &ReplicaSetId, id: &SnapshotId) {
     if let Some(known) = state.integrity.get_mut(set) {
-        let of_head = known.damage.values_mut().filter(|damage| damage.head);
-        of_head.for_each(|damage| _ = damage.snapshots.insert(id.clone()));
+        for damage in known.damage.values_mut().filter(|damage| damage.head) {
+            damage.snapshots.insert(id.clone());
+        }
     }
 }
 
 fn is_stored(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> bool {
-    state.stored_snapshots(set).any(|(of, _)| of == id)
+    state.stored_snapshots(set).any(|(stored_id, _)| stored_id == id)
 }
 
 /// Forgets the damage of a snapshot that is gone. One in the trash may return, and keeps its damage.
@@ -176,10 +189,9 @@ pub(super) fn forget_snapshot(state: &mut State, set: &ReplicaSetId, id: &Snapsh
     if !is_stored(state, set, id)
         && let Some(known) = state.integrity.get_mut(set)
     {
-        known
-            .damage
-            .values_mut()
-            .for_each(|damage| _ = damage.snapshots.remove(id));
+        for damage in known.damage.values_mut() {
+            damage.snapshots.remove(id);
+        }
     }
 }
 

@@ -25,6 +25,7 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
         let message = format!("a key can be limited to at most {} deployments", limits::KEY_SCOPE_MAX);
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     if let Some(RevokedKey { name, .. }) = state.revoked_keys.get(&key.hash) {
         let message = format!("this key was revoked as {name}; `headwater key new --kind api` creates another");
         return Err(Response::refused(RejectionKind::Conflict, message));
@@ -39,6 +40,7 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
         }
         None => {}
     }
+
     if state.keys.values().any(|known| known.name == key.name) {
         let message = format!(
             "a key named {} already exists; revoke it first, or choose another name",
@@ -53,6 +55,7 @@ pub(crate) fn add(state: &mut State, id: &str, key: &Key) -> Answer {
         );
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     state.keys.insert(id.to_owned(), key.clone());
     Ok(Response::Done)
 }
@@ -68,7 +71,7 @@ pub(crate) fn remove(state: &mut State, id: &str) -> Answer {
     Ok(Response::Done)
 }
 
-/// A revocation must never fail, so the oldest one makes room. Keys from files count apart: they are the ones that come back by
+/// A revocation must never fail, so the oldest one makes room. Keys from files have their own limit: they come back by
 /// accident, and a script that creates a key for each job must not push them out.
 fn remember_revoked(state: &mut State, key: Key) {
     let is_from_file = state.key_files.keys().any(|(_, name)| *name == key.name);

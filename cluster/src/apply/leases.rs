@@ -15,6 +15,7 @@ pub(crate) fn grant(state: &mut State, deployment: &DeploymentName, agent: &str,
             "the agent id is empty or too long",
         ));
     }
+
     let present = state.leases.get(deployment);
     if present.is_some_and(|lease| lease.agent == agent) {
         return Ok(Response::Done);
@@ -24,6 +25,7 @@ pub(crate) fn grant(state: &mut State, deployment: &DeploymentName, agent: &str,
         let message = format!("the lease of {deployment} is number {number}, not {expected}");
         return Err(Response::refused(RejectionKind::Stale, message));
     }
+
     state.last_lease = state.last_lease.saturating_add(1);
     let lease = Lease {
         agent: agent.to_owned(),

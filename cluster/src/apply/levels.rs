@@ -16,6 +16,7 @@ pub(crate) fn raise(state: &mut State, level: Level, nodes: &BTreeSet<NodeId>) -
         let message = "the nodes of the cluster changed while their versions were requested";
         return Err(Response::refused(RejectionKind::Stale, message));
     }
+
     state.level = state.level.max(level);
     Ok(Response::Done)
 }

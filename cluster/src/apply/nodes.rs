@@ -22,6 +22,7 @@ pub(crate) fn begin(state: &mut State, cluster: &str, nodes: &BTreeMap<NodeId, S
         let message = "a cluster needs a short name and not too many nodes";
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     cluster.clone_into(&mut state.cluster);
     for (id, address) in nodes {
         state.last_node = state.last_node.max(id.0);
@@ -35,6 +36,7 @@ pub(crate) fn add(state: &mut State, token: u64, address: &str) -> Answer {
     if let Some((id, _)) = state.nodes.iter().find(|(_, node)| node.token == token && token != 0) {
         return Ok(Response::NodeAdded { id: *id });
     }
+
     if state.cluster.is_empty() {
         let message = "the cluster is not initialized yet; try again in a moment";
         return Err(Response::refused(RejectionKind::NotReady, message));
@@ -46,6 +48,7 @@ pub(crate) fn add(state: &mut State, token: u64, address: &str) -> Answer {
         let message = format!("a cluster has at most {} nodes; remove one first", limits::NODES_MAX);
         return Err(Response::refused(RejectionKind::Limit, message));
     }
+
     state.last_node = state.last_node.saturating_add(1);
     let id = NodeId(state.last_node);
     state.nodes.insert(id, NodeRecord::new(address, token));
@@ -59,9 +62,12 @@ pub(crate) fn start(state: &mut State, node: NodeId, start: u64, address: &str) 
     if known.start == start && start != 0 {
         return Ok(Response::Started { floor: known.floor });
     }
+
     known.start = start;
     known.floor = floor;
     address.clone_into(&mut known.address);
+
+    // New epochs fence the former process of this node. All of them are above `floor`.
     let owned: Vec<_> = state
         .replica_sets
         .iter()
@@ -88,8 +94,9 @@ pub(crate) fn remove(state: &mut State, node: NodeId) -> Answer {
         let message = "the last node cannot be removed; stop its daemon instead";
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
+
     state.nodes.remove(&node);
-    state.key_files.retain(|(of, _), _| *of != node);
+    state.key_files.retain(|(owner, _), _| *owner != node);
     Ok(Response::Done)
 }
 

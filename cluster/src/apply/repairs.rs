@@ -18,9 +18,10 @@ pub(crate) fn publish(state: &mut State, set: &ReplicaSetId, epoch: Epoch, repai
     let known = replica_sets::find(state, set)?;
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
+
     let key = (set.clone(), repaired.snapshot.clone());
     match state.snapshots.get(&key) {
-        Some(there) if there.image.as_ref() == Some(image) => return Ok(Response::Done),
+        Some(existing) if existing.image.as_ref() == Some(image) => return Ok(Response::Done),
         Some(_) => {
             let message = format!("{set} has another snapshot with the id {}", repaired.snapshot);
             return Err(Response::refused(RejectionKind::Conflict, message));
@@ -34,13 +35,17 @@ pub(crate) fn publish(state: &mut State, set: &ReplicaSetId, epoch: Epoch, repai
         );
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
-    let (id, at_ms) = (&repaired.snapshot, repaired.completed_ms);
+
+    let id = &repaired.snapshot;
+    let at_ms = repaired.completed_ms;
     state
         .snapshots
         .insert(key, Snapshot::requested(image.incarnation, REPAIR, at_ms));
     snapshots::complete(state, set, id, epoch, image, repaired.stored_bytes, at_ms)?;
     integrity::record_head_image(state, set, id);
     replica_sets::find(state, set)?.recovery_image = Some(image.clone());
+
+    // The copy of a collection that joins the backup is published in the same way, but does not count as a repair.
     if repaired.is_copy {
         return Ok(Response::Done);
     }

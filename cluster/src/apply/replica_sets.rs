@@ -31,10 +31,12 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
             "a version must be a short string such as 6.0.5",
         ));
     }
+
     if let Some(known) = state.replica_sets.get_mut(set) {
         source_version.clone_into(&mut known.source_version);
         return Ok(known.assigned());
     }
+
     let members = state.sets_of(set.deployment()).count();
     if members >= limits::REPLICA_SETS_PER_DEPLOYMENT {
         let message = format!(
@@ -43,9 +45,10 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         );
         return Err(Response::refused(RejectionKind::Limit, message));
     }
-    let before = state.retired.remove(set).unwrap_or_default();
-    let fresh = ReplicaSet {
-        incarnation: Incarnation(before.0.saturating_add(1)),
+
+    let last_incarnation = state.retired.remove(set).unwrap_or_default();
+    let record = ReplicaSet {
+        incarnation: Incarnation(last_incarnation.0.saturating_add(1)),
         epoch: next_epoch(state),
         node,
         phase: Phase::Starting,
@@ -61,8 +64,8 @@ pub(crate) fn register(state: &mut State, set: &ReplicaSetId, node: NodeId, sour
         source_id: None,
         window_images: Vec::new(),
     };
-    let answer = fresh.assigned();
-    state.replica_sets.insert(set.clone(), fresh);
+    let answer = record.assigned();
+    state.replica_sets.insert(set.clone(), record);
     Ok(answer)
 }
 
@@ -78,6 +81,7 @@ pub(crate) fn assign(state: &mut State, set: &ReplicaSetId, node: NodeId, expect
 pub(crate) fn start_incarnation(state: &mut State, set: &ReplicaSetId, expected: Incarnation) -> Answer {
     let known = find(state, set)?;
     check_incarnation(set, known, expected)?;
+
     known.incarnation = Incarnation(expected.0.saturating_add(1));
     known.phase = Phase::Starting;
     known.sync_stop = None;
@@ -86,10 +90,11 @@ pub(crate) fn start_incarnation(state: &mut State, set: &ReplicaSetId, expected:
     known.problem = None;
     known.source_id = None;
     let answer = known.assigned();
+
     // Snapshots that were requested of the ended incarnation and are not complete never will be.
     state
         .snapshots
-        .retain(|(of, _), snapshot| of != set || snapshot.image.is_some());
+        .retain(|(snapshot_set, _), snapshot| snapshot_set != set || snapshot.image.is_some());
     Ok(answer)
 }
 
@@ -103,6 +108,7 @@ pub(crate) fn set_phase(
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     check_epoch(set, known, epoch)?;
+
     if phases::is_stale_transition(known.phase, phase) {
         return Ok(Response::Done);
     }
@@ -114,6 +120,7 @@ pub(crate) fn set_phase(
         let message = format!("publish a recovery image of {set} first: without one a crash would lose the head");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     known.phase = phase;
     Ok(Response::Done)
 }
@@ -121,6 +128,7 @@ pub(crate) fn set_phase(
 pub(crate) fn set_sync_stop(state: &mut State, set: &ReplicaSetId, incarnation: Incarnation, stop: Optime) -> Answer {
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
+
     if known.sync_stop == Some(stop) {
         return Ok(Response::Done);
     }
@@ -128,6 +136,7 @@ pub(crate) fn set_sync_stop(state: &mut State, set: &ReplicaSetId, incarnation: 
         let message = format!("the scan of {set} has already ended");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     known.sync_stop = Some(stop);
     Ok(Response::Done)
 }
@@ -142,10 +151,11 @@ pub(crate) fn set_consistent_from(
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     check_epoch(set, known, epoch)?;
-    if known.consistent_from.is_some_and(|now| from < now) {
+    if known.consistent_from.is_some_and(|current| from < current) {
         let message = format!("images of {set} are known to be inconsistent before a later position");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     known.consistent_from = Some(from);
     Ok(Response::Done)
 }
@@ -155,17 +165,24 @@ pub(crate) fn publish_recovery_image(state: &mut State, set: &ReplicaSetId, epoc
     let known = find(state, set)?;
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
-    if known.recovery_image.as_ref().is_some_and(|now| image.at < now.at) {
+
+    if known
+        .recovery_image
+        .as_ref()
+        .is_some_and(|current| image.at < current.at)
+    {
         let message = format!("a newer recovery image of {set} is already published");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     // A recovery image from the validation of the initial sync may be published late; the newer one at the same
     // position counts.
-    let is_another = |now: &ImageRef| image.at == now.at && image.name != now.name;
+    let is_another = |current: &ImageRef| image.at == current.at && image.name != current.name;
     if known.phase == Phase::Complete && known.recovery_image.as_ref().is_some_and(is_another) {
         let message = format!("a recovery image of {set} at that position is already published");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     known.recovery_image = Some(image.clone());
     Ok(Response::Done)
 }
@@ -195,6 +212,7 @@ pub(crate) fn record_members(
             "the list of replica set members is invalid",
         ));
     }
+
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     members.clone_into(&mut known.members);
@@ -208,6 +226,7 @@ pub(crate) fn record_source_id(state: &mut State, set: &ReplicaSetId, incarnatio
             "the id of the replica set is too long",
         ));
     }
+
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     if known.source_id.get_or_insert_with(|| id.to_owned()) != id {
@@ -224,7 +243,8 @@ pub(crate) fn record_clock_step(state: &mut State, set: &ReplicaSetId, step: &Cl
     // A new owner applies some entries again, and finds their steps again.
     let steps = &mut known.clock_steps;
     let is_later = |last: &ClockStep| (last.incarnation, last.at) < (step.incarnation, step.at);
-    // While positions stand still, each new owner also sees a step back from their second.
+    // After the source's clock was set back, the seconds of oplog positions stand still until it has caught up. Each new owner
+    // in that time finds the same step back from that second again.
     let is_same_correction = |known: &ClockStep| known.is_back() && step.is_back() && known.from_s == step.from_s;
     if steps.last().is_none_or(is_later) && !steps.iter().any(is_same_correction) {
         steps.push(*step);
@@ -248,6 +268,7 @@ pub(crate) fn set_head_stop(
     let known = find(state, set)?;
     check_incarnation(set, known, incarnation)?;
     check_epoch(set, known, epoch)?;
+
     let stops = &mut known.head_stops;
     stops.retain(|stop| stop.incarnation != incarnation);
     stops.extend(stop.map(|(after, reason)| HeadStop {

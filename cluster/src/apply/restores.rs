@@ -23,21 +23,23 @@ pub(crate) fn create(
     following: Option<&Following>,
 ) -> Answer {
     // Callers choose tokens, so each deployment has its own.
-    let is_visible =
-        |there: &Restore| !state.has(Feature::DeploymentShares) || there.replica_set.deployment() == set.deployment();
-    if let Some((id, there)) = state
+    let is_visible = |existing: &Restore| {
+        !state.has(Feature::DeploymentShares) || existing.replica_set.deployment() == set.deployment()
+    };
+    if let Some((id, existing)) = state
         .restores
         .iter()
-        .find(|(_, there)| there.token == token && is_visible(there))
+        .find(|(_, existing)| existing.token == token && is_visible(existing))
     {
-        // A repeated request may have been planned again, with another instant for its `latest`; the first answer
+        // A repeated request may have been planned again, with another point in time for its `latest`; the first answer
         // counts.
-        if there.replica_set == *set {
+        if existing.replica_set == *set {
             return Ok(Response::RestoreCreated { id: *id });
         }
         let message = "that token belongs to another restore; choose a new one at random";
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
+
     replica_sets::find(state, set)?;
     check_request_size(request_json)?;
     check_start(state, set, uses, following)?;
@@ -62,8 +64,12 @@ pub(crate) fn create(
         cursor_json: String::new(),
         read_back_json: None,
         following: following.cloned(),
-        uses: uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect(),
+        uses: uses
+            .iter()
+            .map(|(set, pinned)| (set.clone(), pinned.image.clone()))
+            .collect(),
     };
+
     state.restores.insert(state.last_restore, restore);
     forget_oldest(state);
     Ok(Response::RestoreCreated { id: state.last_restore })
@@ -83,7 +89,7 @@ pub(super) fn check_request_size(request_json: &str) -> Result<(), Response> {
 /// Whether one more restore may run, and may use these images.
 fn check_start(
     state: &State,
-    of: &ReplicaSetId,
+    restored_set: &ReplicaSetId,
     uses: &BTreeMap<ReplicaSetId, PinnedImage>,
     following: Option<&Following>,
 ) -> Result<(), Response> {
@@ -91,8 +97,9 @@ fn check_start(
         check_image(image)?;
         retention::check_usable(state, set, image, *until)?;
     }
+
     if let Some(following) = following {
-        return followers::check_room(state, of, following);
+        return followers::check_room(state, restored_set, following);
     }
 
     let is_running = |restore: &&Restore| restore.state == RestoreState::Running && restore.following.is_none();
@@ -101,15 +108,17 @@ fn check_start(
         let message = format!("{running} restores are already running; wait for one of them");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
-    let name = of.deployment();
-    let own = state
+
+    let name = restored_set.deployment();
+    let of_deployment = state
         .restores
         .values()
         .filter(is_running)
         .filter(|restore| restore.replica_set.deployment() == name)
         .count();
-    if state.has(Feature::DeploymentShares) && own >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
-        let message = format!("{own} restores of {name} are already running; wait for one of them, or cancel one");
+    if state.has(Feature::DeploymentShares) && of_deployment >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
+        let message =
+            format!("{of_deployment} restores of {name} are already running; wait for one of them, or cancel one");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
     Ok(())
@@ -126,12 +135,16 @@ pub(crate) fn resume(state: &mut State, id: u64, uses: &BTreeMap<ReplicaSetId, P
         }
     }
     check_start(state, &state.restores[&id].replica_set, uses, None)?;
+
     let restore = find(state, id)?;
     restore.state = RestoreState::Running;
     restore.error = None;
     restore.ended_ms = None;
     restore.read_back_json = None;
-    restore.uses = uses.iter().map(|(set, of)| (set.clone(), of.image.clone())).collect();
+    restore.uses = uses
+        .iter()
+        .map(|(set, pinned)| (set.clone(), pinned.image.clone()))
+        .collect();
     Ok(Response::Done)
 }
 
@@ -144,6 +157,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
             Err(already_ended(id))
         };
     }
+
     if progress.cursor_json.len() > limits::RESTORE_TEXT_MAX_BYTES {
         let message = format!(
             "a restore's cursor has at most {} bytes",
@@ -153,6 +167,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     }
     let set = restore.replica_set.clone();
     check_epoch(&set, replica_sets::find(state, &set)?, epoch)?;
+
     // Nodes of 0.1.0 delete the cursor, and all nodes must have the same state.
     let can_resume = progress.state == RestoreState::Failed && state.has(Feature::ResumableRestores);
     let restore = find(state, id)?;
@@ -168,6 +183,7 @@ pub(crate) fn update(state: &mut State, id: u64, epoch: Epoch, progress: &Restor
     restore.remarks = shorten_all(&progress.remarks);
     restore.left_out = shorten_all(&progress.left_out);
     restore.ended_ms = progress.ended_ms;
+
     // A restore that cannot be resumed needs no cursor.
     let cursor = if progress.state == RestoreState::Running || can_resume {
         progress.cursor_json.as_str()
@@ -275,8 +291,10 @@ pub(crate) fn fail_all_of(state: &mut State, name: &DeploymentName) {
 /// Deletes the cursors of restores that failed long ago: when resumed, they begin from the start.
 fn forget_old_cursors(state: &mut State) {
     let has_cursor = |restore: &Restore| restore.state == RestoreState::Failed && !restore.cursor_json.is_empty();
-    for _ in limits::RESTORES_RESUMABLE..state.restores.values().filter(|restore| has_cursor(restore)).count() {
-        if let Some(restore) = displaced(state, has_cursor).and_then(|id| state.restores.get_mut(&id)) {
+    let cursors = state.restores.values().filter(|restore| has_cursor(restore)).count();
+
+    for _ in limits::RESTORES_RESUMABLE..cursors {
+        if let Some(restore) = eviction_victim(state, has_cursor).and_then(|id| state.restores.get_mut(&id)) {
             restore.cursor_json.clear();
         }
     }
@@ -284,22 +302,20 @@ fn forget_old_cursors(state: &mut State) {
 
 fn forget_oldest(state: &mut State) {
     for _ in limits::RESTORES_KEPT..state.restores.len() {
-        let Some(id) = displaced(state, |restore| restore.state != RestoreState::Running) else {
+        let Some(id) = eviction_victim(state, |restore| restore.state != RestoreState::Running) else {
             return;
         };
         state.restores.remove(&id);
     }
 }
 
-/// The oldest of some restores; from level 3 on, of the deployment that has the most.
-fn displaced(state: &State, is_among: impl Fn(&Restore) -> bool) -> Option<u64> {
-    let among = state.restores.iter().filter(|(_, restore)| is_among(restore));
-    eviction::victim(among.map(|(id, restore)| {
-        (
-            state
-                .has(Feature::DeploymentShares)
-                .then(|| restore.replica_set.deployment()),
-            *id,
-        )
-    }))
+/// The oldest of the candidates. With `DeploymentShares`, it is taken from the deployment that has the most.
+fn eviction_victim(state: &State, is_candidate: impl Fn(&Restore) -> bool) -> Option<u64> {
+    let has_shares = state.has(Feature::DeploymentShares);
+    let candidates = state.restores.iter().filter(|(_, restore)| is_candidate(restore));
+    let with_owners = candidates.map(|(id, restore)| {
+        let owner = has_shares.then(|| restore.replica_set.deployment());
+        (owner, *id)
+    });
+    eviction::victim(with_owners)
 }

@@ -30,19 +30,20 @@ pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epo
     if !state.snapshots.contains_key(&key) {
         return Err(not_found(set, id));
     }
-    let plan_of_one = plan_member_retention(state, set, id, state.level, now_ms);
-    if plan_of_one.dropped.contains(id) {
+
+    let member_plan = plan_member_retention(state, set, id, state.level, now_ms);
+    if member_plan.dropped.contains(id) {
         checkpoints::remove_together(state, set, id);
         return Ok(Response::Done);
     }
-    let reasons = plan_of_one.kept.iter().find(|(kept, _)| kept == id);
-    let reasons = reasons.map_or_else(
-        || "it is not complete".to_owned(),
-        |(_, reasons)| {
+
+    let reasons = match member_plan.kept.iter().find(|(kept, _)| kept == id) {
+        Some((_, reasons)) => {
             let texts: Vec<&str> = reasons.iter().map(|reason| reason.text()).collect();
             texts.join(", ")
-        },
-    );
+        }
+        None => "it is not complete".to_owned(),
+    };
     let message = format!("cannot remove snapshot {id} of {set}: {reasons}");
     Err(Response::refused(RejectionKind::OutOfOrder, message))
 }
@@ -63,6 +64,7 @@ pub(crate) fn trim(
         let message = format!("{set} is at incarnation {present}, there is no {incarnation}");
         return Err(Response::refused(RejectionKind::NotFound, message));
     }
+
     let (allowed, floor) = if incarnation == present {
         let needed = plan(state, set, now_ms).and_then(|plan| plan.oplog_needed_from);
         (needed.is_some_and(|needed| keep_after <= needed), keep_after)
@@ -74,14 +76,16 @@ pub(crate) fn trim(
         let message = format!("the oplog of {set} up to {keep_after} is still needed");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     let key = (set.clone(), incarnation);
     if let Some(gaps) = state.oplog_gaps.get_mut(&key) {
         gaps.retain(|_, until| *until > floor);
     }
     state.oplog_gaps.retain(|_, gaps| !gaps.is_empty());
+
     let start = state.oplog_starts.get(&key).map_or(floor, |known| floor.max(*known));
     state.oplog_starts.insert(key, start);
-    window_images::expire(state, set, incarnation, (Optime::ZERO, start));
+    window_images::expire(state, set, incarnation, Optime::ZERO, start);
     Ok(Response::Done)
 }
 
@@ -90,29 +94,35 @@ pub(crate) fn trim_between(
     set: &ReplicaSetId,
     incarnation: Incarnation,
     epoch: Epoch,
-    (after, until): (Optime, Optime),
+    mut after: Optime,
+    mut until: Optime,
     now_ms: i64,
 ) -> Answer {
     let now_ms = expiry_time::bounded_ms(state, now_ms);
     let record = replica_sets::find(state, set)?;
     check_epoch(set, record, epoch)?;
-    let present = record.incarnation;
-    let plan = plan(state, set, now_ms).filter(|_| incarnation == present);
-    let unneeded = plan.unwrap_or_default().oplog_unneeded;
+
+    let unneeded = if incarnation == record.incarnation {
+        plan(state, set, now_ms).unwrap_or_default().oplog_unneeded
+    } else {
+        Vec::new()
+    };
     if after >= until || !unneeded.iter().any(|(from, to)| *from <= after && until <= *to) {
         let message = format!("the oplog of {set} after {after} and up to {until} is still needed");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
+    // The new gap absorbs every gap that it touches.
     let gaps = state.oplog_gaps.entry((set.clone(), incarnation)).or_default();
-    let (mut after, mut until) = (after, until);
     gaps.retain(|from, to| {
         let touches = *from <= until && after <= *to;
         if touches {
-            (after, until) = (after.min(*from), until.max(*to));
+            after = after.min(*from);
+            until = until.max(*to);
         }
         !touches
     });
     gaps.insert(after, until);
-    window_images::expire(state, set, incarnation, (after, until));
+    window_images::expire(state, set, incarnation, after, until);
     Ok(Response::Done)
 }

@@ -30,6 +30,7 @@ pub(crate) fn set(
     let level = state.level;
     let schedule = &mut deployments::find(state, name)?.schedule;
     check_retention(&retention)?;
+
     let old = &schedule.timetable;
     // A change of the retention alone must not move the timetable.
     if (old.interval_s, &old.reference) != (interval_s, reference) {
@@ -41,6 +42,7 @@ pub(crate) fn set(
         };
         schedule.timetable = changed.map_err(rejection)?;
     }
+
     schedule.retention = retention;
     Ok(Response::Done)
 }
@@ -49,8 +51,8 @@ pub(crate) fn check_interval(seconds: u64) -> Result<(), Response> {
     timetable::check_interval(seconds).map_err(rejection)
 }
 
-pub(super) fn rejection(fault: TimetableError) -> Response {
-    Response::refused(RejectionKind::Limit, fault.to_string())
+pub(super) fn rejection(error: TimetableError) -> Response {
+    Response::refused(RejectionKind::Limit, error.to_string())
 }
 
 fn check_retention(retention: &Retention) -> Result<(), Response> {

@@ -35,6 +35,7 @@ pub(crate) fn request(
     if reason.len() > limits::NAME_MAX_BYTES {
         return Err(Response::refused(RejectionKind::Limit, "the reason is too long"));
     }
+
     let key = (set.clone(), id.clone());
     let checkpoints = state.checkpoints.get(set.deployment());
     if checkpoints.is_some_and(|checkpoints| checkpoints.all.contains_key(id)) {
@@ -42,13 +43,16 @@ pub(crate) fn request(
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
     match state.snapshots.get(&key) {
-        Some(there) if there.incarnation == incarnation && there.reason == reason => return Ok(Response::Done),
+        Some(existing) if existing.incarnation == incarnation && existing.reason == reason => {
+            return Ok(Response::Done);
+        }
         Some(_) => {
             let message = format!("{set} has another snapshot with the id {id}; choose a different id");
             return Err(Response::refused(RejectionKind::Conflict, message));
         }
         None => {}
     }
+
     let waiting = state
         .snapshots_of(set)
         .filter(|(_, snapshot)| snapshot.image.is_none())
@@ -57,6 +61,7 @@ pub(crate) fn request(
         let message = format!("{waiting} snapshots of {set} are already in progress; wait for one of them");
         return Err(Response::refused(RejectionKind::NotReady, message));
     }
+
     let snapshot = Snapshot::requested(incarnation, reason, expiry_time::start_of_period_ms(state, asked_ms));
     state.snapshots.insert(key, snapshot);
     Ok(Response::Done)
@@ -75,12 +80,13 @@ pub(crate) fn complete(
     let known = replica_sets::find(state, set)?;
     check_incarnation(set, known, image.incarnation)?;
     check_epoch(set, known, epoch)?;
+
     let Some(snapshot) = state.snapshots.get(&(set.clone(), id.clone())) else {
         let message = format!("snapshot {id} of {set} is no longer requested");
         return Err(Response::refused(RejectionKind::NotFound, message));
     };
     match &snapshot.image {
-        Some(there) if there == image => Ok(Response::Done),
+        Some(existing) if existing == image => Ok(Response::Done),
         Some(_) => {
             let message = format!("snapshot {id} of {set} is already complete with another image");
             Err(Response::refused(RejectionKind::Conflict, message))
@@ -98,8 +104,8 @@ pub(crate) fn complete(
     }
 }
 
-/// Gives a snapshot, or all those of a checkpoint, the tiers of their deployment's policy, and adds them. An expiry that they have
-/// already counts as chosen by a user.
+/// Gives a snapshot, or all those of a checkpoint, the tiers of their deployment's policy, and adds them. An expiry
+/// that they have already counts as chosen by a user.
 pub fn add_complete(state: &mut State, id: &SnapshotId, mut members: BTreeMap<ReplicaSetId, Snapshot>) {
     for completed_ms in members
         .values_mut()
@@ -108,25 +114,34 @@ pub fn add_complete(state: &mut State, id: &SnapshotId, mut members: BTreeMap<Re
         *completed_ms = expiry_time::start_of_period_ms(state, *completed_ms);
     }
 
-    let (Some((tags, superseded)), Some(set)) = (tiers::plan(state, &members), members.keys().next()) else {
+    let Some((tags, superseded)) = tiers::plan(state, &members) else {
         return;
     };
-    for (other, tags) in superseded {
-        let of_all = state.snapshots_of_deployment(set.deployment()).map(|(key, _)| key);
-        for key in Vec::from_iter(of_all.filter(|(_, of)| *of == other).cloned()) {
+    let Some(set) = members.keys().next() else {
+        return;
+    };
+
+    for (superseded_id, tags) in superseded {
+        let keys = state.snapshots_of_deployment(set.deployment()).map(|(key, _)| key);
+        let keys: Vec<_> = keys.filter(|(_, id)| *id == superseded_id).cloned().collect();
+        for key in keys {
             if let Some(snapshot) = state.snapshots.get_mut(&key) {
                 retag(snapshot, &tags, snapshot.chosen_expiry_ms());
             }
         }
     }
+
     for (set, mut snapshot) in members {
         let chosen_ms = snapshot.expires_ms;
         retag(&mut snapshot, &tags, chosen_ms);
-        snapshot.tiers_end_ms.take_if(|_| !state.has(Feature::SnapshotCoverage));
+        if !state.has(Feature::SnapshotCoverage) {
+            snapshot.tiers_end_ms = None;
+        }
         state.snapshots.insert((set, id.clone()), snapshot);
     }
 }
 
+/// Sets the tiers of a snapshot. An expiry that a user has chosen stays, and the end of the tiers is then recorded beside it.
 fn retag(snapshot: &mut Snapshot, tags: &RetentionTags, chosen_ms: Option<i64>) {
     snapshot.tiers.clone_from(&tags.tiers);
     snapshot.expires_ms = chosen_ms.or(Some(tags.end_ms));
@@ -165,10 +180,11 @@ pub(crate) fn drop_snapshot(state: &mut State, set: &ReplicaSetId, id: &Snapshot
     if !state.snapshots.contains_key(&(set.clone(), id.clone())) {
         return Err(not_found(set, id));
     }
-    // Older daemons would delete it, and all must reach the same state.
+    // Daemons without this feature delete a held snapshot too, and all daemons must reach the same state.
     if state.has(Feature::HeldSnapshots) {
         check_not_held(state, set, id).map_err(|message| Response::refused(RejectionKind::Conflict, message))?;
     }
+
     checkpoints::remove_together(state, set, id);
     Ok(Response::Done)
 }

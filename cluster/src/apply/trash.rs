@@ -24,20 +24,11 @@ const MAKE_ROOM: &str = "wait until some expire, or choose one from `headwater t
 /// Carries out any command, and puts what it makes unrestorable into the trash.
 pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requester>) -> Answer {
     let entry = entry_for(state, command, by);
-    if entry.is_some() && state.trash.len() >= limits::TRASH_ENTRIES_MAX {
-        return Err(conflict(format!(
-            "the trash has {} entries, which is the limit: {MAKE_ROOM}",
-            limits::TRASH_ENTRIES_MAX
-        )));
+    if let Some(entry) = &entry {
+        check_room(state, &entry.name)?;
     }
-    if let Some(TrashEntry { name, .. }) = &entry
-        && state.trash.values().filter(|other| other.name == *name).count() >= limits::TRASH_ENTRIES_PER_DEPLOYMENT
-    {
-        return Err(conflict(format!(
-            "the trash has {} entries of {name}, which is the limit: {MAKE_ROOM}",
-            limits::TRASH_ENTRIES_PER_DEPLOYMENT
-        )));
-    }
+
+    // A deployment that does not enter the trash is erased at once. Its records must be read before the command removes them.
     let erased = match command {
         Command::RemoveDeployment { name } if entry.is_none() && state.has(Feature::Trash) => state
             .directory_of(name)
@@ -45,6 +36,7 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
         _ => None,
     };
     let answer = super::carry_out(state, command)?;
+
     if let Some(entry) = entry {
         state.deletions.last_id = state.deletions.last_id.saturating_add(1);
         state.trash.insert(state.deletions.last_id, entry);
@@ -53,6 +45,24 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
         erase(state, directory, &pieces);
     }
     Ok(answer)
+}
+
+fn check_room(state: &State, name: &DeploymentName) -> Result<(), Response> {
+    if state.trash.len() >= limits::TRASH_ENTRIES_MAX {
+        return Err(conflict(format!(
+            "the trash has {} entries, which is the limit: {MAKE_ROOM}",
+            limits::TRASH_ENTRIES_MAX
+        )));
+    }
+
+    let of_deployment = state.trash.values().filter(|entry| entry.name == *name).count();
+    if of_deployment >= limits::TRASH_ENTRIES_PER_DEPLOYMENT {
+        return Err(conflict(format!(
+            "the trash has {} entries of {name}, which is the limit: {MAKE_ROOM}",
+            limits::TRASH_ENTRIES_PER_DEPLOYMENT
+        )));
+    }
+    Ok(())
 }
 
 pub(super) fn carry_out(state: &mut State, command: &TrashCommand) -> Answer {
@@ -79,15 +89,15 @@ fn missing(id: u64) -> Response {
 
 fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms: i64) -> Result<(), Response> {
     let entry = state.trash.get(&id).cloned().ok_or_else(|| missing(id))?;
-    if let Some(first) = restored_first(state, &entry) {
+    if let Some(first) = parent_entry(state, &entry) {
         return Err(conflict(format!(
             "entry {id} belongs to something that is in the trash itself: run `headwater trash restore {first}` first"
         )));
     }
-    let (name, least_ms) = (
-        new_name.unwrap_or(&entry.name),
-        Some(expiry_time::start_of_period_ms(state, now_ms).saturating_add(RETURNED_STAYS_MS)),
-    );
+
+    let name = new_name.unwrap_or(&entry.name);
+    let min_expiry_ms = Some(expiry_time::start_of_period_ms(state, now_ms).saturating_add(RETURNED_STAYS_MS));
+
     match entry.item {
         Item::Deployment(pieces) => {
             if state.deployments.contains_key(name) {
@@ -97,7 +107,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
                 )));
             }
             deployments::check_room(state)?;
-            restore_deployment(state, &entry.directory, name, pieces, least_ms);
+            restore_deployment(state, &entry.directory, name, pieces, min_expiry_ms);
         }
         _ if new_name.is_some() => {
             let message = format!("entry {id} is not a deployment, so it cannot be renamed: omit --as");
@@ -109,9 +119,10 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
                     "{name} has another snapshot {id}: delete that one first"
                 )));
             }
+
             for set in state.sets_of(name).cloned().collect::<Vec<_>>() {
                 if let Some(mut snapshot) = members.get(set.set()).cloned() {
-                    snapshot.extend(false, least_ms);
+                    snapshot.extend(false, min_expiry_ms);
                     state.snapshots.insert((set, id.clone()), snapshot);
                 }
             }
@@ -123,6 +134,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
                     format!("snapshot {id} of {name} is gone: it was purged, or its former expiry has passed too");
                 return Err(Response::refused(RejectionKind::NotFound, message));
             }
+
             for key in keys {
                 if let Some(snapshot) = state.snapshots.get_mut(&key) {
                     snapshot.extend(keep, expires_ms);
@@ -136,12 +148,13 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
         }
         Item::Filter { former, .. } => _ = deployments::set_filter(state, name, &former)?,
     }
+
     state.trash.remove(&id);
     Ok(())
 }
 
 /// The entry of the deployment or the snapshot to which this entry belongs.
-fn restored_first(state: &State, entry: &TrashEntry) -> Option<u64> {
+fn parent_entry(state: &State, entry: &TrashEntry) -> Option<u64> {
     let mut others = state
         .trash
         .iter()
@@ -156,7 +169,7 @@ fn restored_first(state: &State, entry: &TrashEntry) -> Option<u64> {
 
 fn snapshot_keys(state: &State, name: &DeploymentName, id: &SnapshotId) -> Vec<(ReplicaSetId, SnapshotId)> {
     let keys = state.snapshots_of_deployment(name).map(|(key, _)| key);
-    keys.filter(|(_, of)| of == id).cloned().collect()
+    keys.filter(|(_, snapshot_id)| snapshot_id == id).cloned().collect()
 }
 
 /// A deployment returns stopped. Its source may have been changed before the removal, and a head that catches up would move
@@ -166,16 +179,18 @@ fn restore_deployment(
     directory: &DeploymentName,
     name: &DeploymentName,
     pieces: Vec<CatalogEntry>,
-    least_ms: Option<i64>,
+    min_expiry_ms: Option<i64>,
 ) {
     for mut piece in pieces {
         match &mut piece {
             CatalogEntry::Deployment { deployment, .. } => deployment.active = false,
-            CatalogEntry::Snapshot { snapshot, .. } => snapshot.extend(false, least_ms),
+            CatalogEntry::Snapshot { snapshot, .. } => snapshot.extend(false, min_expiry_ms),
             _ => {}
         }
         catalog::insert(state, piece.renamed(name));
     }
+
+    // The other entries of this deployment follow it to its new name.
     for (id, entry) in state
         .trash
         .clone()
@@ -199,6 +214,7 @@ fn purge(state: &mut State, id: u64) -> Result<(), Response> {
             "hold {number} of {name} keeps entry {id}: {first}run `headwater hold release {name} {number}`"
         )));
     }
+
     finish(state, id);
     Ok(())
 }
@@ -209,6 +225,7 @@ fn finish(state: &mut State, id: u64) {
         return;
     };
     state.trash.remove(&id);
+
     match entry.item {
         Item::Deployment(pieces) => erase(state, entry.directory, &pieces),
         Item::Snapshot { id, .. } => {
@@ -227,6 +244,7 @@ fn erase(state: &mut State, directory: DeploymentName, pieces: &[CatalogEntry]) 
             state.retired.entry(set.clone()).or_insert(record.incarnation);
         }
     }
+
     let remains = Remains::of(pieces);
     if remains != Remains::default() {
         state.deletions.erasing.insert(directory, remains);
@@ -239,6 +257,7 @@ fn age(state: &mut State, span: Span) -> Result<(), Response> {
         return Err(Response::refused(RejectionKind::Stale, "this time was counted already"));
     }
     deletions.round = deletions.round.wrapping_add(1);
+
     match deletions.lowering.take() {
         Some((seconds, left_ms)) if left_ms > span.elapsed_ms => {
             deletions.lowering = Some((seconds, left_ms - span.elapsed_ms))
@@ -246,6 +265,7 @@ fn age(state: &mut State, span: Span) -> Result<(), Response> {
         Some((seconds, _)) => deletions.delay_s = Some(seconds),
         None => {}
     }
+
     let waiting = state
         .trash
         .range(..=span.last_id)
@@ -255,6 +275,7 @@ fn age(state: &mut State, span: Span) -> Result<(), Response> {
             entry.left_ms = entry.left_ms.saturating_sub(span.elapsed_ms);
         }
     }
+
     for id in due(state).collect::<Vec<_>>() {
         finish(state, id);
     }
@@ -264,10 +285,11 @@ fn age(state: &mut State, span: Span) -> Result<(), Response> {
 fn set_delay(state: &mut State, seconds: u64) {
     let deletions = &mut state.deletions;
     if Some(seconds) >= deletions.delay_s {
-        (deletions.delay_s, deletions.lowering) = (Some(seconds), None);
-    } else if deletions.lowering.is_none_or(|(coming, _)| coming != seconds) {
+        deletions.delay_s = Some(seconds);
+        deletions.lowering = None;
+    } else if deletions.lowering.is_none_or(|(pending, _)| pending != seconds) {
         deletions.lowering = Some((seconds, deletions.delay_ms()));
-        // Time that was measured before must not count towards it.
+        // Time that was measured before must not count towards the wait for the lower delay.
         deletions.round = deletions.round.wrapping_add(1);
     }
 }

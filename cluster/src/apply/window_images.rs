@@ -14,10 +14,14 @@ pub(crate) fn keep(state: &mut State, set: &ReplicaSetId, epoch: Epoch, name: &s
     let is_damaged = state.has_damaged_images(set);
     let record = find(state, set)?;
     check_epoch(set, record, epoch)?;
+
     let is_new = record.window_images.iter().all(|kept| kept.name != name);
-    let wanted = record.recovery_image.clone();
-    if let Some(image) = wanted.filter(|image| image.name == name && is_new && !is_damaged) {
-        // Its manifest has the coverage, and the record must fit into a command.
+    if is_new
+        && !is_damaged
+        && let Some(image) = record.recovery_image.clone()
+        && image.name == name
+    {
+        // The coverage is left out, since the record must fit into a command. The manifest of the image still has it.
         let coverage = Coverage::default();
         record.window_images.push(ImageRef { coverage, ..image });
         thin_out(&mut record.window_images);
@@ -46,12 +50,7 @@ pub(crate) fn remove(state: &mut State, set: &ReplicaSetId, epoch: Epoch, only: 
 }
 
 /// Removes the images after which the oplog has expired.
-pub(super) fn expire(
-    state: &mut State,
-    set: &ReplicaSetId,
-    incarnation: Incarnation,
-    (after, until): (Optime, Optime),
-) {
+pub(super) fn expire(state: &mut State, set: &ReplicaSetId, incarnation: Incarnation, after: Optime, until: Optime) {
     if let Some(record) = state.replica_sets.get_mut(set) {
         let has_expired = |image: &ImageRef| image.incarnation == incarnation && (after..until).contains(&image.at);
         record.window_images.retain(|image| !has_expired(image));

@@ -38,7 +38,9 @@ impl Version {
 }
 
 const fn number(digits: &str) -> u8 {
-    let (bytes, mut value, mut at) = (digits.as_bytes(), 0, 0);
+    let bytes = digits.as_bytes();
+    let mut value = 0;
+    let mut at = 0;
     while at < bytes.len() {
         value = value * 10 + (bytes[at] - b'0');
         at += 1;
@@ -83,14 +85,15 @@ pub(crate) fn read<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, U
     if format > FORMAT {
         return Err(Unreadable::Newer(writer));
     }
+
     let mut rest = &bytes[HEADER_BYTES..];
     let value = value(&mut rest);
-    let newer = writer > Version::OWN;
+    let is_newer = writer > Version::OWN;
     match value {
-        Err(_) if newer => Err(Unreadable::Newer(writer)),
+        Err(_) if is_newer => Err(Unreadable::Newer(writer)),
         Err(reason) => Err(broken(reason)),
         Ok(_) if !rest.is_empty() => Err(broken(format!("{} bytes are left over", rest.len()))),
-        Ok(value) if newer && loses(&value, bytes) => Err(Unreadable::Newer(writer)),
+        Ok(value) if is_newer && has_unknown_fields(&value, bytes) => Err(Unreadable::Newer(writer)),
         Ok(value) => Ok(value),
     }
 }
@@ -102,6 +105,6 @@ pub(crate) fn value<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, String> 
 
 /// Whether `bytes` hold more than `value`, which was read from them. Without a field that is unknown here, the value is
 /// shorter when it is written again.
-fn loses<T: Serialize>(value: &T, bytes: &[u8]) -> bool {
+fn has_unknown_fields<T: Serialize>(value: &T, bytes: &[u8]) -> bool {
     write(value).is_ok_and(|again| again.len() < bytes.len())
 }

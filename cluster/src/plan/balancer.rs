@@ -38,6 +38,7 @@ pub fn wanted(state: &State, set: &ReplicaSetId) -> Option<(u64, Wanted)> {
     if checkpoints::config_server_set(state, set.deployment()).as_ref() != Some(set) {
         return None;
     }
+
     let balancer = &state.deployments.get(set.deployment())?.balancer;
     let open = checkpoints::open_of(state, set.deployment()).map(|(_, checkpoint)| &checkpoint.quiet);
     let wanted = match (open, &balancer.owed) {
@@ -51,6 +52,6 @@ pub fn wanted(state: &State, set: &ReplicaSetId) -> Option<(u64, Wanted)> {
 
 /// The report that the leader submits if a balancer is not stopped in time: the checkpoint goes on without that.
 pub(crate) fn late(balancer: &Balancer, id: &SnapshotId) -> (u64, BalancerStep) {
-    let why = format!("it was not stopped within {} s for checkpoint {id}", PATIENCE_MS / 1000);
-    (balancer.step, BalancerStep::Failed(why))
+    let reason = format!("it was not stopped within {} s for checkpoint {id}", PATIENCE_MS / 1000);
+    (balancer.step, BalancerStep::Failed(reason))
 }

@@ -29,13 +29,14 @@ pub fn plan(
             continue;
         }
         if let Some((id, checkpoint)) = open_of(state, name) {
-            commands.extend(next_step(state, name, (id, checkpoint), stage_ms(name, id)));
+            commands.extend(next_step(state, name, id, checkpoint, stage_ms(name, id)));
             continue;
         }
+
         let last_ms = state.checkpoints.get(name).and_then(|all| all.last_ms);
-        let due = last_ms
+        let is_due = last_ms
             .is_none_or(|last| is_misdated(last, now_ms) || deployment.schedule.timetable.next_after(last) <= now_ms);
-        if due
+        if is_due
             && ready(state, name).is_ok()
             && let Some(id) = new_id()
         {
@@ -53,7 +54,8 @@ pub fn plan(
 fn next_step(
     state: &State,
     name: &DeploymentName,
-    (id, checkpoint): (&SnapshotId, &Checkpoint),
+    id: &SnapshotId,
+    checkpoint: &Checkpoint,
     stage_ms: i64,
 ) -> Option<Command> {
     if let Some(why) = expired_or_impossible(state, name, checkpoint, stage_ms) {
@@ -63,6 +65,7 @@ fn next_step(
             why,
         });
     }
+
     match checkpoint.stage() {
         Stage::Rest(attempt) if stage_ms >= retry_delay_ms(attempt) => Some(Command::ResumeCheckpoint {
             name: name.clone(),
@@ -81,8 +84,8 @@ fn next_step(
     }
 }
 
-/// The pause before an attempt. It doubles: most operations end soon, but a rename may wait a minute for a lock, and every attempt
-/// writes images.
+/// The pause before an attempt. It doubles: most operations end soon, but a rename may wait a minute for a lock, and
+/// every attempt writes images.
 fn retry_delay_ms(attempt: u32) -> i64 {
     let doubled = limits::CHECKPOINT_REST_MS << attempt.saturating_sub(1).min(16);
     doubled.min(limits::CHECKPOINT_REST_MAX_MS)
@@ -96,7 +99,7 @@ fn expired_or_impossible(
     stage_ms: i64,
 ) -> Option<String> {
     let members = match ready(state, name) {
-        Err(why) => return Some(why),
+        Err(reason) => return Some(reason),
         Ok(members) => members,
     };
     for (set, incarnation) in &members {
@@ -111,23 +114,27 @@ fn expired_or_impossible(
     if let Some(gone) = checkpoint.members.keys().find(|set| !members.contains_key(*set)) {
         return Some(format!("{gone} left the cluster meanwhile"));
     }
+
     if !checkpoint.concerns_members() || stage_ms < PATIENCE_MS {
         return None;
     }
+
     let without = |is_without: fn(&Part) -> bool| -> Vec<&str> {
         let parts = checkpoint.members.iter().filter(|(_, part)| is_without(part));
         parts.map(|(set, _)| set.as_str()).collect()
     };
-    let (noops, images) = (
-        without(|part| part.noop.is_none()),
-        without(|part| part.image.is_none()),
-    );
-    let late = if !noops.is_empty() {
-        format!("the oplog of {} has no entry for the checkpoint", noops.join(", "))
+    let without_noop = without(|part| part.noop.is_none());
+    let without_image = without(|part| part.image.is_none());
+
+    let late = if !without_noop.is_empty() {
+        format!(
+            "the oplog of {} has no entry for the checkpoint",
+            without_noop.join(", ")
+        )
     } else {
         format!(
             "the head of {} has not reached the time of the checkpoint",
-            images.join(", ")
+            without_image.join(", ")
         )
     };
     Some(format!(

@@ -28,25 +28,17 @@ fn has(settings: &CopySettings, name: &str, store: &str) -> bool {
 /// not answer; they matter only if a copy is [`unknown_to`] the leader.
 pub fn configure(
     state: &State,
-    (leader, own): (NodeId, &CopySettings),
+    leader: NodeId,
+    own: &CopySettings,
     others: &BTreeMap<NodeId, Option<CopySettings>>,
     now_ms: i64,
 ) -> Vec<Command> {
-    let (mut commands, mut copies) = (Vec::new(), own.clone());
+    let mut commands = Vec::new();
+    let mut copies = own.clone();
+
     for (name, copy) in state.copies.iter().filter(|(name, copy)| !has(own, name, &copy.store)) {
         let store = &copy.store;
-        let with_it = others.iter().find_map(|(node, settings)| {
-            has(settings.as_ref()?, name, store).then(|| {
-                format!("node {node} has it. Give every daemon the same list; `headwater doctor` compares them")
-            })
-        });
-        let silent = || {
-            let (node, _) = others.iter().find(|(_, settings)| settings.is_none())?;
-            Some(format!(
-                "node {node} does not say whether it has it. Start, upgrade or remove that node"
-            ))
-        };
-        let Some(reason) = with_it.or_else(silent) else {
+        let Some(reason) = reason_to_keep(others, name, store) else {
             // The alert comes first, so that a crash cannot end the copy in silence.
             let reason = format!(
                 "nothing is copied to {store} any more, since no daemon has it in store.copies. Its backups stay there. If that \
@@ -60,23 +52,44 @@ pub fn configure(
             commands.push(ended.begin_alert(now_ms));
             continue;
         };
+
         copies.insert(name.clone(), (store.clone(), copy.interval_s));
-        let why = format!("nothing is copied, since node {leader} leads and lacks {store} in store.copies; {reason}");
+        let text = format!("nothing is copied, since node {leader} leads and lacks {store} in store.copies; {reason}");
         let since_ms = copy.problem.as_ref().map_or(now_ms, |(since_ms, _)| *since_ms);
-        let problem = Some((since_ms, why));
+        let problem = Some((since_ms, text));
         if problem != copy.problem {
             let copy = name.clone();
             commands.push(Command::Copy(CopyCommand::SetProblem { copy, problem }));
         }
     }
-    let known = state.copies.iter();
-    if !known
+
+    let recorded: CopySettings = state
+        .copies
+        .iter()
         .map(|(name, copy)| (name.clone(), (copy.store.clone(), copy.interval_s)))
-        .eq(copies.clone())
-    {
+        .collect();
+    if recorded != copies {
         commands.push(Command::Copy(CopyCommand::Configure { copies, now_ms }));
     }
     commands
+}
+
+/// Why a copy stays although the leader's settings lack it: another daemon has it, or may have it.
+fn reason_to_keep(others: &BTreeMap<NodeId, Option<CopySettings>>, name: &str, store: &str) -> Option<String> {
+    for (node, settings) in others {
+        if let Some(settings) = settings
+            && has(settings, name, store)
+        {
+            return Some(format!(
+                "node {node} has it. Give every daemon the same list; `headwater doctor` compares them"
+            ));
+        }
+    }
+
+    let (node, _) = others.iter().find(|(_, settings)| settings.is_none())?;
+    Some(format!(
+        "node {node} does not say whether it has it. Start, upgrade or remove that node"
+    ))
 }
 
 #[cfg(test)]
@@ -91,7 +104,7 @@ mod tests {
 
     /// Lets node 1 lead for a minute, and returns the open alerts.
     fn lead(state: &mut State, own: &CopySettings, other: Option<CopySettings>, now_ms: i64) -> Vec<String> {
-        for command in configure(state, (NodeId(1), own), &[(NodeId(2), other)].into(), now_ms) {
+        for command in configure(state, NodeId(1), own, &[(NodeId(2), other)].into(), now_ms) {
             assert!(!apply(state, &command).is_refused());
         }
         let (inputs, now_ms) = (AlertInputs::default(), now_ms + 60_000);

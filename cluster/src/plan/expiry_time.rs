@@ -44,7 +44,7 @@ pub fn plan(state: &State, elapsed: Duration, clock_ms: i64) -> Option<Command> 
     let elapsed_ms = i64::try_from(elapsed.as_millis()).ok()?;
     let from_ms = state.expiry_time_ms;
     let limit_ms = match from_ms {
-        // A cluster that is recovered on a new machine has no other witness against that machine's clock.
+        // The expiry time begins at the newest backup: after a recovery on a new machine, nothing else can expose a wrong clock.
         None => newest_backup_ms(state).unwrap_or(clock_ms),
         Some(_) if elapsed_ms < EXPIRY_TIME_STEP_MS => return None,
         Some(time_ms) => time_ms.saturating_add(elapsed_ms.saturating_mul(EXPIRY_TIME_SPEED_MAX)),

@@ -22,6 +22,7 @@ pub struct Listing {
 pub fn judge(history: &History, store: &StoreName, listing: &Listing) -> Option<DisagreementKind> {
     let unknown = StoreHistory::default();
     let known = history.stores.get(store).unwrap_or(&unknown);
+
     // A marker from before the remembered ones proves nothing.
     let oldest = known.issued.keys().next().copied().unwrap_or(history.last_marker + 1);
     let is_foreign = |(number, token): &(u64, u64)| {
@@ -30,10 +31,14 @@ pub fn judge(history: &History, store: &StoreName, listing: &Listing) -> Option<
     if listing.markers.iter().any(is_foreign) {
         return Some(DisagreementKind::StoreAhead);
     }
-    let newest = listing.markers.iter().map(|(number, _)| *number).max();
-    let newest = newest.or(listing.has_catalogs.then_some(0))?;
-    (newest < listing.written_before && listing.written_before > known.accepted)
-        .then_some(DisagreementKind::StoreBehind)
+
+    let newest = match listing.markers.iter().map(|(number, _)| *number).max() {
+        Some(number) => number,
+        None if listing.has_catalogs => 0,
+        None => return None,
+    };
+    let has_lost_marker = newest < listing.written_before && listing.written_before > known.accepted;
+    has_lost_marker.then_some(DisagreementKind::StoreBehind)
 }
 
 /// A disagreement with a store, for users.
@@ -56,6 +61,7 @@ pub fn describe(state: &State, store: &StoreName, kind: DisagreementKind) -> Str
             ),
         };
     };
+
     let uri = state.copies.get(name).map_or("", |copy| copy.store.as_str());
     let reclaim = format!("`headwater store reclaim --copy {name}`");
     match kind {

@@ -33,6 +33,7 @@ pub(crate) fn judge(state: &State, supplied: &SuppliedKey) -> Verdict {
             Verdict::NamedOtherwise
         };
     }
+
     if state.revoked_keys.contains_key(&key.hash) {
         return Verdict::Outdated;
     }
@@ -78,8 +79,10 @@ pub(crate) fn updated_record(state: &State, supplied: &SuppliedKey) -> KeyFile {
 /// The commands that tell the cluster of a file; none if they would change nothing.
 pub fn plan(state: &State, supplied: SuppliedKey) -> Vec<Command> {
     if state.has(Feature::KeyFiles) {
-        let is_news = updated_record(state, &supplied) != record(state, &supplied);
-        return Vec::from_iter(is_news.then_some(Command::SupplyKey(supplied)));
+        if updated_record(state, &supplied) == record(state, &supplied) {
+            return Vec::new();
+        }
+        return vec![Command::SupplyKey(supplied)];
     }
 
     // Older daemons record nothing by which a file could be found outdated.

@@ -20,7 +20,7 @@ pub struct AgentContact {
 }
 
 impl AgentContact {
-    fn may(&self, deployment: &DeploymentName) -> bool {
+    fn can_stream(&self, deployment: &DeploymentName) -> bool {
         self.silent_ms < AGENT_LOST_MS && (self.scope.is_empty() || self.scope.contains(deployment))
     }
 }
@@ -28,20 +28,28 @@ impl AgentContact {
 /// The leases that the leader should grant. `agents` are those that have reported to it, and `leading_ms` is for how
 /// long it leads: an agent that reported to the former leader gets time to report to this one.
 pub fn plan(state: &State, agents: &BTreeMap<String, AgentContact>, leading_ms: u64) -> Vec<Command> {
-    let may = |agent: &str, deployment| agents.get(agent).is_some_and(|heard| heard.may(deployment));
+    let can_stream = |agent: &str, deployment| agents.get(agent).is_some_and(|contact| contact.can_stream(deployment));
+
     let mut load: BTreeMap<&str, usize> = BTreeMap::new();
     for agent in agents.keys() {
         let held = state.leases.values().filter(|lease| lease.agent == *agent).count();
         load.insert(agent, held);
     }
+
     let mut grants = Vec::new();
-    for deployment in state.deployments.iter().filter(|(_, d)| d.active).map(|(name, _)| name) {
+    for deployment in state
+        .deployments
+        .iter()
+        .filter(|(_, record)| record.active)
+        .map(|(name, _)| name)
+    {
         let lease = state.leases.get(deployment);
-        if lease.is_some_and(|lease| may(&lease.agent, deployment) || leading_ms < AGENT_LOST_MS) {
+        if lease.is_some_and(|lease| can_stream(&lease.agent, deployment) || leading_ms < AGENT_LOST_MS) {
             continue;
         }
-        let able = load.iter_mut().filter(|(agent, _)| may(agent, deployment));
-        let Some((agent, held)) = able.min_by_key(|(agent, held)| (**held, **agent)) else {
+
+        let candidates = load.iter_mut().filter(|(agent, _)| can_stream(agent, deployment));
+        let Some((agent, held)) = candidates.min_by_key(|(agent, held)| (**held, **agent)) else {
             continue;
         };
         *held += 1;

@@ -24,11 +24,13 @@ pub fn plan(
     if members.into_iter().any(|member| !state.nodes.contains_key(&member)) {
         return None;
     }
+
     let levels = state
         .nodes
         .keys()
         .map(|id| answering.get(id).map(|program| program.level));
     let lowest = levels.map(Option::unwrap_or_default).min()?;
+
     // This program does not know what a level above its own requires.
     let level = lowest.min(Level::OWN);
     let nodes = state.nodes.keys().copied().collect();

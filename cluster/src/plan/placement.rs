@@ -52,9 +52,9 @@ impl Default for NodeTimeouts {
 }
 
 /// The nodes that may own replica sets, each with how many it owns.
-fn eligible(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> BTreeMap<NodeId, usize> {
+fn eligible(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> BTreeMap<NodeId, usize> {
     let fit = state.nodes.iter().filter(|(id, node)| {
-        let seen = sights.get(id);
+        let seen = nodes.get(id);
         !node.draining && seen.is_some_and(|health| !health.leaving && !health.is_lost(timeouts))
     });
     fit.map(|(id, _)| {
@@ -65,23 +65,23 @@ fn eligible(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: Node
 }
 
 /// The node that should own a new replica set: the one that owns the fewest.
-pub fn choose(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Option<NodeId> {
-    least(&eligible(state, sights, timeouts))
+pub fn choose(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Option<NodeId> {
+    least_loaded(&eligible(state, nodes, timeouts))
 }
 
-fn least(load: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
+fn least_loaded(load: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
     load.iter().min_by_key(|(id, owned)| (**owned, **id)).map(|(id, _)| *id)
 }
 
 /// The commands that move every replica set to a node that can own it.
-pub fn plan(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Vec<Command> {
-    let mut load = eligible(state, sights, timeouts);
+pub fn plan(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Vec<Command> {
+    let mut load = eligible(state, nodes, timeouts);
     let mut moves = Vec::new();
     for (id, set) in &state.replica_sets {
         if load.contains_key(&set.node) {
             continue;
         }
-        let Some(node) = least(&load) else { break };
+        let Some(node) = least_loaded(&load) else { break };
         load.entry(node).and_modify(|owned| *owned += 1);
         moves.push(Command::Assign {
             set: id.clone(),
@@ -89,8 +89,9 @@ pub fn plan(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: Node
             expected: set.epoch,
         });
     }
+
     if moves.is_empty() {
-        moves.extend(balance(state, &load, sights, timeouts));
+        moves.extend(balance(state, &load, nodes, timeouts));
     }
     moves
 }
@@ -99,22 +100,23 @@ pub fn plan(state: &State, sights: &BTreeMap<NodeId, NodeHealth>, timeouts: Node
 fn balance(
     state: &State,
     load: &BTreeMap<NodeId, usize>,
-    sights: &BTreeMap<NodeId, NodeHealth>,
+    nodes: &BTreeMap<NodeId, NodeHealth>,
     timeouts: NodeTimeouts,
 ) -> Option<Command> {
-    let steady = |id: &NodeId| {
-        sights
+    let is_steady = |id: &NodeId| {
+        nodes
             .get(id)
             .is_some_and(|health| health.steady_ms >= timeouts.steady_ms)
     };
-    let (to, few) = load
+    let (to, fewest) = load
         .iter()
-        .filter(|(id, _)| steady(id))
+        .filter(|(id, _)| is_steady(id))
         .min_by_key(|(id, owned)| (**owned, **id))?;
-    let (from, many) = load.iter().max_by_key(|(id, owned)| (**owned, **id))?;
-    if *many < few + 2 {
+    let (from, most) = load.iter().max_by_key(|(id, owned)| (**owned, **id))?;
+    if *most < fewest + 2 {
         return None;
     }
+
     // An initial sync that is under way would lose what it has not published.
     let (id, set) = state
         .replica_sets

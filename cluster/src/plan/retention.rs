@@ -25,7 +25,10 @@ use crate::state::State;
 /// The images with which running restores of the replica set begin, and the image that waits for other members of its
 /// checkpoint.
 pub fn used<'a>(state: &'a State, set: &'a ReplicaSetId) -> impl Iterator<Item = &'a ImageRef> {
-    let running = state.restores.values().filter(|r| r.state == RestoreState::Running);
+    let running = state
+        .restores
+        .values()
+        .filter(|restore| restore.state == RestoreState::Running);
     running
         .flat_map(move |restore| restore.pinned(set))
         .chain(checkpoints::images(state, set))
@@ -57,13 +60,16 @@ fn completed<'a>(
     snapshots: impl Iterator<Item = (&'a SnapshotId, &'a Snapshot)>,
 ) -> Vec<CompletedSnapshot> {
     let leads_to = |image: &ImageRef| {
+        if !rules.has(Feature::RetentionByReach) {
+            return None;
+        }
+
         let gap = oplog_gaps(state, set, image.incarnation).find(|(_, until)| image.replay_from < *until);
         let end = gap.map_or(Optime::LAST, |(after, _)| after);
         let is_stored = oplog_floor(state, set, image.incarnation) <= Some(image.replay_from) && image.at <= end;
-        rules
-            .has(Feature::RetentionByReach)
-            .then_some(if is_stored { end } else { image.at })
+        Some(if is_stored { end } else { image.at })
     };
+
     let complete = snapshots.filter_map(|(id, snapshot)| Some((id, snapshot, snapshot.image.as_ref()?)));
     complete
         .map(|(id, snapshot, image)| CompletedSnapshot {
@@ -98,13 +104,16 @@ fn before_deletions(state: &State, set: &ReplicaSetId, rules: Level) -> Vec<Comp
 }
 
 /// What the planner needs of a replica set, by the rules of a feature level. The head of a removed shard follows no source.
-fn backup_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<RetentionInputs> {
-    let (record, deployment) = (state.replica_sets.get(set)?, state.deployments.get(set.deployment())?);
+fn inputs_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<RetentionInputs> {
+    let record = state.replica_sets.get(set)?;
+    let deployment = state.deployments.get(set.deployment())?;
     let is_removed = sharding::member_of(state, set).is_some_and(|member| member.removed);
-    let recovery_image = record
-        .recovery_image
-        .as_ref()
-        .filter(|_| record.phase == Phase::Complete);
+    let recovery_image = if record.phase == Phase::Complete {
+        record.recovery_image.as_ref()
+    } else {
+        None
+    };
+
     let mut backup = RetentionInputs {
         incarnation: record.incarnation,
         ended: Vec::new(),
@@ -115,6 +124,7 @@ fn backup_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<Retentio
         newest: recovery_image.map(|image| image.at),
         follows: deployment.active && !is_removed,
     };
+
     if rules.has(Feature::RetentionByReach) {
         let ended = (1..record.incarnation.0).map(Incarnation);
         backup.ended = ended.filter(|ended| !is_expired(state, set, *ended)).collect();
@@ -131,9 +141,11 @@ pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionP
     plan_by(state, set, Level::OWN, now_ms)
 }
 
-/// Later rules only keep more. A command is decided by those of the cluster's level, since older daemons must agree.
+/// The plan by the rules of a feature level. The rules of a later level only keep more. A command is decided by the rules of the
+/// cluster's level, since older daemons must come to the same result.
 fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Option<RetentionPlan> {
-    let (backup, deployment) = (backup_of(state, set, rules)?, state.deployments.get(set.deployment())?);
+    let backup = inputs_of(state, set, rules)?;
+    let deployment = state.deployments.get(set.deployment())?;
     let window_hours = deployment.schedule.retention.point_in_time_window_hours;
     let holds: Vec<RetainedPeriod> = holds::active(state, set.deployment())
         .map(|(_, hold)| hold.retained_period())
@@ -145,43 +157,58 @@ fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Opti
         state.snapshots_of(set).map(|((_, id), snapshot)| (id, snapshot)),
     );
     let mut plan = retention_policy::plan(&backup, window_hours, &listed, &holds, now_ms);
+
     if state.trashed_of(set.deployment()).next().is_some() {
         let holds: Vec<RetainedPeriod> = state
             .binding_holds(set.deployment())
             .map(|hold| hold.retained_period())
             .collect();
-        let (window_hours, all) = (
-            state.longest_window(set.deployment()),
-            before_deletions(state, set, rules),
-        );
+        let window_hours = state.longest_window(set.deployment());
+        let all = before_deletions(state, set, rules);
         plan.keep_for_trash(&retention_policy::plan(&backup, window_hours, &all, &holds, now_ms));
     }
+
     let awaited = plan
         .dropped
         .extract_if(.., |id| copies::awaits_snapshot(state, set, id, now_ms));
     plan.kept.extend(awaited.map(|id| (id, [KeepReason::Copy].into())));
-    let copied_to = copies::awaits_oplog(state, set, backup.incarnation, now_ms);
-    let restores = used(state, set).filter(|image| image.incarnation == backup.incarnation);
-    if let Some(read_from) = restores
-        .map(|image| image.replay_from.min(image.at))
-        .chain(copied_to)
-        .min()
-    {
-        plan.oplog_needed_from = plan.oplog_needed_from.map(|from| from.min(read_from));
-        // Everything after the image of a restore stays, however far the restore reads; so does what a copy awaits.
-        let unneeded = plan.oplog_unneeded.into_iter();
-        let unneeded = unneeded.map(|(after, until)| (after, until.min(read_from)));
-        plan.oplog_unneeded = unneeded.filter(|(after, until)| after < until).collect();
-    }
+
+    keep_oplog_in_use(&mut plan, state, set, backup.incarnation, now_ms);
     Some(plan)
+}
+
+/// Keeps all oplog after the image of a restore, however far the restore reads, and all that a copy has yet to get.
+fn keep_oplog_in_use(
+    plan: &mut RetentionPlan,
+    state: &State,
+    set: &ReplicaSetId,
+    incarnation: Incarnation,
+    now_ms: i64,
+) {
+    let copied_to = copies::awaits_oplog(state, set, incarnation, now_ms);
+    let images = used(state, set).filter(|image| image.incarnation == incarnation);
+    let starts = images.map(|image| image.replay_from.min(image.at));
+    let Some(read_from) = starts.chain(copied_to).min() else {
+        return;
+    };
+
+    plan.oplog_needed_from = plan.oplog_needed_from.map(|from| from.min(read_from));
+    for (_, until) in &mut plan.oplog_unneeded {
+        *until = read_from.min(*until);
+    }
+    plan.oplog_unneeded.retain(|(after, until)| after < until);
 }
 
 /// Whether the oplog of an ended incarnation may expire: the present incarnation can be restored, all of the ended one,
 /// whose last entry is `tip`, is older than the window, and no hold, restore or copy needs it.
 pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip: Optime, now_ms: i64) -> bool {
-    let (Some(record), Some(backup)) = (state.replica_sets.get(set), backup_of(state, set, state.level)) else {
+    let Some(record) = state.replica_sets.get(set) else {
         return false;
     };
+    let Some(backup) = inputs_of(state, set, state.level) else {
+        return false;
+    };
+
     let window_ms = i64::from(state.longest_window(set.deployment())) * 3_600_000;
     let today_ms = backup.retention_now_ms(now_ms);
     let of_present = |snapshot: &Snapshot| {
@@ -189,7 +216,8 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
         image.is_some_and(|image| image.incarnation == record.incarnation)
     };
     let has_snapshot = state.snapshots_of(set).any(|(_, snapshot)| of_present(snapshot));
-    // A hold on an instant of this incarnation needs its oplog.
+
+    // A hold on a point in time of this incarnation needs its oplog.
     let is_held = state.binding_holds(set.deployment()).any(|hold| {
         let kept = hold.retained_period();
         let mut images = state.stored_snapshots(set);
@@ -199,6 +227,7 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
                 image.is_some_and(|image| image.incarnation == incarnation && image.at.ts <= hold.at)
             })
     });
+
     incarnation < record.incarnation
         && !is_held
         && copies::awaits_oplog(state, set, incarnation, now_ms).is_none_or(|after| after >= tip)
@@ -237,25 +266,29 @@ pub fn is_long_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnati
 
 /// Refuses a restore that would begin with an image that has expired, or would need oplog that has.
 pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: Ts) -> Result<(), Response> {
-    let is = |other: &ImageRef| (other.incarnation, &other.name) == (image.incarnation, &image.name);
+    let is_same = |other: &ImageRef| (other.incarnation, &other.name) == (image.incarnation, &image.name);
     let snapshots = state.snapshots_of(set);
-    let known = snapshots.filter_map(|(_, snapshot)| snapshot.image.as_ref()).any(is)
+    let is_kept = snapshots
+        .filter_map(|(_, snapshot)| snapshot.image.as_ref())
+        .any(is_same)
         || state
             .replica_sets
             .get(set)
-            .is_some_and(|record| record.images().any(is));
-    if !known {
+            .is_some_and(|record| record.images().any(is_same));
+    if !is_kept {
         let message = format!(
             "the image {} of {set} expired meanwhile; plan the restore again",
             image.name
         );
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     let mut repairs = state.repairs_of(set).iter();
     if repairs.any(|repair| repair.incarnation == image.incarnation && image.at < repair.at && repair.at.ts <= until) {
         let message = format!("{set} was repaired meanwhile; plan the restore again");
         return Err(Response::refused(RejectionKind::OutOfOrder, message));
     }
+
     let floor = oplog_floor(state, set, image.incarnation);
     let is_before_floor = floor.is_some_and(|floor| image.at < floor);
     let mut gaps = oplog_gaps(state, set, image.incarnation);
@@ -278,14 +311,14 @@ pub(crate) fn plan_member_retention(
     rules: Level,
     now_ms: i64,
 ) -> RetentionPlan {
-    let mut plan_of_one = RetentionPlan::default();
+    let mut member_plan = RetentionPlan::default();
     for (member, _) in checkpoints::sharded_members(state, set, id) {
-        plan_of_one = plan_by(state, &member, rules, now_ms).unwrap_or_default();
-        if !plan_of_one.dropped.contains(id) {
+        member_plan = plan_by(state, &member, rules, now_ms).unwrap_or_default();
+        if !member_plan.dropped.contains(id) {
             break;
         }
     }
-    plan_of_one
+    member_plan
 }
 
 /// Whether a snapshot may expire: neither its replica set nor the other members of its checkpoint need it any more.

@@ -1,7 +1,7 @@
 //! Which snapshots stay, and which oplog between them. The first store and each copy use this planner.
 //!
-//! A snapshot stays until its expiry, which [`super::tiers`] or a user has set, and beyond that while a [`KeepReason`] applies: for
-//! example, a user has marked it, or it is the last good one.
+//! A snapshot stays until its expiry, which [`super::tiers`] or a user has set, and beyond that while a [`KeepReason`]
+//! applies: for example, a user has marked it, or it is the last good one.
 //!
 //! The window spans all incarnations. Each has a snapshot of its own with which restores begin.
 //!
@@ -34,7 +34,7 @@ pub struct CompletedSnapshot {
     pub keep: bool,
     /// Whether a running restore reads it.
     pub in_use: bool,
-    /// Whether a repair took effect with it, so that no earlier snapshot gives the instants after it.
+    /// Whether a repair took effect with it, so that no earlier snapshot gives the points in time after it.
     pub is_repair: bool,
     /// Whether it lacks collections that its filter keeps.
     pub is_incomplete: bool,
@@ -49,7 +49,7 @@ pub struct RetentionPlan {
     pub kept: Vec<(SnapshotId, BTreeSet<KeepReason>)>,
     /// Snapshots to be removed.
     pub dropped: Vec<SnapshotId>,
-    /// No restorable instant needs oplog of the present incarnation before this position; `None`: all is needed.
+    /// No restorable point in time needs oplog of the present incarnation before this position; `None`: all is needed.
     pub oplog_needed_from: Option<Optime>,
     /// Oplog of the present incarnation that is not needed although earlier oplog is: it lies between what a hold keeps
     /// and what the point-in-time window needs. Each stretch begins after its first position and ends with its second.
@@ -62,8 +62,13 @@ impl RetentionPlan {
         let staying = self.dropped.extract_if(.., |id| !other.dropped.contains(id));
         self.kept
             .extend(staying.map(|id| (id, BTreeSet::from([KeepReason::Trash]))));
-        let both = self.oplog_needed().zip(other.oplog_needed());
-        self.need_oplog(both.map(|(own, others)| [own, others].concat()).unwrap_or_default());
+
+        // An empty list of stretches means that no oplog may be removed.
+        let needed = match (self.oplog_needed(), other.oplog_needed()) {
+            (Some(own), Some(others)) => [own, others].concat(),
+            _ => Vec::new(),
+        };
+        self.need_oplog(needed);
     }
 
     /// The stretches of oplog that are needed; `None` if all is.
@@ -116,7 +121,7 @@ impl RetentionInputs {
     }
 }
 
-/// The latest snapshot from which every instant from `from_ms` on can be restored. If there is none, the earliest
+/// The latest snapshot from which every point in time from `from_ms` on can be restored. If there is none, the earliest
 /// snapshot, since everything that exists is later.
 fn base_of<'a>(
     snapshots: impl Iterator<Item = &'a CompletedSnapshot> + Clone,
@@ -133,38 +138,29 @@ fn base_of<'a>(
 pub fn plan(
     backup: &RetentionInputs,
     window_hours: u32,
-    held: &[CompletedSnapshot],
+    snapshots: &[CompletedSnapshot],
     holds: &[RetainedPeriod],
     now_ms: i64,
 ) -> RetentionPlan {
-    let window_ms = backup
+    let window_start_ms = backup
         .newest_ms(now_ms)
         .saturating_sub(i64::from(window_hours) * HOUR_MS);
     let today_ms = backup.retention_now_ms(now_ms);
-    let of = |incarnation: Incarnation| held.iter().filter(move |snapshot| snapshot.incarnation == incarnation);
-    let base = base_of(of(backup.incarnation), window_ms);
-    let of_ended = backup.ended.iter().filter_map(|ended| base_of(of(*ended), window_ms));
-    // After the window was made longer, it may reach back beyond expired oplog. Then each stretch that is left needs a base.
-    let stretches = held
-        .iter()
-        .filter_map(|snapshot| Some((snapshot.incarnation, snapshot.leads_to?)));
-    let stretches = BTreeSet::from_iter(stretches.filter(|(_, end)| seconds(*end) * 1000 + 999 >= window_ms));
-    let of_stretches = stretches.into_iter().filter_map(|(incarnation, end)| {
-        base_of(
-            of(incarnation).filter(move |snapshot| snapshot.leads_to == Some(end)),
-            window_ms,
-        )
-    });
-    let bases: Vec<&CompletedSnapshot> = of_ended.chain(base).chain(of_stretches).collect();
+    let bases = window_bases(backup, snapshots, window_start_ms);
+
     let is_held = |snapshot: &CompletedSnapshot| holds.iter().any(|hold| seconds(snapshot.at) * 1000 <= hold.to_ms);
     let by_age = |a: &&CompletedSnapshot, b: &&CompletedSnapshot| {
         (a.incarnation, a.at, &a.id).cmp(&(b.incarnation, b.at, &b.id))
     };
-    let last_good = held.iter().filter(|snapshot| !snapshot.is_incomplete).max_by(by_age);
-    let newest = held.iter().max_by(by_age);
+    let last_good = snapshots
+        .iter()
+        .filter(|snapshot| !snapshot.is_incomplete)
+        .max_by(by_age);
+    let newest = snapshots.iter().max_by(by_age);
+
     let mut plan = RetentionPlan::default();
-    for snapshot in held {
-        let is = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
+    for snapshot in snapshots {
+        let is_same = |other: Option<&CompletedSnapshot>| other.is_some_and(|other| other.id == snapshot.id);
         let is_after = |other: &&CompletedSnapshot| other.incarnation == snapshot.incarnation && other.at < snapshot.at;
         let reasons = [
             (KeepReason::Keep, snapshot.keep),
@@ -172,36 +168,83 @@ pub fn plan(
                 KeepReason::NotExpired,
                 snapshot.expires_ms.is_none_or(|until| until > today_ms),
             ),
-            (KeepReason::Window, bases.iter().any(|base| is(Some(base)))),
+            (KeepReason::Window, bases.iter().any(|base| is_same(Some(base)))),
             (KeepReason::Repair, snapshot.is_repair && bases.iter().any(is_after)),
-            (KeepReason::LastGood, is(last_good)),
-            (KeepReason::Newest, snapshot.is_incomplete && is(newest)),
+            (KeepReason::LastGood, is_same(last_good)),
+            (KeepReason::Newest, snapshot.is_incomplete && is_same(newest)),
             (KeepReason::InUse, snapshot.in_use),
             (KeepReason::Hold, is_held(snapshot)),
         ];
         let reasons: BTreeSet<KeepReason> = reasons
             .into_iter()
-            .filter(|(_, holds)| *holds)
+            .filter(|(_, applies)| *applies)
             .map(|(reason, _)| reason)
             .collect();
+
         if reasons.is_empty() {
             plan.dropped.push(snapshot.id.clone());
         } else {
             plan.kept.push((snapshot.id.clone(), reasons));
         }
     }
-    if let (Some(base), Some(head)) = (base, backup.head) {
-        // A hold on an instant before this incarnation needs nothing of its oplog.
-        let held = holds.iter().filter_map(|hold| {
-            let before = of(backup.incarnation).filter(|snapshot| seconds(snapshot.at) * 1000 <= hold.to_ms);
-            let base = base_of(before, hold.from_ms)?;
-            let last_second = u32::try_from(hold.to_ms / 1000).unwrap_or(u32::MAX);
-            Some((base.replay_from, Optime::new(Ts::new(last_second, u32::MAX), i64::MAX)))
-        });
+
+    let base = base_of(of_incarnation(snapshots, backup.incarnation), window_start_ms);
+    if let Some(base) = base
+        && let Some(head) = backup.head
+    {
+        let held = holds
+            .iter()
+            .filter_map(|hold| held_oplog(snapshots, backup.incarnation, hold));
         let window = (base.replay_from.min(head.replay_from), Optime::LAST);
         plan.need_oplog(held.chain([window]).collect());
     }
     plan
+}
+
+fn of_incarnation(
+    snapshots: &[CompletedSnapshot],
+    incarnation: Incarnation,
+) -> impl Iterator<Item = &CompletedSnapshot> + Clone {
+    snapshots
+        .iter()
+        .filter(move |snapshot| snapshot.incarnation == incarnation)
+}
+
+/// The snapshots with which restores within the point-in-time window begin: at least one for each incarnation.
+fn window_bases<'a>(
+    backup: &RetentionInputs,
+    snapshots: &'a [CompletedSnapshot],
+    window_start_ms: i64,
+) -> Vec<&'a CompletedSnapshot> {
+    let mut bases = Vec::new();
+    for incarnation in backup.ended.iter().chain([&backup.incarnation]) {
+        bases.extend(base_of(of_incarnation(snapshots, *incarnation), window_start_ms));
+    }
+
+    // After the window was made longer, it may reach back beyond expired oplog. Then each stretch that is left needs a base.
+    let stretches: BTreeSet<(Incarnation, Optime)> = snapshots
+        .iter()
+        .filter_map(|snapshot| Some((snapshot.incarnation, snapshot.leads_to?)))
+        .filter(|(_, end)| seconds(*end) * 1000 + 999 >= window_start_ms)
+        .collect();
+    for (incarnation, end) in stretches {
+        let within = of_incarnation(snapshots, incarnation).filter(|snapshot| snapshot.leads_to == Some(end));
+        bases.extend(base_of(within, window_start_ms));
+    }
+    bases
+}
+
+/// The stretch of an incarnation's oplog that a hold needs; `None` if the hold ends before the first snapshot.
+fn held_oplog(
+    snapshots: &[CompletedSnapshot],
+    incarnation: Incarnation,
+    hold: &RetainedPeriod,
+) -> Option<(Optime, Optime)> {
+    let before = of_incarnation(snapshots, incarnation).filter(|snapshot| seconds(snapshot.at) * 1000 <= hold.to_ms);
+    let base = base_of(before, hold.from_ms)?;
+
+    let last_second = u32::try_from(hold.to_ms / 1000).unwrap_or(u32::MAX);
+    Some((base.replay_from, Optime::new(Ts::new(last_second, u32::MAX), i64::MAX)))
 }
 
 /// The gaps between stretches that are sorted by their begin.
@@ -209,7 +252,11 @@ fn between(stretches: &[(Optime, Optime)]) -> Vec<(Optime, Optime)> {
     let mut gaps = Vec::new();
     let mut end: Option<Optime> = None;
     for (from, until) in stretches {
-        gaps.extend(end.filter(|end| end < from).map(|end| (end, *from)));
+        if let Some(end) = end
+            && end < *from
+        {
+            gaps.push((end, *from));
+        }
         end = end.max(Some(*until));
     }
     gaps

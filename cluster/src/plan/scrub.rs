@@ -43,20 +43,22 @@ pub enum ScrubStep {
 }
 
 /// Decides from the progress of the cycle, the bytes of all packs, and the time.
-pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, rhythm: ScrubSchedule, now_ms: i64) -> ScrubStep {
-    if rhythm.cycle_days == 0 {
+pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, schedule: ScrubSchedule, now_ms: i64) -> ScrubStep {
+    if schedule.cycle_days == 0 {
         return ScrubStep::Off;
     }
     let Some(cycle) = cycle.filter(|cycle| cycle.begun_ms <= now_ms.saturating_add(DAY_MS)) else {
         return ScrubStep::Begin;
     };
-    let days = i64::try_from(rhythm.cycle_days)
+
+    let days = i64::try_from(schedule.cycle_days)
         .unwrap_or(i64::MAX / DAY_MS)
         .min(36_500);
     let ends_ms = cycle.begun_ms.saturating_add(days * DAY_MS);
     if cycle.whole && now_ms >= ends_ms {
         return ScrubStep::Begin;
     }
+
     let day = (now_ms - cycle.begun_ms).div_euclid(DAY_MS);
     let day_begins_ms = cycle.begun_ms + day * DAY_MS;
     let read_today = cycle
@@ -67,6 +69,7 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, rhythm: ScrubSchedule, 
             until_ms: day_begins_ms + DAY_MS,
         };
     }
+
     let due_bytes = if day >= days {
         packs_bytes
     } else {
@@ -96,12 +99,14 @@ fn next_due(known: &Integrity, interval_s: u64, now_ms: i64, is_wanted: impl Fn(
     if interval_s == 0 {
         return None;
     }
+
     let last = known
         .checks
         .values()
         .rfind(|check| is_wanted(&check.kind))
         .map(|check| check.asked_ms);
     let last = last.or_else(|| known.scrub_cycle.as_ref().map(|cycle| cycle.begun_ms))?;
+
     if is_misdated(last, now_ms) {
         return Some(now_ms);
     }
@@ -110,8 +115,8 @@ fn next_due(known: &Integrity, interval_s: u64, now_ms: i64, is_wanted: impl Fn(
 
 /// Where the last comparison with the source ended.
 pub fn last_comparison(known: &Integrity) -> Option<&Comparison> {
-    let mut checks = known.checks.values().rev();
-    checks.find_map(|check| check.standing.comparison.as_ref().filter(|_| !check.is_running()))
+    let mut ended = known.checks.values().rev().filter(|check| !check.is_running());
+    ended.find_map(|check| check.standing.comparison.as_ref())
 }
 
 #[cfg(test)]

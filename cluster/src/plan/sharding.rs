@@ -17,10 +17,11 @@ pub fn plan(state: &State, name: &DeploymentName, found: &Sharding, default_inte
     if known.is_some_and(|known| merged(known, found) == *known) {
         return None;
     }
-    let chosen = known.is_some() || deployment.schedule.timetable.interval_s != default_interval_s;
+
+    let has_default_interval = known.is_none() && deployment.schedule.timetable.interval_s == default_interval_s;
     Some(Command::SetSharding {
         name: name.clone(),
         found: found.clone(),
-        interval_s: (!chosen).then_some(CHECKPOINT_INTERVAL_S),
+        interval_s: has_default_interval.then_some(CHECKPOINT_INTERVAL_S),
     })
 }

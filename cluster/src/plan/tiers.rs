@@ -1,8 +1,8 @@
 //! Which tiers a snapshot gets when it completes, and so when it expires.
 //!
 //! Every snapshot is *base*. The first scheduled one of a UTC day is also *daily*, the first of a week (from Monday) *weekly*,
-//! the first of a month *monthly*, the first of a year *yearly*. It expires when the last of its tiers ends, by the policy of that
-//! moment. So a change of the policy never deletes what exists.
+//! the first of a month *monthly*, the first of a year *yearly*. It expires when the last of its tiers ends, by the
+//! policy of that moment. So a change of the policy never deletes what exists.
 //!
 //! A snapshot that lacks collections has a long tier only until its period has a better one, which then takes that tier over.
 
@@ -89,6 +89,7 @@ fn end_ms(retention: &Retention, tier: Tier, completed_ms: i64) -> i64 {
             .map_or(Date::MAX, |months| today.saturating_add(months));
         i64::from(today.until(later).map_or(i32::MAX, |span| span.get_days()))
     };
+
     let days = match tier {
         Tier::Base => i64::from(retention.snapshot_retention_days),
         Tier::Daily => i64::from(retention.daily_snapshot_retention_days),
@@ -115,18 +116,21 @@ pub fn assign(retention: &Retention, own: &Candidate, others: &[Candidate]) -> R
         let own_period = period(*tier, own.completed_ms);
         let mut rivals = others.iter().filter(|other| {
             // Someone who turns the yearly tier on in February must not wait for January.
-            (other.is_scheduled && *tier != Tier::Yearly || other.tags.tiers.contains(tier))
-                && other.completed_ms <= own.completed_ms
-                && period(*tier, other.completed_ms) == own_period
+            let competes = (other.is_scheduled && *tier != Tier::Yearly) || other.tags.tiers.contains(tier);
+            competes && other.completed_ms <= own.completed_ms && period(*tier, other.completed_ms) == own_period
         });
-        // With a nightly job beside the daily snapshot, only the one that ends the copy of its result is complete.
-        let may_have_it = own.is_scheduled || own.is_repair && rivals.clone().any(|other| replaces(own, other));
+
+        // If a nightly job makes a collection that must be copied, the scheduled snapshot may lack it every day. So the snapshot
+        // with which that copy ends may take the tier over.
+        let may_have_it = own.is_scheduled || (own.is_repair && rivals.clone().any(|other| replaces(own, other)));
         may_have_it && rivals.all(|other| other.missing > own.missing)
     };
+
     tags_with(retention, LONG.into_iter().filter(gets), own.completed_ms)
 }
 
-/// The snapshot of one member cannot restore its cluster.
+/// Whether `own` lacks fewer collections than `other`, and is of the same kind: one member's snapshot cannot replace a
+/// checkpoint.
 fn replaces(own: &Candidate, other: &Candidate) -> bool {
     other.missing > own.missing && other.is_checkpoint == own.is_checkpoint
 }
@@ -137,6 +141,7 @@ pub fn superseded(retention: &Retention, own: &Candidate, other: &Candidate) -> 
     if !replaces(own, other) || own.tags.end_ms < other.tags.end_ms {
         return None;
     }
+
     let is_taken = |tier: &Tier| {
         own.tags.tiers.contains(tier) && period(*tier, own.completed_ms) == period(*tier, other.completed_ms)
     };
@@ -144,8 +149,12 @@ pub fn superseded(retention: &Retention, own: &Candidate, other: &Candidate) -> 
         .into_iter()
         .filter(|tier| other.tags.tiers.contains(tier))
         .partition(is_taken);
+    if taken.is_empty() {
+        return None;
+    }
+
     let tags = tags_with(retention, left.into_iter(), other.completed_ms);
-    (!taken.is_empty()).then(|| RetentionTags {
+    Some(RetentionTags {
         end_ms: tags.end_ms.min(other.tags.end_ms),
         ..tags
     })
@@ -156,12 +165,19 @@ pub(crate) fn plan(
     state: &State,
     members: &BTreeMap<ReplicaSetId, Snapshot>,
 ) -> Option<(RetentionTags, Vec<(SnapshotId, RetentionTags)>)> {
-    let (set, mut own) = (members.keys().next()?, Candidate::of(members.values())?);
+    let set = members.keys().next()?;
+    let mut own = Candidate::of(members.values())?;
     let deployment = state.deployments.get(set.deployment());
     let retention = deployment.map_or_else(Retention::default, |deployment| deployment.schedule.retention);
+
     let mut groups: BTreeMap<&SnapshotId, Vec<&Snapshot>> = BTreeMap::new();
-    for ((of, id), other) in state.snapshots_of_deployment(set.deployment()) {
-        if own.is_checkpoint && other.checkpoint.is_some() || !own.is_checkpoint && of == set {
+    for ((other_set, id), other) in state.snapshots_of_deployment(set.deployment()) {
+        let is_comparable = if own.is_checkpoint {
+            other.checkpoint.is_some()
+        } else {
+            other_set == set
+        };
+        if is_comparable {
             groups.entry(id).or_default().push(other);
         }
     }
@@ -169,6 +185,7 @@ pub(crate) fn plan(
         .into_iter()
         .filter_map(|(id, group)| Some((id, Candidate::of(group.into_iter())?)))
         .unzip();
+
     own.tags = assign(&retention, &own, &others);
     let changed = ids.into_iter().zip(&others);
     let changed = changed.filter_map(|(id, other)| Some((id.clone(), superseded(&retention, &own, other)?)));

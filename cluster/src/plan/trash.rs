@@ -11,8 +11,8 @@ use crate::text::shorten;
 
 /// How often time is counted: one command a minute, as a busy replica set has. A new leader loses at most that much.
 const COUNT_EVERY_MS: u64 = 60_000;
-/// `snapshot take --expires` sets the expiry by a second request, which a small snapshot can overtake. Within this time that
-/// request belongs to the taking, and deletes nothing.
+/// `snapshot take --expires` sets the expiry by a second request, and a small snapshot can complete before that arrives. Within
+/// this time after the first request, the second one counts as part of it, and leaves no entry in the trash.
 const TAKING_MS: i64 = 10_000;
 
 /// The entry that a command leaves in the trash if it succeeds. `None` if it makes nothing unrestorable, or need not wait.
@@ -20,6 +20,7 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
     if !state.has(Feature::Trash) {
         return None;
     }
+
     let (name, item) = match command {
         Command::RemoveDeployment { name } if has_backups(state, name) => {
             (name, Item::Deployment(catalog::pieces_of(state, name)))
@@ -30,19 +31,9 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
             id,
             keep,
             expires_ms,
-        } => {
-            let was = state.snapshots.get(&(set.clone(), id.clone()))?;
-            let end = |keep: bool, expires_ms: Option<i64>| expires_ms.filter(|_| !keep).unwrap_or(i64::MAX);
-            let is_new = by.is_some_and(|by| (0..TAKING_MS).contains(&by.at_ms.saturating_sub(was.asked_ms)));
-            let is_being_taken = was.image.is_none() || is_new && was.reason == DEMAND && !was.keep;
-            if is_being_taken || end(*keep, *expires_ms) >= end(was.keep, was.expires_ms) {
-                return None;
-            }
-            let (id, keep, expires_ms) = (id.clone(), was.keep, was.expires_ms);
-            (set.deployment(), Item::Expiry { id, keep, expires_ms })
-        }
+        } => (set.deployment(), former_expiry(state, set, id, *keep, *expires_ms, by)?),
         Command::ReleaseHold { name, number, .. } => {
-            let (number, hold) = holds::active(state, name).find(|(of, _)| of == number)?;
+            let (number, hold) = holds::active(state, name).find(|(active, _)| active == number)?;
             let hold = hold.clone();
             (name, Item::Hold { number, hold })
         }
@@ -53,7 +44,10 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
                 .schedule
                 .retention
                 .point_in_time_window_hours;
-            (retention.point_in_time_window_hours < hours).then_some((name, Item::Window { hours }))?
+            if retention.point_in_time_window_hours >= hours {
+                return None;
+            }
+            (name, Item::Window { hours })
         }
         Command::SetFilter {
             name,
@@ -62,6 +56,7 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
         } => (name, former_filter(state, name, filter, leaving)?),
         _ => return None,
     };
+
     let delay_ms = state.deletions.delay_ms();
     let entry = TrashEntry {
         directory: state.directory_of(name)?.clone(),
@@ -74,9 +69,40 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
     trash::must_wait(state, &entry).then_some(entry)
 }
 
-/// `None` if the command is repeated, or nothing is restorable yet.
+/// The present expiry of a snapshot, if the new values let it expire earlier.
+fn former_expiry(
+    state: &State,
+    set: &ReplicaSetId,
+    id: &SnapshotId,
+    keep: bool,
+    expires_ms: Option<i64>,
+    by: Option<&Requester>,
+) -> Option<Item> {
+    let former = state.snapshots.get(&(set.clone(), id.clone()))?;
+    let is_new = by.is_some_and(|by| (0..TAKING_MS).contains(&by.at_ms.saturating_sub(former.asked_ms)));
+    let is_being_taken = former.image.is_none() || (is_new && former.reason == DEMAND && !former.keep);
+    if is_being_taken || kept_until_ms(keep, expires_ms) >= kept_until_ms(former.keep, former.expires_ms) {
+        return None;
+    }
+
+    Some(Item::Expiry {
+        id: id.clone(),
+        keep: former.keep,
+        expires_ms: former.expires_ms,
+    })
+}
+
+fn kept_until_ms(keep: bool, expires_ms: Option<i64>) -> i64 {
+    if keep { i64::MAX } else { expires_ms.unwrap_or(i64::MAX) }
+}
+
+/// The present filter, as an item of the trash. `None` if the command is repeated, or nothing is restorable yet.
 fn former_filter(state: &State, name: &DeploymentName, filter: &NamespaceFilter, leaving: &str) -> Option<Item> {
     let former = state.filter_of(name).cloned().unwrap_or_default();
+    if former == *filter {
+        return None;
+    }
+
     let heads = state.replica_sets.range(ReplicaSetId::all_of(name));
     let heads = heads.filter_map(|(_, record)| record.recovery_image.as_ref());
     let snapshots = state.snapshots_of_deployment(name);
@@ -84,7 +110,8 @@ fn former_filter(state: &State, name: &DeploymentName, filter: &NamespaceFilter,
         .filter_map(|(_, snapshot)| snapshot.image.as_ref())
         .chain(heads);
     let before = images.map(|image| image.at.ts).max()?;
-    (former != *filter).then(|| Item::Filter {
+
+    Some(Item::Filter {
         former,
         leaving: shorten(leaving, limits::FINDING_MAX_BYTES),
         before,
@@ -115,16 +142,21 @@ pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCom
     if !state.has(Feature::Trash) || state.recovering {
         return None;
     }
+
     let deletions = &state.deletions;
     let coming_s = deletions.lowering.map(|(seconds, _)| seconds).or(deletions.delay_s);
-    if let Some(seconds) = wanted_s.filter(|_| wanted_s != coming_s) {
+    if let Some(seconds) = wanted_s
+        && wanted_s != coming_s
+    {
         return Some(TrashCommand::SetDelay { seconds });
     }
+
     let left = state.trash.values().map(|entry| entry.left_ms);
     let left = left.chain(deletions.lowering.map(|(_, left_ms)| left_ms));
     let is_time = left
         .filter(|ms| *ms > 0)
         .any(|ms| span.elapsed_ms >= ms.min(COUNT_EVERY_MS));
+
     // A new entry waits from the start of the next span.
     let is_due = is_time || span.last_id != deletions.last_id || trash::due(state).next().is_some();
     is_due.then_some(TrashCommand::Age(span))

@@ -62,11 +62,13 @@ impl Catalog {
         }));
         pieces.extend(of_trash(state));
         pieces.extend(of_revoked_keys(state));
+
         for piece in &mut pieces {
             if let CatalogEntry::Deployment { deployment, .. } = piece {
                 deployment.uri = redact::for_storage(&deployment.uri);
             }
         }
+
         Catalog {
             cluster: state.cluster.clone(),
             recoveries: state.recoveries,
@@ -81,6 +83,7 @@ impl Catalog {
         if (&self.cluster, self.recoveries, &self.pieces) == (&older.cluster, older.recoveries, &older.pieces) {
             return Change::None;
         }
+
         let same = |(new, old): (&CatalogEntry, &CatalogEntry)| {
             new == old || without_head_image(new).is_some_and(|new| Some(new) == without_head_image(old))
         };
@@ -101,6 +104,7 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
             name: name.clone(),
             deployment: deployment.clone(),
         });
+
     let sets = state.replica_sets.iter().map(|(set, record)| CatalogEntry::ReplicaSet {
         set: set.clone(),
         record: ReplicaSet {
@@ -111,6 +115,7 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
             ..record.clone()
         },
     });
+
     let snapshots = state
         .snapshots
         .iter()
@@ -119,10 +124,12 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
             id: id.clone(),
             snapshot: snapshot.clone(),
         });
+
     let retired = state.retired.iter().map(|(set, incarnation)| CatalogEntry::Retired {
         set: set.clone(),
         incarnation: *incarnation,
     });
+
     let starts = state
         .oplog_starts
         .iter()
@@ -139,18 +146,24 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
             until: *until,
         })
     });
+
     let holds = state.holds.iter().flat_map(|(name, holds)| {
         let all = holds.all.iter().map(|(number, hold)| CatalogEntry::Hold {
             name: name.clone(),
             number: *number,
             hold: hold.clone(),
         });
-        let purges = Some(&holds.purges).filter(|patterns| !patterns.is_empty());
-        all.chain(purges.map(|patterns| CatalogEntry::Purges {
-            name: name.clone(),
-            patterns: patterns.clone(),
-        }))
+        let purges = if holds.purges.is_empty() {
+            None
+        } else {
+            Some(CatalogEntry::Purges {
+                name: name.clone(),
+                patterns: holds.purges.clone(),
+            })
+        };
+        all.chain(purges)
     });
+
     let condemned = state.grooms.iter().flat_map(|(set, grooming)| condemned(set, grooming));
     let damage = state.integrity.iter().flat_map(|(set, integrity)| {
         integrity
@@ -168,6 +181,7 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
             repair: repair.clone(),
         })
     });
+
     deployments
         .chain(sets)
         .chain(snapshots)
@@ -180,6 +194,7 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
         .chain(repairs)
 }
 
+/// The same piece, with the directory of its deployment in place of the name.
 fn by_directory(state: &State, piece: CatalogEntry) -> CatalogEntry {
     match piece
         .deployment()
@@ -208,14 +223,15 @@ fn of_trash(state: &State) -> Vec<CatalogEntry> {
         let items = match &entry.item {
             Item::Deployment(_) => vec![Item::Deployment(Vec::new())],
             Item::Snapshot { id, members } => {
-                let one = |member| Item::Snapshot {
+                let item_of_member = |member| Item::Snapshot {
                     id: id.clone(),
                     members: [member].into(),
                 };
-                members.clone().into_iter().map(one).collect()
+                members.clone().into_iter().map(item_of_member).collect()
             }
             item => vec![item.clone()],
         };
+
         pieces.extend(items.into_iter().map(|item| CatalogEntry::Trash {
             id: *id,
             entry: TrashEntry {
@@ -228,18 +244,19 @@ fn of_trash(state: &State) -> Vec<CatalogEntry> {
             },
         }));
     }
+
     let Deletions {
         delay_s,
         last_id,
         erasing,
         ..
     } = state.deletions.clone();
-    pieces.extend((delay_s.is_some() || last_id > 0).then_some(CatalogEntry::Deletions { delay_s, last_id }));
-    pieces.extend(
-        erasing
-            .into_iter()
-            .map(|(directory, remains)| CatalogEntry::Erasing { directory, remains }),
-    );
+    if delay_s.is_some() || last_id > 0 {
+        pieces.push(CatalogEntry::Deletions { delay_s, last_id });
+    }
+    for (directory, remains) in erasing {
+        pieces.push(CatalogEntry::Erasing { directory, remains });
+    }
     pieces
 }
 
@@ -252,7 +269,7 @@ fn of_revoked_keys(state: &State) -> Vec<CatalogEntry> {
         .collect()
 }
 
-/// What users know of the directories of a catalog.
+/// The names by which users know the directories of a catalog.
 #[derive(Clone, Debug, Default)]
 pub struct Directories {
     names: BTreeMap<DeploymentName, DeploymentName>,
@@ -262,27 +279,32 @@ pub struct Directories {
 impl Directories {
     /// Reads them from pieces.
     pub fn of(pieces: &[CatalogEntry]) -> Directories {
-        let mut all = Directories::default();
+        let mut directories = Directories::default();
         for piece in pieces {
             match piece {
-                CatalogEntry::Named { directory, name } => _ = all.names.insert(directory.clone(), name.clone()),
+                CatalogEntry::Named { directory, name } => {
+                    _ = directories.names.insert(directory.clone(), name.clone())
+                }
                 CatalogEntry::Trash { id, entry } if matches!(entry.item, Item::Deployment(_)) => {
-                    all.trashed.insert(entry.directory.clone(), (*id, entry.name.clone()));
+                    directories
+                        .trashed
+                        .insert(entry.directory.clone(), (*id, entry.name.clone()));
                 }
                 _ => {}
             }
         }
-        // A leader without the master key of a removed deployment keeps its old part, which does not show the removal. Its
-        // successor then goes by its directory, so that the two are not merged.
+
+        // A leader that lacks the master key of a removed deployment keeps that deployment's old part of the catalog, which
+        // does not show the removal. A new deployment of the same name then goes by its directory, so that they are not merged.
         for piece in pieces {
             if let CatalogEntry::Deployment { name, .. } = piece
-                && !all.trashed.contains_key(name)
-                && !all.names.contains_key(name)
+                && !directories.trashed.contains_key(name)
+                && !directories.names.contains_key(name)
             {
-                all.names.retain(|_, wanted| wanted != name);
+                directories.names.retain(|_, wanted| wanted != name);
             }
         }
-        all
+        directories
     }
 
     /// The name of the deployment in a directory.
@@ -295,7 +317,7 @@ impl Directories {
     pub fn directory<'a>(&'a self, name: &'a DeploymentName) -> &'a DeploymentName {
         self.names
             .iter()
-            .find(|(_, of)| *of == name)
+            .find(|(_, known)| *known == name)
             .map_or(name, |(directory, _)| directory)
     }
 
@@ -307,7 +329,10 @@ impl Directories {
     /// Turns the pieces of a catalog into those that a new cluster takes. The deployments of the trash come first, and are
     /// moved there by their entries. That frees their names for the others.
     pub fn arrange(&self, pieces: impl IntoIterator<Item = CatalogEntry>) -> Vec<CatalogEntry> {
-        let (mut trashed, mut entries, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let mut trashed = Vec::new();
+        let mut entries = Vec::new();
+        let mut others = Vec::new();
+
         for piece in pieces {
             match (&piece, piece.deployment().cloned()) {
                 (CatalogEntry::Trash { .. }, _) => entries.push(piece),

@@ -17,6 +17,7 @@ impl State {
                 .cloned()
                 .collect();
         }
+
         let mut sets: Vec<&ReplicaSetId> = self.replica_sets.differing(&before.replica_sets);
         sets.extend(self.grooms.differing(&before.grooms));
         sets.extend(self.integrity.differing(&before.integrity));
@@ -27,6 +28,7 @@ impl State {
                 .map(|(set, _)| set),
         );
         sets.extend(differing(&self.restores, &before.restores).map(|(_, restore)| &restore.replica_set));
+
         let mut names = self.deployments.differing(&before.deployments);
         names.extend(differing(&self.checkpoints, &before.checkpoints).map(|(name, _)| name));
         names.extend(differing(&self.holds, &before.holds).map(|(name, _)| name));

@@ -79,7 +79,8 @@ pub fn wanted_noop(state: &State, set: &ReplicaSetId, tip: Ts) -> Option<WantedN
 
 /// The image of a replica set in the open checkpoint. Nothing else in the control state names it yet.
 pub fn images<'a>(state: &'a State, set: &ReplicaSetId) -> Option<&'a ImageRef> {
-    let (image, _) = part_of(state, set)?.2.image.as_ref()?;
+    let (_, _, part) = part_of(state, set)?;
+    let (image, _) = part.image.as_ref()?;
     Some(image)
 }
 
@@ -102,6 +103,7 @@ pub fn sharded_members(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Ve
     if !of_checkpoint(&key) {
         return vec![key];
     }
+
     let together = |other: &&(ReplicaSetId, SnapshotId)| other.1 == *id && of_checkpoint(other);
     let keys = state.snapshots_of_deployment(set.deployment()).map(|(key, _)| key);
     keys.filter(together).cloned().collect()
@@ -124,6 +126,7 @@ pub(crate) fn ready(state: &State, name: &DeploymentName) -> Result<BTreeMap<Str
     if !deployment.active {
         return Err(format!("{name} is stopped; restart it first"));
     }
+
     let mut members = BTreeMap::new();
     for (set, _) in sharding.present() {
         let id = ReplicaSetId::new(name.clone(), set);

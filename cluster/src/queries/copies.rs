@@ -4,13 +4,13 @@ use headwater_model::limits::{COPY_AWAITED_MS, COPY_LAG_MAX_MS, COPY_SNAPSHOT_LA
 use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
 
 use crate::records::copies::{Reach, StoreCopy, rank};
-use crate::records::snapshots::Snapshot;
 use crate::state::State;
 use crate::times::rfc3339;
 
+/// The reason of a problem that has lasted for `patience_ms`.
 fn lasting(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64) -> Option<String> {
-    let (since_ms, why) = problem.as_ref()?;
-    (now_ms - since_ms >= patience_ms).then(|| why.clone())
+    let (since_ms, reason) = problem.as_ref()?;
+    (now_ms - since_ms >= patience_ms).then(|| reason.clone())
 }
 
 impl Reach {
@@ -36,21 +36,25 @@ impl StoreCopy {
     /// Why it is behind the first store with a replica set. A failure counts once it has lasted `patience_ms`.
     pub fn lack(&self, state: &State, set: &ReplicaSetId, patience_ms: i64, now_ms: i64) -> Option<String> {
         let reach = self.reach(state, set).cloned().unwrap_or_default();
-        if let Some(why) = reach.problem(patience_ms, now_ms) {
-            return Some(why);
+        if let Some(reason) = reach.problem(patience_ms, now_ms) {
+            return Some(reason);
         }
+
         let waiting = state
             .snapshots_of(set)
             .filter(|((_, id), snapshot)| rank(id, snapshot) > reach.newest);
         let waits_since_ms = waiting.filter_map(|(_, snapshot)| snapshot.completed_ms).min();
         let waits_since_ms = waits_since_ms.map(|since_ms| since_ms.max(self.added_ms));
+
         // A time in the future counts too, so that a clock that was set back hides no lag.
-        if (now_ms - reach.current_ms.or(waits_since_ms)?).abs() > self.interval_s as i64 * 1000 + COPY_LAG_MAX_MS {
+        let lag_ms = (now_ms - reach.current_ms.or(waits_since_ms)?).abs();
+        if lag_ms > self.interval_s as i64 * 1000 + COPY_LAG_MAX_MS {
             return Some(match reach.restorable_to {
                 Some(to) => format!("nothing after {} is copied yet", to.dated()),
                 None => "its first snapshot is not copied yet".to_owned(),
             });
         }
+
         let since_ms = waits_since_ms.filter(|since_ms| now_ms - since_ms > COPY_SNAPSHOT_LAG_MAX_MS)?;
         Some(format!("the snapshots since {} are not copied yet", rfc3339(since_ms)))
     }
@@ -58,14 +62,15 @@ impl StoreCopy {
 
 /// Whether the first store keeps a snapshot for a copy.
 pub(crate) fn awaits_snapshot(state: &State, set: &ReplicaSetId, id: &SnapshotId, now_ms: i64) -> bool {
-    let is_awaited = |snapshot: &Snapshot| {
-        let newest = |copy: &StoreCopy| copy.reach(state, set)?.newest.clone();
-        snapshot
-            .completed_ms
-            .is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < COPY_AWAITED_MS)
-            && state.copies.values().any(|copy| rank(id, snapshot) > newest(copy))
+    let Some(snapshot) = state.snapshots.get(&(set.clone(), id.clone())) else {
+        return false;
     };
-    state.snapshots.get(&(set.clone(), id.clone())).is_some_and(is_awaited)
+
+    let is_recent = snapshot
+        .completed_ms
+        .is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < COPY_AWAITED_MS);
+    let newest = |copy: &StoreCopy| copy.reach(state, set)?.newest.clone();
+    is_recent && state.copies.values().any(|copy| rank(id, snapshot) > newest(copy))
 }
 
 /// The position after which the first store keeps the oplog of an incarnation for a copy.
@@ -74,10 +79,12 @@ pub(crate) fn awaits_oplog(state: &State, set: &ReplicaSetId, incarnation: Incar
         .copies
         .values()
         .filter_map(|copy| match copy.reach(state, set).and_then(|reach| reach.oplog) {
-            Some((of, _)) if of > incarnation => None,
-            Some((of, end)) if of == incarnation => Some(end),
+            Some((copied, _)) if copied > incarnation => None,
+            Some((copied, end)) if copied == incarnation => Some(end),
             _ => Some(Optime::ZERO),
         });
+
+    // A copy that stands still must not keep the oplog for ever.
     let oldest_s = u32::try_from(now_ms.saturating_sub(COPY_AWAITED_MS) / 1000).unwrap_or(0);
     Some(ends.min()?.max(Optime::new(Ts::new(oldest_s, 0), 0)))
 }

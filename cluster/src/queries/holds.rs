@@ -21,7 +21,8 @@ pub fn losses<'a>(state: &'a State, name: &DeploymentName) -> impl Iterator<Item
 
 /// Fails with a text for users if a hold keeps the snapshot, or that of another member of its checkpoint.
 pub fn check_not_held(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Result<(), String> {
-    let (name, members) = (set.deployment(), sharded_members(state, set, id));
+    let name = set.deployment();
+    let members = sharded_members(state, set, id);
     let snapshots = || members.iter().filter_map(|key| state.snapshots.get(key));
     match active(state, name).find(|(_, hold)| snapshots().any(|snapshot| hold.keeps(snapshot))) {
         None => Ok(()),

@@ -25,7 +25,7 @@ impl State {
         self.integrity.get(set).map_or(&[], |known| &known.repairs)
     }
 
-    /// The last repair, if it came after an instant: the backup differed from its source until then.
+    /// The last repair, if it came after a point in time: the backup differed from its source until then.
     pub fn repair_after(&self, set: &ReplicaSetId, incarnation: Incarnation, at: Ts) -> Option<&Repair> {
         let mut repairs = self.repairs_of(set).iter();
         repairs.rfind(|repair| repair.incarnation == incarnation && repair.at.ts > at)
@@ -36,6 +36,7 @@ impl State {
         let Some(record) = self.replica_sets.get(set) else {
             return false;
         };
+
         let own = self.stored_snapshots(set);
         let own = own.filter(|(_, snapshot)| snapshot.incarnation == record.incarnation);
         let images = own.filter_map(|(_, snapshot)| snapshot.image.as_ref());
@@ -69,7 +70,7 @@ impl State {
             })
     }
 
-    /// The number of damaged objects that cost such an image ranges of documents.
+    /// The number of damaged objects through which the image of a snapshot, or the recovery image, has lost documents.
     pub fn damaged_packs(&self, set: &ReplicaSetId, snapshot: Option<&SnapshotId>) -> usize {
         let own = self.damage_of_image(set, snapshot);
         own.filter(|(_, damage)| damage.kind.is_of_blocks()).count()
@@ -92,7 +93,7 @@ impl State {
             .flat_map(|known| known.damage.values());
         let own = known
             .filter_map(|damage| damage.oplog)
-            .filter(|(of, ..)| *of == incarnation);
+            .filter(|(damaged, ..)| *damaged == incarnation);
         own.map(|(_, after, until)| (after, until)).collect()
     }
 
@@ -106,6 +107,7 @@ impl State {
     pub fn needs_snapshot_after_damage(&self, set: &ReplicaSetId, incarnation: Incarnation, applied: Optime) -> bool {
         let ends = self.damaged_oplog(set, incarnation).into_iter().map(|(_, until)| until);
         let intact_from = ends.max().unwrap_or(Optime::ZERO);
+
         // A damaged head would only give one more unreadable snapshot, but each image has a manifest of its own.
         let is_head_damaged = self
             .damage_of_image(set, None)
@@ -114,11 +116,11 @@ impl State {
         let mut own = self
             .snapshots_of(set)
             .filter(|(_, snapshot)| snapshot.incarnation == incarnation);
-        let has_one = own.any(|((_, id), snapshot)| match &snapshot.image {
+        let has_usable_snapshot = own.any(|((_, id), snapshot)| match &snapshot.image {
             Some(image) => image.at >= intact_from && (is_head_damaged || self.is_readable(set, Some(id), image)),
             None => true,
         });
-        !has_one && applied >= intact_from
+        !has_usable_snapshot && applied >= intact_from
     }
 
     /// The damage that keeps the recovery image from being restored whole.

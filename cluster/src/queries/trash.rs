@@ -64,14 +64,16 @@ impl State {
     /// Keeps the last point in time of a former filter. That lies before the first later snapshot with another filter.
     fn hold_on_filter(&self, name: &DeploymentName, former: &NamespaceFilter, before: Ts) -> Hold {
         let former = Coverage::describe(former);
+
         // A snapshot of one member says nothing about the others.
         let is_sharded = self.deployments.get(name).is_some_and(|known| known.sharding.is_some());
-        let of_all = self.snapshots_of_deployment(name).map(|(_, snapshot)| snapshot);
-        let of_all = of_all.filter(|snapshot| snapshot.checkpoint.is_some() == is_sharded);
-        let later = of_all
+        let snapshots = self.snapshots_of_deployment(name).map(|(_, snapshot)| snapshot);
+        let snapshots = snapshots.filter(|snapshot| snapshot.checkpoint.is_some() == is_sharded);
+        let later = snapshots
             .filter_map(|snapshot| snapshot.image.as_ref())
             .filter(|image| image.at.ts > before && image.coverage.filter != former);
         let at = later.map(|image| image.at.ts).min().unwrap_or(Ts::MAX);
+
         Hold {
             at,
             window_hours: (at.seconds() - before.seconds()).div_ceil(3600),
@@ -107,6 +109,7 @@ pub fn held_by(state: &State, entry: &TrashEntry) -> Vec<u64> {
         });
         holds.collect()
     };
+
     let keeping = active.into_iter().filter(|(_, hold)| keeps(hold, &entry.item));
     keeping.map(|(number, _)| number).collect()
 }

@@ -31,6 +31,7 @@ pub(crate) const COMMITTED: &[u8] = b"raft/committed";
 pub(crate) const PURGED: &[u8] = b"raft/purged";
 pub(crate) const IMAGE: &[u8] = b"raft/image";
 const LOG: &[u8] = b"raft/log/";
+/// The first key after those of the log, since `0` follows `/`.
 const LOG_END: &[u8] = b"raft/log0";
 const PIECE: &[u8] = b"raft/piece/";
 /// Entries read from the disk at once.
@@ -65,8 +66,8 @@ impl DiskError {
 /// Whether a gap between log entries is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GapPolicy {
-    Demanded,
-    Ignored,
+    Forbidden,
+    Allowed,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -133,34 +134,33 @@ impl Disk {
     }
 
     /// The entries of `range` that exist.
-    pub(crate) fn entries(
-        &self,
-        range: impl RangeBounds<u64>,
-        wholeness: GapPolicy,
-    ) -> Result<Vec<EntryRecord>, DiskError> {
+    pub(crate) fn entries(&self, range: impl RangeBounds<u64>, gaps: GapPolicy) -> Result<Vec<EntryRecord>, DiskError> {
         let mut entries: Vec<EntryRecord> = Vec::new();
-        self.walk(range, wholeness, |entry| entries.push(entry))?;
+        self.walk(range, gaps, |entry| entries.push(entry))?;
         Ok(entries)
     }
 
-    /// Calls `visit` with every entry of `range` that exists; fails at a gap between two of them if `wholeness` demands
-    /// that.
+    /// Calls `visit` with every entry of `range` that exists. Fails at a gap between two of them if gaps are forbidden.
     pub(crate) fn walk(
         &self,
         range: impl RangeBounds<u64>,
-        wholeness: GapPolicy,
+        gaps: GapPolicy,
         mut visit: impl FnMut(EntryRecord),
     ) -> Result<(), DiskError> {
-        let (mut from, to) = (start(&range), end(&range));
+        let mut from = start_key(&range);
+        let to = end_key(&range);
         let mut expected = None;
+
         loop {
             let pairs = self.kv.range(&from[..]..&to[..], READ_ENTRIES)?;
             let Some((last, _)) = pairs.last() else { return Ok(()) };
+            // A zero byte makes the least key after the last one.
             from = [&last[..], &[0]].concat();
+
             for (key, framed) in pairs {
-                let entry = entry((key, framed))?;
+                let entry = decode_entry((key, framed))?;
                 let index = entry.id.index;
-                if wholeness == GapPolicy::Demanded && expected.is_some_and(|expected| expected != index) {
+                if gaps == GapPolicy::Forbidden && expected.is_some_and(|expected| expected != index) {
                     return Err(DiskError::Wrong(format!("log entries are missing before {index}")));
                 }
                 expected = Some(index + 1);
@@ -170,12 +170,12 @@ impl Disk {
     }
 
     pub(crate) fn last_entry(&self) -> Result<Option<EntryRecord>, DiskError> {
-        self.kv.last(LOG..LOG_END)?.map(entry).transpose()
+        self.kv.last(LOG..LOG_END)?.map(decode_entry).transpose()
     }
 
     /// The keys of the entries of `range` that exist.
     pub(crate) fn entry_keys(&self, range: impl RangeBounds<u64>) -> Result<Vec<Vec<u8>>, DiskError> {
-        self.keys(start(&range), end(&range))
+        self.keys(start_key(&range), end_key(&range))
     }
 
     /// The keys of all pieces of images.
@@ -221,7 +221,7 @@ pub(crate) fn piece_key(generation: u64, piece: u64) -> Vec<u8> {
     [PIECE, &generation.to_be_bytes(), &piece.to_be_bytes()].concat()
 }
 
-fn entry((key, framed): Pair) -> Result<EntryRecord, DiskError> {
+fn decode_entry((key, framed): Pair) -> Result<EntryRecord, DiskError> {
     let record: EntryRecord = codec::decode(codec::unframe(EntryRecord::WHAT, &key, &framed)?)?;
     if log_key(record.id.index) == key {
         Ok(record)
@@ -233,7 +233,7 @@ fn entry((key, framed): Pair) -> Result<EntryRecord, DiskError> {
     }
 }
 
-fn start(range: &impl RangeBounds<u64>) -> Vec<u8> {
+fn start_key(range: &impl RangeBounds<u64>) -> Vec<u8> {
     match range.start_bound() {
         Bound::Included(index) => log_key(*index),
         Bound::Excluded(index) => index.checked_add(1).map_or(LOG_END.to_vec(), log_key),
@@ -241,7 +241,7 @@ fn start(range: &impl RangeBounds<u64>) -> Vec<u8> {
     }
 }
 
-fn end(range: &impl RangeBounds<u64>) -> Vec<u8> {
+fn end_key(range: &impl RangeBounds<u64>) -> Vec<u8> {
     match range.end_bound() {
         Bound::Included(index) => index.checked_add(1).map_or(LOG_END.to_vec(), log_key),
         Bound::Excluded(index) => log_key(*index),

@@ -42,6 +42,7 @@ pub(crate) async fn write(disk: &Disk, meta: MetaRecord, data: &[u8]) -> Result<
     if before.as_ref().is_some_and(|before| index(&before.meta) > index(&meta)) {
         return Ok(());
     }
+
     let generation = before.map_or(0, |before| before.generation) + 1;
     let old_pieces = disk.piece_keys()?;
     let format = codec::format_of(data);
@@ -54,6 +55,7 @@ pub(crate) async fn write(disk: &Disk, meta: MetaRecord, data: &[u8]) -> Result<
         });
         disk.write(puts.collect())?;
     }
+
     let header = ImageHeader {
         meta,
         generation,
@@ -61,17 +63,18 @@ pub(crate) async fn write(disk: &Disk, meta: MetaRecord, data: &[u8]) -> Result<
         bytes: data.len() as u64,
         hash: *blake3::hash(data).as_bytes(),
     };
-    let mut last = vec![put(IMAGE, &header)?];
+    let mut last_batch = vec![put(IMAGE, &header)?];
+
     // Pieces that a crash left of this same generation are overwritten by now, or are after its last piece and removed
     // here.
     let present = piece_key(generation, 0)..piece_key(generation, header.pieces);
-    last.extend(
+    last_batch.extend(
         old_pieces
             .into_iter()
             .filter(|key| !present.contains(key))
             .map(Op::delete),
     );
-    disk.write(last)?;
+    disk.write(last_batch)?;
     disk.flush().await
 }
 
@@ -84,12 +87,14 @@ pub(crate) fn read(disk: &Disk) -> Result<Option<(MetaRecord, Vec<u8>)>, DiskErr
             header.bytes
         )));
     }
+
     let mut data = Vec::with_capacity(header.bytes as usize);
     for number in 0..header.pieces {
         let piece = disk.get_bytes("piece of the control image", &piece_key(header.generation, number))?;
         let piece = piece.ok_or_else(|| DiskError::Wrong(format!("piece {number} of the control image is missing")))?;
         data.extend(piece);
     }
+
     if blake3::hash(&data) != header.hash {
         return Err(DiskError::Wrong("the control image does not match its hash".to_owned()));
     }

@@ -42,11 +42,13 @@ impl LogStore {
             covered,
             has_resigned: false,
         };
+
         let purged = store.purged()?;
         let mut first = None;
-        disk.walk(.., store.wholeness(), |entry| {
+        disk.walk(.., store.gap_policy(), |entry| {
             first.get_or_insert(entry.id.index);
         })?;
+
         let covers = store.covered.as_ref().map(|covered| *covered.borrow());
         let start = purged.map_or(0, |id| id.index + 1);
         if first.is_some_and(|first| first != start) {
@@ -59,6 +61,7 @@ impl LogStore {
                 "the log begins at {start}, but no control image reaches that far"
             )));
         }
+
         disk.get::<VoteRecord>(VOTE)?;
         Ok(store)
     }
@@ -71,10 +74,10 @@ impl LogStore {
         Ok(self.has_resigned)
     }
 
-    fn wholeness(&self) -> GapPolicy {
+    fn gap_policy(&self) -> GapPolicy {
         match self.covered {
-            Some(_) => GapPolicy::Demanded,
-            None => GapPolicy::Ignored,
+            Some(_) => GapPolicy::Forbidden,
+            None => GapPolicy::Allowed,
         }
     }
 
@@ -94,17 +97,19 @@ impl LogStore {
             None => self.purged()?.map(|id| id.index),
         };
         let start = before.map_or(0, |index| index + 1);
-        let follow = entries
+
+        let are_contiguous = entries
             .iter()
             .zip(start..)
             .all(|(entry, expected)| entry.id.index == expected);
-        if !follow && self.wholeness() == GapPolicy::Demanded {
-            let wrong = format!(
+        if !are_contiguous && self.gap_policy() == GapPolicy::Forbidden {
+            let message = format!(
                 "entries from {} on do not follow the log, which ends before {start}",
                 first.id.index
             );
-            return Err(DiskError::Wrong(wrong));
+            return Err(DiskError::Wrong(message));
         }
+
         let puts = entries.iter().map(|entry| put(&log_key(entry.id.index), entry));
         self.write_flushed(puts.collect::<Result<_, _>>()?).await
     }
@@ -121,6 +126,7 @@ impl LogStore {
             let reached = covered.clone().wait_for(|covers| *covers > id.index).await.map(|_| ());
             reached.map_err(|_| DiskError::Wrong("the state machine ended before a purge".to_owned()))?;
         }
+
         let mut batch = vec![put(PURGED, &LogIdRecord::from(id))?];
         batch.extend(self.disk.entry_keys(..=id.index)?.into_iter().map(Op::delete));
         self.write_flushed(batch).await
@@ -144,7 +150,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let entries = self.disk.or_stop(
             ErrorSubject::Logs,
             ErrorVerb::Read,
-            self.disk.entries(range, self.wholeness()),
+            self.disk.entries(range, self.gap_policy()),
         )?;
         Ok(entries.into_iter().map(Entry::from).collect())
     }
@@ -199,6 +205,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let entries: Vec<EntryRecord> = entries.into_iter().map(|entry| EntryRecord::from(&entry)).collect();
         let appended = self.append_entries(&entries).await;
         let appended = self.disk.or_stop(ErrorSubject::Logs, ErrorVerb::Write, appended);
+
         callback.log_io_completed(
             appended
                 .as_ref()

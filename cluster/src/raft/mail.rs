@@ -15,8 +15,8 @@ pub(crate) enum ProposerMessage {
     Submit {
         command: Command,
         bytes: usize,
-        /// Of the encoded command. An entry has one format: next to a command in a later one, others would exceed their
-        /// `bytes`.
+        /// The format of the encoded command. A log entry has one format for all its commands, so only commands of the same
+        /// format share one: in a later format, a command would be larger than its `bytes`.
         format: u8,
         answer: ReplySender,
     },

@@ -72,15 +72,15 @@ impl Members {
     }
 
     /// Whether a change has begun and is not complete: the leader that began it crashed, or the change took too long.
-    fn is_between_two(&self) -> bool {
+    fn is_changing(&self) -> bool {
         let metrics = self.raft.metrics();
-        let configs = metrics.borrow();
-        configs.membership_config.membership().get_joint_config().len() > 1
+        let metrics = metrics.borrow();
+        metrics.membership_config.membership().get_joint_config().len() > 1
     }
 
     /// Completes a change that has begun.
     pub(crate) async fn finish_membership_change(&self) {
-        if self.is_between_two() {
+        if self.is_changing() {
             tracing::trace!(target: "mark", "raft: an open change of the members was finished");
             let settled = self.change(self.raft.change_membership(self.voters(), false));
             if let Err(error) = settled.await {
@@ -97,7 +97,7 @@ impl Members {
     ) -> Result<BTreeSet<NodeId>, ControlError> {
         let mut voters = self.voters();
         let is_needed = !voters.contains(&node.0) || former.iter().any(|id| voters.contains(&id.0));
-        if is_needed || self.is_between_two() {
+        if is_needed || self.is_changing() {
             let member = BasicNode::new(address);
             self.change(self.raft.add_learner(node.0, member, true)).await?;
             voters = self.voters();
@@ -114,19 +114,20 @@ impl Members {
         if is_needed && voters.is_empty() {
             return Err(ControlError::Membership("the last node cannot leave".to_owned()));
         }
-        if is_needed || self.is_between_two() {
+        if is_needed || self.is_changing() {
             return self.change(self.raft.change_membership(voters, false)).await;
         }
-        // A member that has no vote yet.
-        if self
+
+        // A learner is a member that has no vote yet.
+        let is_learner = self
             .raft
             .metrics()
             .borrow()
             .membership_config
             .membership()
             .get_node(&node.0)
-            .is_some()
-        {
+            .is_some();
+        if is_learner {
             let learner = ChangeMembers::RemoveNodes(BTreeSet::from([node.0]));
             return self.change(self.raft.change_membership(learner, false)).await;
         }
@@ -177,16 +178,19 @@ impl Members {
         if metrics.borrow().state != ServerState::Leader || others.is_empty() {
             return;
         }
+
         self.raft.runtime_config().elect(false);
         self.raft.runtime_config().heartbeat(false);
         sleep(self.lease).await;
+
         for other in others {
             if self.ask_to_stand(other).await.is_ok() {
                 break;
             }
         }
-        let another = metrics.wait_for(|metrics| metrics.state != ServerState::Leader);
+
+        let stepped_down = metrics.wait_for(|metrics| metrics.state != ServerState::Leader);
         // If none leads in time, the others elect a leader once this process has ended.
-        let _ = timeout(ELECTION_PATIENCE, another).await;
+        let _ = timeout(ELECTION_PATIENCE, stepped_down).await;
     }
 }

@@ -58,11 +58,13 @@ impl Node {
         disk.identify(id).await.map_err(|error| failed(&error))?;
         let mut machine = StateMachine::open(&disk, settings.initial.clone()).map_err(|error| failed(&error))?;
         let mut log = LogStore::open(&disk, Some(machine.covered())).map_err(|error| failed(&error))?;
-        let known = StorageHelper::new(&mut log, &mut machine).get_membership().await;
-        let known = known.map_err(|error| failed(&error))?;
-        let voters: Vec<u64> = known.effective().voter_ids().collect();
+
+        let membership = StorageHelper::new(&mut log, &mut machine).get_membership().await;
+        let membership = membership.map_err(|error| failed(&error))?;
+        let voters: Vec<u64> = membership.effective().voter_ids().collect();
         let is_one_of_several = voters.len() > 1 && voters.contains(&id.0);
         let has_resigned = is_one_of_several && log.resign(id.0).map_err(|error| failed(&error))?;
+
         let state = machine.watch();
         let config = Arc::new(config(&settings).validate().map_err(|error| failed(&error))?);
         let network = Network(settings.transport.clone());
@@ -70,20 +72,15 @@ impl Node {
             .await
             .map_err(|error| failed(&error))?;
         if has_resigned {
-            // It waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
-            let (raft, lease) = (raft.clone(), Duration::from_millis(settings.election_max_ms));
-            raft.runtime_config().elect(false);
-            host.spawn(async move {
-                sleep(lease).await;
-                raft.runtime_config().elect(true);
-            })
-            .detach();
+            postpone_elections(host, raft.clone(), Duration::from_millis(settings.election_max_ms));
         }
+
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
         if is_alone(&raft, id).await? {
-            lead(&raft).await?;
+            wait_until_leader(&raft).await?;
         }
+
         let (sender, mailbox) = mpsc::channel(limits::CONTROL_MAILBOX_CAPACITY);
         let server = Server {
             raft: raft.clone(),
@@ -91,25 +88,18 @@ impl Node {
             mailbox: sender.downgrade(),
         };
         let members = Members::new(raft.clone(), host.clone(), id, &settings);
-        let task = Proposer {
+
+        let proposer = Proposer {
             raft,
             state: state.clone(),
             mailbox,
             host: host.clone(),
             settings,
-            held: None,
+            deferred: None,
             disk,
         };
-        // Runs until the last handle is dropped. It cannot be rebuilt, since it has the only mailbox.
-        let (proposer, exit) = (host.spawn(within(host, task.run())), host.exit.clone());
-        host.spawn(async move {
-            if let Err(TaskEnded::Panicked(text)) = proposer.await {
-                exit.exit(ExitReason::Defect(format!(
-                    "the task that submits commands panicked: {text}"
-                )));
-            }
-        })
-        .detach();
+        proposer.spawn(host);
+
         Ok(Node {
             mailbox: sender,
             members,
@@ -118,6 +108,16 @@ impl Node {
             server,
         })
     }
+}
+
+/// A restarted leader waits as long as a follower would, so that it does not disturb a leader that was elected meanwhile.
+fn postpone_elections(host: &Host, raft: Raft, delay: Duration) {
+    raft.runtime_config().elect(false);
+    host.spawn(async move {
+        sleep(delay).await;
+        raft.runtime_config().elect(true);
+    })
+    .detach();
 }
 
 fn config(settings: &Settings) -> openraft::Config {
@@ -141,6 +141,7 @@ async fn begin_cluster(raft: &Raft, settings: &Settings) -> Result<(), ControlEr
         .iter()
         .map(|(id, address)| (id.0, BasicNode::new(address)))
         .collect();
+
     let begun = raft
         .is_initialized()
         .await
@@ -148,6 +149,7 @@ async fn begin_cluster(raft: &Raft, settings: &Settings) -> Result<(), ControlEr
     if begun || voters.is_empty() {
         return Ok(());
     }
+
     match raft.initialize(voters).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         Err(error) => Err(ControlError::Start(error.to_string())),
@@ -162,16 +164,16 @@ async fn is_alone(raft: &Raft, id: NodeId) -> Result<bool, ControlError> {
 }
 
 /// The pause between two questions whether a single voter leads.
-const LEADS_YET: Duration = Duration::from_millis(10);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until a single voter has elected itself; then its state is complete. This does not wait for changes of the
 /// metrics, because every question causes one.
-async fn lead(raft: &Raft) -> Result<(), ControlError> {
+async fn wait_until_leader(raft: &Raft) -> Result<(), ControlError> {
     loop {
         match raft.ensure_linearizable().await {
             Ok(_) => return Ok(()),
             Err(RaftError::Fatal(fatal)) => return Err(ControlError::Start(fatal.to_string())),
-            Err(RaftError::APIError(_)) => sleep(LEADS_YET).await,
+            Err(RaftError::APIError(_)) => sleep(LEADER_POLL_INTERVAL).await,
         }
     }
 }
@@ -198,19 +200,33 @@ struct Proposer {
     host: Host,
     settings: Settings,
     /// A command that did not fit into the last entry.
-    held: Option<ProposerMessage>,
+    deferred: Option<ProposerMessage>,
     disk: Disk,
 }
 
 /// When the runtime shuts down, Raft's task is dropped a few scheduler turns before this one. So this task yields so
 /// often before it treats the end of Raft as a crash.
-const PAUSES: u32 = 16;
+const SHUTDOWN_YIELDS: u32 = 16;
 
 impl Proposer {
+    /// Runs until the last handle is dropped. A panic ends the process: this task has the only mailbox, so it cannot be rebuilt.
+    fn spawn(self, host: &Host) {
+        let task = host.spawn(within(host, self.run()));
+        let exit = host.exit.clone();
+        host.spawn(async move {
+            if let Err(TaskEnded::Panicked(text)) = task.await {
+                exit.exit(ExitReason::Defect(format!(
+                    "the task that submits commands panicked: {text}"
+                )));
+            }
+        })
+        .detach();
+    }
+
     async fn run(mut self) {
         let mut metrics = self.raft.metrics();
-        let asker = loop {
-            let mail = match self.held.take() {
+        let shutdown_reply = loop {
+            let mail = match self.deferred.take() {
                 Some(mail) => Some(mail),
                 None => tokio::select! {
                     biased;
@@ -220,7 +236,7 @@ impl Proposer {
                             (Ok(()), Ok(())) => continue,
                             (_, state) => {
                                 // If the runtime is shutting down, it drops this task during these turns.
-                                for _ in 0..PAUSES {
+                                for _ in 0..SHUTDOWN_YIELDS {
                                     tokio::task::yield_now().await;
                                 }
                                 self.stop_in_doubt(state.err().unwrap_or(Fatal::Panicked));
@@ -237,11 +253,12 @@ impl Proposer {
                     bytes,
                     format,
                     answer,
-                }) => self.submit(command, (bytes, format), answer).await,
+                }) => self.submit(command, bytes, format, answer).await,
                 Some(ProposerMessage::Shutdown { done }) => break Some(done),
                 None => break None,
             }
         };
+
         self.mailbox.close();
         // Raft's task may have panicked; this no longer matters.
         let _ = self.raft.shutdown().await;
@@ -249,53 +266,53 @@ impl Proposer {
             tracing::warn!(%error, "the last flush failed; nothing acknowledged depends on it");
         }
         drop(self);
-        if let Some(asker) = asker {
-            let _ = asker.send(());
+        if let Some(shutdown_reply) = shutdown_reply {
+            let _ = shutdown_reply.send(());
         }
     }
 
     /// Writes one entry with this command and all waiting ones that fit.
-    async fn submit(&mut self, command: Command, (bytes, format): (usize, u8), answer: ReplySender) {
+    async fn submit(&mut self, command: Command, bytes: usize, format: u8, answer: ReplySender) {
         if let Some(rejection) = self.reject_stale_raise(&command).await.transpose() {
             return drop(answer.send(rejection));
         }
+
         let mut commands = vec![command];
-        let mut askers = vec![answer];
+        let mut replies = vec![answer];
         let mut total = bytes;
         while let Ok(mail) = self.mailbox.try_recv() {
             match mail {
                 ProposerMessage::Submit {
                     command,
                     bytes,
-                    format: own,
+                    format: next_format,
                     answer,
-                } if own == format && total + bytes <= limits::ENTRY_MAX_BYTES => {
+                } if next_format == format && total + bytes <= limits::ENTRY_MAX_BYTES => {
                     total += bytes;
                     commands.push(command);
-                    askers.push(answer);
+                    replies.push(answer);
                 }
                 other => {
-                    self.held = Some(other);
+                    self.deferred = Some(other);
                     break;
                 }
             }
         }
-        let answers = self.write(commands).await;
-        match answers {
-            Ok((answers, index)) => {
-                let answers = answers
-                    .into_iter()
-                    .map(|answer| Ok((answer, index)))
-                    .chain(std::iter::repeat_with(|| Err(ControlError::Unknown)));
-                // The sender may no longer wait for its answer.
-                askers
-                    .into_iter()
-                    .zip(answers)
-                    .for_each(|(asker, answer)| drop(asker.send(answer)));
+
+        // Sending fails if a submitter no longer waits for its answer.
+        match self.write(commands).await {
+            Ok((responses, index)) => {
+                let mut responses = responses.into_iter();
+                for reply in replies {
+                    let written = responses.next().map(|response| (response, index));
+                    let _ = reply.send(written.ok_or(ControlError::Unknown));
+                }
             }
-            Err(error) => askers
-                .into_iter()
-                .for_each(|asker| drop(asker.send(Err(error.clone())))),
+            Err(error) => {
+                for reply in replies {
+                    let _ = reply.send(Err(error.clone()));
+                }
+            }
         }
     }
 
@@ -305,10 +322,12 @@ impl Proposer {
         if !matches!(command, Command::RaiseLevel { .. }) || !leads(&self.raft.metrics()) {
             return Ok(None);
         }
+
         let last = self.raft.metrics().borrow().last_log_index;
         let wait = self.raft.wait(Some(self.settings.submit_timeout));
         let applied = wait.applied_index_at_least(last, "before a raise of the level").await;
         applied.map_err(|_| ControlError::Unknown)?;
+
         let response = crate::apply(&mut State::clone(&self.state.borrow()), command);
         Ok(response.is_refused().then(|| (response, last.unwrap_or_default())))
     }

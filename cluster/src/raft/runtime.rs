@@ -26,13 +26,13 @@ struct HostHandles {
 
 impl HostHandles {
     /// Ends the process if `work` panics. openraft never looks at its timer or its replication, and cannot start them again.
-    async fn vital<T>(self, work: impl Future<Output = T>) -> T {
+    async fn exit_on_panic<T>(self, work: impl Future<Output = T>) -> T {
         let ended = match spawn::caught(work).await {
             Ok(output) => return output,
             Err(ended) => ended,
         };
 
-        // In a task, which a runtime that is ending drops: a panic is no defect while the other tasks are being dropped.
+        // A task of its own ends the process. A runtime that is shutting down drops that task, and then a panic is no defect.
         let reason = ExitReason::Defect(format!("Raft cannot go on, since {ended}"));
         let exit = self.exit;
         self.spawn.start(Box::pin(async move { exit.exit(reason) }));
@@ -41,12 +41,12 @@ impl HostHandles {
 }
 
 tokio::task_local! {
-    static HOME: HostHandles;
+    static CURRENT_HOST: HostHandles;
 }
 
 /// Runs `future` so that openraft finds `host`. Everything that uses a `Raft` handle must run in here.
 pub(crate) fn within<F: Future>(host: &Host, future: F) -> impl Future<Output = F::Output> + use<F> {
-    HOME.scope(
+    CURRENT_HOST.scope(
         HostHandles {
             spawn: host.spawn.clone(),
             entropy: host.entropy.clone(),
@@ -130,10 +130,10 @@ impl AsyncRuntime for AppRuntime {
         T::Output: Send + 'static,
     {
         // openraft drops handles as it would those of tokio, and ends its tasks by messages.
-        match HOME.try_with(Clone::clone) {
-            Ok(home) => {
-                let work = Box::pin(HOME.scope(home.clone(), future));
-                spawn::spawn(home.spawn.as_ref(), home.clone().vital(work)).detach()
+        match CURRENT_HOST.try_with(Clone::clone) {
+            Ok(handles) => {
+                let work = Box::pin(CURRENT_HOST.scope(handles.clone(), future));
+                spawn::spawn(handles.spawn.as_ref(), handles.clone().exit_on_panic(work)).detach()
             }
             Err(_) => spawn::spawn(&AbortedTask, future).detach(),
         }
@@ -160,7 +160,7 @@ impl AsyncRuntime for AppRuntime {
     }
 
     fn thread_rng() -> HostRng {
-        HostRng(HOME.try_with(|home| home.entropy.clone()).ok())
+        HostRng(CURRENT_HOST.try_with(|handles| handles.entropy.clone()).ok())
     }
 
     fn oneshot<T: Send>() -> (Sender<T>, oneshot::Receiver<T>) {

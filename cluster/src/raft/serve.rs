@@ -73,6 +73,7 @@ impl Server {
     async fn image(&self, call: ImageCall) -> Answer<VoteRecord> {
         // The state is decoded here first: within Raft, an unreadable image would end this process.
         codec::decode::<State>(&call.data).map_err(|error| error.to_string())?;
+
         let snapshot = Snapshot {
             meta: call.meta.into(),
             snapshot: Box::new(call.data),
@@ -96,6 +97,7 @@ pub(crate) async fn submit(
     if bytes > max {
         return Err(ControlError::TooLarge { bytes, max });
     }
+
     let mailbox = mailbox.ok_or(ControlError::Stopped)?;
     let (answer, answered) = oneshot::channel();
     let mail = ProposerMessage::Submit {

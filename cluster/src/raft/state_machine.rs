@@ -57,6 +57,7 @@ impl StateMachine {
                 ..Applied::default()
             },
         };
+
         let covered = applied.last.map_or(0, |id| id.index + 1);
         Ok(StateMachine(Arc::new(Shared {
             disk: disk.clone(),
@@ -77,13 +78,14 @@ impl StateMachine {
         self.0.covered.subscribe()
     }
 
-    async fn keep(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
-        let _one = self.0.writing.lock().await;
+    async fn write_image(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
+        let _guard = self.0.writing.lock().await;
         image::write(&self.0.disk, MetaRecord::from(meta), data).await?;
+
         let covers = meta.last_log_id.map_or(0, |id| id.index + 1);
-        self.0.covered.send_if_modified(|now| {
-            let grows = covers > *now;
-            *now = (*now).max(covers);
+        self.0.covered.send_if_modified(|current| {
+            let grows = covers > *current;
+            *current = (*current).max(covers);
             grows
         });
         Ok(())
@@ -91,7 +93,8 @@ impl StateMachine {
 
     async fn install(&self, meta: &SnapshotMeta, data: &[u8]) -> Result<(), DiskError> {
         let installed = applied_from(meta, data)?;
-        self.keep(meta, data).await?;
+        self.write_image(meta, data).await?;
+
         let mut applied = self.0.applied.lock();
         *applied = installed;
         self.0.published.send_replace(applied.state.clone());
@@ -186,8 +189,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             last_membership: applied.membership.clone(),
             snapshot_id: format!("through {last}"),
         };
+
         let built = match codec::encode(&*applied.state) {
-            Ok(data) => machine.keep(&meta, &data).await.map(|()| data),
+            Ok(data) => machine.write_image(&meta, &data).await.map(|()| data),
             Err(error) => Err(DiskError::from(error)),
         };
         let subject = ErrorSubject::Snapshot(Some(meta.signature()));

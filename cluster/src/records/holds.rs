@@ -1,11 +1,11 @@
 //! Holds: what retention keeps until a person releases it.
 //!
-//! A hold at an instant keeps the snapshots of this instant and of earlier ones, and the oplog of the point-in-time
+//! A hold at a point in time keeps the snapshots of this point in time and of earlier ones, and the oplog of the point-in-time
 //! window that ends there. The owner of a replica set places one when much of the source's data disappears at once or
 //! when a new incarnation begins by itself, so that a user who notices the loss weeks later can still restore the state
 //! before it.
 //!
-//! Everything after the instant expires as usual: snapshots by their expiry, and the oplog between the hold and the
+//! Everything after the point in time expires as usual: snapshots by their expiry, and the oplog between the hold and the
 //! point-in-time window by whole segments (`TrimOplogBetween`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,12 +41,12 @@ impl HoldCause {
     }
 }
 
-/// Keeps the snapshots and the oplog of an instant.
+/// Keeps the snapshots and the oplog of a point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
-    /// The last instant that it keeps.
+    /// The last point in time that it keeps.
     pub at: Ts,
-    /// How far before `at` every instant stays restorable: the point-in-time window when the hold was placed.
+    /// How far before `at` every point in time stays restorable: the point-in-time window when the hold was placed.
     pub window_hours: u32,
     /// Why it was placed.
     pub cause: HoldCause,
@@ -102,7 +102,7 @@ impl Hold {
 /// The period that a hold keeps, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetainedPeriod {
-    /// Every instant from here…
+    /// Every point in time from here…
     pub from_ms: i64,
     /// …up to here; snapshots also from before.
     pub to_ms: i64,

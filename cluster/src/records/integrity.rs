@@ -33,7 +33,7 @@ pub struct Integrity {
 }
 
 /// A position at which the head was changed to what the source has. No oplog entry has that change, so an earlier image
-/// gives no instant from this position on.
+/// gives no point in time from this position on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repair {
     /// The incarnation.
@@ -73,7 +73,7 @@ pub enum CheckKind {
     /// The daily scrub: the same for one part of the store.
     #[serde(rename = "Share")]
     Scrub,
-    /// Replay check: one instant is made in two ways that must agree; `None` for a random instant.
+    /// Replay check: one point in time is made in two ways that must agree; `None` for a random point in time.
     #[serde(rename = "Proof")]
     RestoreVerification(Option<Ts>),
     /// Comparison with the source. From level 2 on.
@@ -204,7 +204,7 @@ pub struct Counts {
     pub entries: u64,
 }
 
-/// An image from which a replay check made its instant, with the oplog after it.
+/// An image from which a replay check made its point in time, with the oplog after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationBase {
     /// The snapshot; `None` for an image for internal use.
@@ -216,9 +216,9 @@ pub struct VerificationBase {
 /// The result of a replay check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationResult {
-    /// The instant.
+    /// The point in time.
     pub at: Ts,
-    /// The two ways in which the instant was made, as text.
+    /// The two ways in which the point in time was made, as text.
     pub ways: String,
     /// The images with which these ways began; empty below level 2.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -45,9 +45,11 @@ impl StoreLocks {
     /// What a user has to fix: a rejection, or an extension that is as late as the time between two.
     pub fn problem(&self, now_ms: i64) -> Option<&str> {
         let is_late = now_ms - self.since_ms >= self.period_ms().max(DAY_MS) / 2;
-        self.problem
-            .as_deref()
-            .or(is_late.then_some("no extension has finished in half of their period; see the leader's log"))
+        match &self.problem {
+            Some(problem) => Some(problem),
+            None if is_late => Some("no extension has finished in half of their period; see the leader's log"),
+            None => None,
+        }
     }
 }
 

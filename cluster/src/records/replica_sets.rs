@@ -59,7 +59,7 @@ impl ReplicaSet {
     }
 }
 
-/// An oplog entry that cannot be applied, so that no later instant of its incarnation can be restored.
+/// An oplog entry that cannot be applied, so that no later point in time of its incarnation can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeadStop {
     /// The incarnation.

@@ -72,7 +72,7 @@ impl Response {
         matches!(self, Response::Refused { .. })
     }
 
-    /// The refusal's kind, if it is one.
+    /// The rejection's kind, if it is one.
     pub fn rejection(&self) -> Option<RejectionKind> {
         match self {
             Response::Refused { kind, .. } => Some(*kind),
@@ -88,5 +88,5 @@ impl Response {
     }
 }
 
-/// `Err` is a refusal. Both have the same type because a refusal is an answer like any other.
+/// `Err` is a rejection. Both have the same type because a rejection is an answer like any other.
 pub(crate) type Answer = Result<Response, Response>;

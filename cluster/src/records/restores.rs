@@ -147,18 +147,19 @@ impl Restore {
 /// Truncates both lists and their texts, and adds how many texts are missing. What was left out has priority, since a
 /// user has to act on it.
 pub fn stored_warnings(left_out: &[String], remarks: &[String]) -> (Vec<String>, Vec<String>) {
-    let left_out = some(
+    let left_out = first_with_count(
         left_out,
         limits::RESTORE_REMARKS_KEPT - limits::RESTORE_REMARKS_AT_LEAST,
     );
-    // Each count takes the place of a remark.
-    let remarks = some(remarks, limits::RESTORE_REMARKS_KEPT - left_out.len());
+    // The line "and N more" of the first list takes the place of a remark.
+    let remarks = first_with_count(remarks, limits::RESTORE_REMARKS_KEPT - left_out.len());
     (left_out, remarks)
 }
 
-fn some(remarks: &[String], most: usize) -> Vec<String> {
-    let mut kept = shorten_all(&remarks[..remarks.len().min(most)]);
-    if let more @ 1.. = remarks.len() - kept.len() {
+fn first_with_count(remarks: &[String], limit: usize) -> Vec<String> {
+    let mut kept = shorten_all(&remarks[..remarks.len().min(limit)]);
+    let more = remarks.len() - kept.len();
+    if more > 0 {
         kept.push(format!("and {more} more"));
     }
     kept

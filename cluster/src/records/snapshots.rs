@@ -73,8 +73,10 @@ impl Snapshot {
 
     /// Its expiry, if a user has chosen it. Before level 4 that was not recorded, but tiers end whole days after the completion.
     pub fn chosen_expiry_ms(&self) -> Option<i64> {
-        let (completed_ms, expires_ms) = self.completed_ms.zip(self.expires_ms)?;
-        (self.tiers_end_ms.is_some() || expires_ms.saturating_sub(completed_ms) % DAY_MS != 0).then_some(expires_ms)
+        let completed_ms = self.completed_ms?;
+        let expires_ms = self.expires_ms?;
+        let is_chosen = self.tiers_end_ms.is_some() || expires_ms.saturating_sub(completed_ms) % DAY_MS != 0;
+        is_chosen.then_some(expires_ms)
     }
 
     /// The number of collections that it should have, and lacks.

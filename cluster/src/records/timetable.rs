@@ -115,9 +115,10 @@ impl Timetable {
             let next = old.with_clocks_of(&grid.reference).next_on_grid(now_ms);
             return Ok(grid.not_before(next.min(now_ms.saturating_add(DAY_MS))));
         }
+
         // The grid also extends to before the reference time.
-        let into = (now_ms - grid.anchor_ms).rem_euclid(grid.interval_ms());
-        let anchor_ms = now_ms.saturating_add(grid.interval_ms() - into);
+        let into_interval_ms = (now_ms - grid.anchor_ms).rem_euclid(grid.interval_ms());
+        let anchor_ms = now_ms.saturating_add(grid.interval_ms() - into_interval_ms);
         Ok(Timetable { anchor_ms, ..grid })
     }
 
@@ -176,6 +177,7 @@ impl Timetable {
         if ms < self.anchor_ms {
             return self.anchor_ms;
         }
+
         let interval_ms = self.interval_ms();
         let passed = (ms - self.anchor_ms) / interval_ms;
         self.anchor_ms
@@ -189,7 +191,11 @@ impl Timetable {
         let interval_s = self.interval_s.max(1);
         let has_times_of_day =
             interval_s.is_multiple_of(DAY_S) || (DAY_S.is_multiple_of(interval_s) && interval_s > CLOCK_CHANGE_S);
-        has_times_of_day.then(|| TimeZone::get(name).ok()).flatten()
+        if has_times_of_day {
+            TimeZone::get(name).ok()
+        } else {
+            None
+        }
     }
 
     /// The grid is in local time, with the fixed offset of the reference time. So `ms` is converted to the local time
@@ -198,6 +204,7 @@ impl Timetable {
         let offset = self.reference.offset()?;
         let shown = zone.to_datetime(Timestamp::from_millisecond(ms).ok()?);
         let shown_ms = offset.to_timestamp(shown).ok()?.as_millisecond();
+
         // Begins one interval earlier: where clocks go forward, that instant may still be after `ms`.
         let first = self.next_on_grid(shown_ms.saturating_sub(self.interval_ms()).saturating_sub(1));
         let grid = std::iter::successors(Some(first), |last| Some(self.next_on_grid(*last)));
@@ -217,18 +224,21 @@ impl Timetable {
 impl ReferenceTime {
     /// The instant of this time of the day, on the day that `ms` falls on in this zone; milliseconds since 1970.
     fn on_day_of(&self, ms: i64) -> Result<i64, TimetableError> {
-        let fault = |_| TimetableError::Reference;
+        let invalid = |_| TimetableError::Reference;
         if !self.zone.as_deref().is_none_or(is_zone_name) {
             return Err(TimetableError::Reference);
         }
-        let (hour, minute) = (self.minute / 60, self.minute % 60);
-        let time = Time::new(i8::try_from(hour).unwrap_or(i8::MAX), minute as i8, 0, 0).map_err(fault)?;
+
+        let hour = self.minute / 60;
+        let minute = self.minute % 60;
+        let time = Time::new(i8::try_from(hour).unwrap_or(i8::MAX), minute as i8, 0, 0).map_err(invalid)?;
         let offset = self.offset().ok_or(TimetableError::Reference)?;
+
         let day = offset
-            .to_datetime(Timestamp::from_millisecond(ms).map_err(fault)?)
+            .to_datetime(Timestamp::from_millisecond(ms).map_err(invalid)?)
             .date();
         let local = day.to_datetime(time);
-        let instant = offset.to_timestamp(local).map_err(fault)?;
+        let instant = offset.to_timestamp(local).map_err(invalid)?;
         Ok(instant.as_millisecond())
     }
 
@@ -240,8 +250,8 @@ impl ReferenceTime {
 /// Whether this may be the name of a zone. Whether the zone exists is checked before the command is submitted, since
 /// daemons may know different zones.
 fn is_zone_name(name: &str) -> bool {
-    let is_sign = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '-' | '+');
-    (1..=ZONE_NAME_MAX).contains(&name.len()) && name.chars().all(is_sign)
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '-' | '+');
+    (1..=ZONE_NAME_MAX).contains(&name.len()) && name.chars().all(is_allowed)
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl Copier {
             let all = SharedSettings::of_others(ctx).await.into_iter();
             others.extend(all.map(|(node, settings)| (node, settings.map(|settings| settings.copies))));
         }
-        for command in copies::configure(&ctx.control.state(), (ctx.node, &own), &others, ctx.now_ms()) {
+        for command in copies::configure(&ctx.control.state(), ctx.node, &own, &others, ctx.now_ms()) {
             let answer = ctx.control.submit(command).await;
             answer.map_err(|error| StoreError::unavailable("the control state", error))?;
         }

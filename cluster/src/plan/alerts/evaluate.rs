@@ -75,7 +75,13 @@ impl Thresholds {
         }
     }
 
-    fn of(&self, problem: &Problem) -> u64 {
+    /// Whether a problem has lasted long enough to cause an alert. One whose start is unknown has.
+    fn is_due(&self, problem: &Problem, now_ms: i64) -> bool {
+        let lasts_ms = problem.since_ms.map_or(i64::MAX, |since| now_ms - since);
+        lasts_ms >= i64::try_from(self.delay_s(problem).saturating_mul(1000)).unwrap_or(i64::MAX)
+    }
+
+    fn delay_s(&self, problem: &Problem) -> u64 {
         match problem.state {
             BackupState::NoAgent => self.agent_down_s,
             BackupState::Behind if problem.kind == AlertKind::OplogBehind => self.oplog_behind_s,
@@ -137,82 +143,115 @@ pub struct AlertInputs {
 
 /// Finds everything that is wrong now. What cannot be seen is left out: [`super::plan()`] leaves the alerts about it as
 /// they are.
-pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms: i64) -> Vec<Problem> {
+pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, now_ms: i64) -> Vec<Problem> {
+    let leader_now_ms = inputs.leader_now_ms.unwrap_or(now_ms);
     let mut found = Vec::new();
-    let is_due = |problem: &&Problem| {
-        let lasts_ms = problem.since_ms.map_or(i64::MAX, |since| now_ms - since);
-        lasts_ms >= i64::try_from(limits.of(problem).saturating_mul(1000)).unwrap_or(i64::MAX)
-    };
+
     for (name, deployment) in &state.deployments {
         let problems = if deployment.active {
             inputs.unreached.get(name).cloned().unwrap_or_default()
         } else {
             vec![stopped(state, name)]
         };
-        let due = problems.iter().filter(is_due);
+        let due = problems.iter().filter(|problem| thresholds.is_due(problem, now_ms));
         found.extend(due.map(|problem| problem.about(name)));
         let losses = holds::losses(state, name);
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
     }
+
     found.extend(state.trash.iter().map(|(id, entry)| in_trash(*id, entry)));
     found.extend(state.locks.iter().filter_map(|locks| lock_expiring(locks, now_ms)));
-    found.extend(
-        state
-            .copies
-            .iter()
-            .filter_map(|(name, copy)| copy_behind(state, name, copy, limits, inputs.leader_now_ms.unwrap_or(now_ms))),
-    );
+    for (name, copy) in &state.copies {
+        found.extend(copy_behind(state, name, copy, thresholds, leader_now_ms));
+    }
     found.extend(inputs.stores.iter().filter_map(stores::problem));
     found.extend(channel_failing(state, now_ms));
     found.extend(history::problems(state));
-    found.extend(clock_jump::problem(state, inputs.leader_now_ms.unwrap_or(now_ms)));
+    found.extend(clock_jump::problem(state, leader_now_ms));
     found.extend(key_files::problems(state));
     found.extend(followers::problems(state, limits.follower_behind_s, now_ms));
+
     for set in state.replica_sets.keys() {
-        // A shard that was removed from its cluster stays silent.
-        let left = sharding::member_of(state, set).is_some_and(|member| member.removed);
-        let Some(deployment) = state.deployments.get(set.deployment()) else {
-            continue;
-        };
-        if deployment.active && !left {
-            if let Some(sight) = inputs.sets.get(set) {
-                // Stopped deployments, disagreements and damaged objects are in the control state, and are reported from there.
-                let seen = sight.problems.iter().filter(is_due);
-                let seen = seen.filter(|c| {
-                    c.state != BackupState::Stopped && !matches!(c.kind, AlertKind::Damage | AlertKind::HistoryDiffers)
-                });
-                found.extend(seen.map(|problem| problem.about(set)));
-                found.extend(head_behind(set, sight, limits));
-                let wrong_clock = clocks_differ(set, sight)
-                    .or_else(|| positions_ahead(set, sight, now_ms))
-                    .or_else(|| clock_set_back(state, set, now_ms));
-                found.extend(wrong_clock);
-                found.extend(sight.unknown_options.iter().map(|name| unknown_option(set, name)));
-                found.extend(accounts_unreadable(state, set, sight));
-            }
-            found.extend(snapshot_late(
-                state,
-                set,
-                deployment.schedule.timetable.interval_s,
-                now_ms,
-            ));
-            found.extend(verification_late(state, set, limits, now_ms));
-        }
-        found.extend(damage(state, set).map(|problem| problem.about(set)));
+        found.extend(replica_set_problems(state, set, inputs, thresholds, now_ms));
     }
+    found.extend(node_problems(state, inputs, thresholds, now_ms));
+    found
+}
+
+fn replica_set_problems(
+    state: &State,
+    set: &ReplicaSetId,
+    inputs: &AlertInputs,
+    thresholds: &Thresholds,
+    now_ms: i64,
+) -> Vec<Problem> {
+    let Some(deployment) = state.deployments.get(set.deployment()) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+
+    // A shard that was removed from its cluster is no longer backed up, so only its damage matters.
+    let is_removed = sharding::member_of(state, set).is_some_and(|member| member.removed);
+    if deployment.active && !is_removed {
+        if let Some(health) = inputs.sets.get(set) {
+            found.extend(reported_problems(state, set, health, thresholds, now_ms));
+        }
+        let interval_s = deployment.schedule.timetable.interval_s;
+        found.extend(snapshot_late(state, set, interval_s, now_ms));
+        found.extend(verification_late(state, set, thresholds, now_ms));
+    }
+
+    found.extend(damage(state, set).map(|problem| problem.about(set)));
+    found
+}
+
+/// The problems that follow from what the owner of a replica set reports.
+fn reported_problems(
+    state: &State,
+    set: &ReplicaSetId,
+    health: &ReplicaSetHealth,
+    thresholds: &Thresholds,
+    now_ms: i64,
+) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for problem in &health.problems {
+        // Stopped deployments, disagreements and damaged objects are in the control state, and are reported from there.
+        let is_in_control_state = problem.state == BackupState::Stopped
+            || matches!(problem.kind, AlertKind::Damage | AlertKind::HistoryDiffers);
+        if thresholds.is_due(problem, now_ms) && !is_in_control_state {
+            found.push(problem.about(set));
+        }
+    }
+    found.extend(head_behind(set, health, thresholds));
+
+    let wrong_clock = clocks_differ(set, health)
+        .or_else(|| positions_ahead(set, health, now_ms))
+        .or_else(|| clock_set_back(state, set, now_ms));
+    found.extend(wrong_clock);
+
+    found.extend(health.unknown_options.iter().map(|name| unknown_option(set, name)));
+    found.extend(accounts_unreadable(state, set, health));
+    found
+}
+
+fn node_problems(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, now_ms: i64) -> Vec<Problem> {
+    let mut found = Vec::new();
     for (node, directories) in &inputs.directories {
         let low = directories
             .iter()
-            .filter_map(|directory| space_low(state, *node, directory, limits.free_space_percent));
+            .filter_map(|directory| space_low(state, *node, directory, thresholds.free_space_percent));
         found.extend(low);
     }
+
     for (node, actors) in inputs.failing.iter().filter(|(node, _)| state.nodes.contains_key(node)) {
         found.extend(actors.iter().map(|(actor, error)| actor_failing(*node, actor, error)));
     }
-    let silent = |sight: &NodeHealth| !sight.leaving && sight.silent_ms > limits.node_down_s.max(NODE_SILENT_S) * 1000;
-    for (node, sight) in inputs.nodes.iter().filter(|(_, sight)| silent(sight)) {
+
+    let down_ms = thresholds.node_down_s.max(NODE_SILENT_S) * 1000;
+    let is_down = |health: &NodeHealth| !health.leaving && health.silent_ms > down_ms;
+    for (node, health) in inputs.nodes.iter().filter(|(_, health)| is_down(health)) {
         let address = state.nodes.get(node).map_or("", |known| known.address.as_str());
-        let since_ms = now_ms.saturating_sub(i64::try_from(sight.silent_ms).unwrap_or(i64::MAX));
+        let since_ms = now_ms.saturating_sub(i64::try_from(health.silent_ms).unwrap_or(i64::MAX));
         let reason = format!(
             "at {address} does not answer: start it, or remove it. If it is lost, see \
              `headwater explain runbook lost-backup-machine`"
@@ -222,6 +261,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, limits: &Thresholds, now_ms
             ..Problem::of(AlertKind::NodeDown, format!("node {node}"), &reason)
         });
     }
+
     found
 }
 
@@ -246,6 +286,7 @@ pub fn stopped(state: &State, name: &DeploymentName) -> Problem {
         _ => format!("`headwater deployment restart {name}`"),
     };
     let reason = format!("the backup is stopped, so new writes are not backed up: run {command}");
+
     let alert = state.alerts.get(&format!("stopped:{name}"));
     let since_ms = alert
         .filter(|alert| alert.ended_ms.is_none())
@@ -267,20 +308,22 @@ pub fn damage(state: &State, set: &ReplicaSetId) -> Option<Problem> {
     Some(Problem::new(BackupState::Damaged, since_ms, reason))
 }
 
-/// A backup that never had the accounts only shows a warning.
-fn accounts_unreadable(state: &State, set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Problem> {
-    if sight.reads_accounts? {
+/// The agent has lost the right to read users and roles. If no snapshot ever had them, that is only a warning, and no alert.
+fn accounts_unreadable(state: &State, set: &ReplicaSetId, health: &ReplicaSetHealth) -> Option<Problem> {
+    if health.reads_accounts? {
         return None;
     }
 
     let mut images = state
         .snapshots_of(set)
         .filter_map(|(_, snapshot)| snapshot.image.as_ref());
+    if images.all(|image| image.coverage.lacks_accounts) {
+        return None;
+    }
+
     let text = "the agent may no longer read users and roles, so later points in time lack them: give its user the role backup \
                 again, or acknowledge this alert if that is intended";
-    images
-        .any(|image| !image.coverage.lacks_accounts)
-        .then(|| Problem::of(AlertKind::AccountsUnreadable, set.to_string(), text))
+    Some(Problem::of(AlertKind::AccountsUnreadable, set.to_string(), text))
 }
 
 fn unknown_option(set: &ReplicaSetId, name: &str) -> Problem {
@@ -299,16 +342,18 @@ fn unknown_option(set: &ReplicaSetId, name: &str) -> Problem {
 /// minute at the source than at the daemon.
 const CLOCKS_DIFFER_S: u64 = 30;
 
-fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Problem> {
-    let (agent, source) = sight.clocks?;
+fn clocks_differ(set: &ReplicaSetId, health: &ReplicaSetHealth) -> Option<Problem> {
+    let (agent, source) = health.clocks?;
     let differs = |seconds: i64| seconds.unsigned_abs() >= CLOCKS_DIFFER_S;
     let source = source.filter(|source| differs(*source));
+
     let span = |seconds: i64| match seconds.unsigned_abs() {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7200 => format!("{} min", seconds / 60),
         seconds => format!("{} h", seconds / 3600),
     };
     let side = |seconds: i64| if seconds > 0 { "ahead of" } else { "behind" };
+
     let what = match (differs(agent), source) {
         (false, None) => return None,
         (true, Some(source)) if !differs(source - agent) => {
@@ -318,13 +363,14 @@ fn clocks_differ(set: &ReplicaSetId, sight: &ReplicaSetHealth) -> Option<Problem
         (_, Some(source)) => format!("the source's clock is {} {} the daemon's", span(source), side(source)),
         (true, None) => format!("the agent's clock is {} {} the daemon's", span(agent), side(agent)),
     };
+
     let text = format!("{what}: synchronize the clocks with NTP. `--at` refers to the source's clock");
     Some(Problem::of(AlertKind::ClocksDiffer, set.to_string(), &text))
 }
 
 /// The clocks agree now, but one was ahead, and the positions of the oplog have stayed there.
-fn positions_ahead(set: &ReplicaSetId, sight: &ReplicaSetHealth, now_ms: i64) -> Option<Problem> {
-    let tip_ms = i64::from(sight.tip_s?) * 1000;
+fn positions_ahead(set: &ReplicaSetId, health: &ReplicaSetHealth, now_ms: i64) -> Option<Problem> {
+    let tip_ms = i64::from(health.tip_s?) * 1000;
     let ahead_s = u64::try_from((tip_ms - now_ms) / 1000).ok()?;
     if ahead_s < CLOCKS_DIFFER_S {
         return None;
@@ -363,6 +409,7 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
         .free_bytes
         .saturating_mul(100)
         .checked_div(directory.total_bytes)?;
+
     let text = format!(
         "only {percent} % of the file system of {} is free ({} MiB): add space, or reduce retention with `headwater \
          schedule set NAME --window DURATION`. Backups stop when it is full",
@@ -374,6 +421,7 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
         key: Some(format!("node {node}:{}", directory.path)),
         ..problem
     };
+
     let is_open = state
         .alerts
         .get(&problem.id())
@@ -434,21 +482,23 @@ fn lock_expiring(locks: &StoreLocks, now_ms: i64) -> Option<Problem> {
 }
 
 /// A copy has one alert, since most of its troubles concern all replica sets.
-fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds, now_ms: i64) -> Option<Problem> {
-    let patience_ms = limits.problem_s as i64 * 1000;
+fn copy_behind(state: &State, name: &str, copy: &StoreCopy, thresholds: &Thresholds, now_ms: i64) -> Option<Problem> {
+    let patience_ms = thresholds.problem_s as i64 * 1000;
     let lack = |set| Some(format!("{set}: {}", copy.lack(state, set, patience_ms, now_ms)?));
     // The copy may have the only backups of a deployment that was removed.
-    let fault = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.problem(patience_ms, now_ms)?));
-    let why = copy
+    let failure = |(set, reach): (_, &Reach)| Some(format!("{set}: {}", reach.problem(patience_ms, now_ms)?));
+
+    let reason = copy
         .problem(patience_ms, now_ms)
         .or_else(|| state.replica_sets.keys().find_map(lack))
-        .or_else(|| copy.sets.iter().find_map(fault))?;
+        .or_else(|| copy.sets.iter().find_map(failure))?;
+
     Some(Problem {
         key: Some(name.to_owned()),
         ..Problem::of(
             AlertKind::CopyBehind,
             format!("copy {name}"),
-            &format!("{why}. `headwater status` shows the latest point in time in the copy"),
+            &format!("{reason}. `headwater status` shows the latest point in time in the copy"),
         )
     })
 }
@@ -456,58 +506,68 @@ fn copy_behind(state: &State, name: &str, copy: &StoreCopy, limits: &Thresholds,
 /// A notification that is this late has failed several times, even if its alert had a delay of five minutes.
 const NOTIFICATION_LATE_MS: i64 = 600_000;
 
-/// The other channels tell of one that fails. That this alert does not reach it keeps no alert open.
+/// Reports a channel that fails through the other channels. This alert cannot reach that channel either, so it is left out here:
+/// otherwise it would keep itself open.
 fn channel_failing(state: &State, now_ms: i64) -> Option<Problem> {
     let mut late = state.alerts.values().filter(|alert| {
-        alert.kind != AlertKind::ChannelFailing
-            && now_ms
-                - alert
-                    .ended_ms
-                    .filter(|_| alert.begin_delivered)
-                    .unwrap_or(alert.begun_ms)
-                >= NOTIFICATION_LATE_MS
-            && alert
-                .ended_ms
-                .is_none_or(|ended_ms| now_ms - ended_ms < MISSED_ALERT_NEWS_MS)
+        let waits_since_ms = match alert.ended_ms {
+            Some(ended_ms) if alert.begin_delivered => ended_ms,
+            _ => alert.begun_ms,
+        };
+        let is_still_news = alert
+            .ended_ms
+            .is_none_or(|ended_ms| now_ms - ended_ms < MISSED_ALERT_NEWS_MS);
+        alert.kind != AlertKind::ChannelFailing && now_ms - waits_since_ms >= NOTIFICATION_LATE_MS && is_still_news
     });
-    let why = late.find_map(|alert| alert.undelivered.as_ref())?;
-    let text = format!("a notification was not sent: {why}. `headwater alerts test` tests every channel");
+    let reason = late.find_map(|alert| alert.undelivered.as_ref())?;
+
+    let text = format!("a notification was not sent: {reason}. `headwater alerts test` tests every channel");
     Some(Problem {
         key: Some(String::new()),
         ..Problem::of(AlertKind::ChannelFailing, "the channels".to_owned(), &text)
     })
 }
 
-fn head_behind(set: &ReplicaSetId, sight: &ReplicaSetHealth, limits: &Thresholds) -> Option<Problem> {
-    let behind = u64::from(sight.tip_s?.saturating_sub(sight.applied_s?));
+fn head_behind(set: &ReplicaSetId, health: &ReplicaSetHealth, thresholds: &Thresholds) -> Option<Problem> {
+    let behind_s = u64::from(health.tip_s?.saturating_sub(health.applied_s?));
+    if behind_s <= thresholds.oplog_behind_s.max(HEAD_BEHIND_S) {
+        return None;
+    }
+
     let text = format!(
         "the newest restorable copy is {} min behind the stored oplog, so restores take longer: check the daemon's \
          log and load",
-        behind / 60
+        behind_s / 60
     );
-    (behind > limits.oplog_behind_s.max(HEAD_BEHIND_S))
-        .then(|| Problem::of(AlertKind::HeadBehind, set.to_string(), &text))
+    Some(Problem::of(AlertKind::HeadBehind, set.to_string(), &text))
 }
 
+/// No snapshot has completed for two intervals.
 fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64) -> Option<Problem> {
     let completions = state
         .snapshots_of(set)
         .filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
-    let (_, last) = completions.filter(|(_, at_ms)| !is_misdated(*at_ms, now_ms)).max()?;
-    let allowed = i64::try_from(interval_s.saturating_mul(2000)).unwrap_or(i64::MAX);
+    let (_, last_ms) = completions.filter(|(_, at_ms)| !is_misdated(*at_ms, now_ms)).max()?;
+    let allowed_ms = i64::try_from(interval_s.saturating_mul(2000)).unwrap_or(i64::MAX);
+    if now_ms.saturating_sub(last_ms) <= allowed_ms {
+        return None;
+    }
+
     let text = format!(
         "no snapshot was completed since {}: see `headwater status`",
-        rfc3339(last)
+        rfc3339(last_ms)
     );
-    (now_ms.saturating_sub(last) > allowed).then(|| Problem::of(AlertKind::SnapshotLate, set.to_string(), &text))
+    Some(Problem::of(AlertKind::SnapshotLate, set.to_string(), &text))
 }
 
-fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now_ms: i64) -> Option<Problem> {
+/// No replay check has succeeded for three intervals.
+fn verification_late(state: &State, set: &ReplicaSetId, thresholds: &Thresholds, now_ms: i64) -> Option<Problem> {
+    if thresholds.verification_interval_s == 0 {
+        return None;
+    }
     let known = state.integrity_of(set)?;
-    let cycle = known
-        .scrub_cycle
-        .as_ref()
-        .filter(|_| limits.verification_interval_s > 0)?;
+    let cycle = known.scrub_cycle.as_ref()?;
+
     let verifications = known
         .checks
         .values()
@@ -519,163 +579,23 @@ fn verification_late(state: &State, set: &ReplicaSetId, limits: &Thresholds, now
             .as_ref()
             .is_some_and(|verification| verification.agree)
     });
-    let last = agreed
+    let last_ms = agreed
         .filter_map(|check| check.standing.ended_ms)
         .rfind(|at_ms| !is_misdated(*at_ms, now_ms));
-    let last = last.unwrap_or(cycle.begun_ms);
-    let allowed = i64::try_from(limits.verification_interval_s.saturating_mul(3000)).unwrap_or(i64::MAX);
+    let last_ms = last_ms.unwrap_or(cycle.begun_ms);
+
+    let allowed_ms = i64::try_from(thresholds.verification_interval_s.saturating_mul(3000)).unwrap_or(i64::MAX);
+    if now_ms.saturating_sub(last_ms) <= allowed_ms {
+        return None;
+    }
+
     let text = format!(
         "no replay check has succeeded since {}: run `headwater verify restore {}`",
-        rfc3339(last),
+        rfc3339(last_ms),
         set.deployment()
     );
-    (now_ms.saturating_sub(last) > allowed).then(|| Problem::of(AlertKind::VerificationLate, set.to_string(), &text))
+    Some(Problem::of(AlertKind::VerificationLate, set.to_string(), &text))
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use crate::apply::apply;
-    use crate::command::Command;
-
-    pub const NOW_MS: i64 = 1_795_400_000_000;
-
-    pub fn set() -> ReplicaSetId {
-        "shop/rs0".parse().unwrap()
-    }
-
-    pub fn state() -> State {
-        let mut state = State::default();
-        let add = Command::AddDeployment {
-            name: set().deployment().clone(),
-            uri: "mongodb://h".into(),
-            snapshot_interval_s: 3600,
-            created_ms: 0,
-            key: None,
-            directory: None,
-            filter: None,
-        };
-        let register = Command::RegisterReplicaSet {
-            set: set(),
-            node: NodeId(1),
-            source_version: "6.0.5".into(),
-        };
-        for command in [add, register] {
-            assert!(!apply(&mut state, &command).is_refused());
-        }
-        state.replica_sets.get_mut(&set()).unwrap().phase = headwater_model::Phase::Complete;
-        state
-    }
-
-    pub fn seeing(problems: Vec<Problem>) -> AlertInputs {
-        let sight = ReplicaSetHealth {
-            problems,
-            ..ReplicaSetHealth::default()
-        };
-        AlertInputs {
-            sets: [(set(), sight)].into(),
-            ..AlertInputs::default()
-        }
-    }
-
-    fn kinds(state: &State, inputs: &AlertInputs, limits: &Thresholds) -> Vec<String> {
-        let found = evaluate(state, inputs, limits, NOW_MS);
-        found.into_iter().map(|problem| problem.kind.to_string()).collect()
-    }
-
-    #[test]
-    fn each_threshold_is_met_on_one_side_only() {
-        let (state, limits) = (state(), Thresholds::default());
-        for (found, least_s, kind) in [
-            (BackupState::NoAgent, 120, "agent_down"),
-            (BackupState::Behind, 300, "oplog_behind"),
-            (BackupState::SourceRefuses, 30, "backup_problem"),
-            (BackupState::StoreFull, 0, "backup_problem"),
-        ] {
-            let lasting = |ms: i64| seeing(vec![Problem::new(found, Some(NOW_MS - ms), String::new())]);
-            let due = [kind.to_owned()];
-            assert_eq!(kinds(&state, &lasting(least_s * 1000), &limits), due);
-            if least_s > 0 {
-                assert_eq!(kinds(&state, &lasting(least_s * 1000 - 1), &limits), [""; 0]);
-            }
-            assert_eq!(kinds(&state, &lasting(0), &limits.at_once()), due);
-        }
-        let hindered = seeing(vec![Problem::hindered(NOW_MS - 30_000, String::new())]);
-        assert_eq!(kinds(&state, &hindered, &limits), ["backup_problem"]);
-        for (silent_ms, want) in [(300_000, vec![]), (300_001, vec!["node_down"])] {
-            let sight = NodeHealth {
-                silent_ms,
-                ..NodeHealth::default()
-            };
-            let inputs = AlertInputs {
-                nodes: [(NodeId(2), sight)].into(),
-                ..AlertInputs::default()
-            };
-            assert_eq!(kinds(&state, &inputs, &limits), want, "{silent_ms}");
-        }
-    }
-
-    #[test]
-    fn the_clock_that_is_wrong_is_named() {
-        let text_of = |agent: i64, source: Option<i64>| {
-            let sight = ReplicaSetHealth {
-                clocks: Some((agent, source)),
-                ..ReplicaSetHealth::default()
-            };
-            clocks_differ(&set(), &sight).map(|problem| problem.text())
-        };
-        assert_eq!(text_of(29, Some(-29)), None);
-        for (agent, source, expected) in [
-            (0, Some(7200), "the source's clock is 2 h ahead of the daemon's"),
-            (-1, Some(-60), "the source's clock is 60 s behind the daemon's"),
-            (600, Some(0), "the agent's clock is 10 min ahead of the daemon's"),
-            (-600, Some(-601), "the daemon's clock is 10 min ahead of the clocks"),
-            (7200, Some(7201), "the daemon's clock is 2 h behind the clocks"),
-        ] {
-            let text = text_of(agent, source).unwrap();
-            assert!(text.contains(expected), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_directory_is_nearly_full_until_there_is_clearly_more_space() {
-        let mut state = state();
-        let below = |state: &State, percent: u64, low_percent: u64| {
-            let directory = Directory {
-                path: "/store".to_owned(),
-                free_bytes: percent,
-                total_bytes: 100,
-            };
-            space_low(state, NodeId(1), &directory, low_percent)
-        };
-        let low = |state: &State, percent: u64| below(state, percent, SPACE_LOW_PERCENT);
-        assert!(below(&state, 0, 0).is_none() && below(&state, 29, 30).is_some());
-        assert_eq!(low(&state, 10), None);
-        let problem = low(&state, 9).unwrap();
-        assert_eq!(problem.id(), "space_low:node 1:/store");
-        let alert = crate::records::alerts::Alert::begun(&problem.kind, &problem.subject, &problem.text(), 0);
-        state.alerts.insert(problem.id(), alert);
-        assert!(low(&state, 14).is_some() && low(&state, 15).is_none());
-    }
-
-    #[test]
-    fn a_head_that_falls_behind_the_stored_oplog_is_named() {
-        let behind = |seconds: u32| {
-            let mut inputs = seeing(vec![]);
-            let sight = inputs.sets.get_mut(&set()).unwrap();
-            (sight.tip_s, sight.applied_s) = (Some(5000 + seconds), Some(5000));
-            kinds(&state(), &inputs, &Thresholds::default().at_once())
-        };
-        assert_eq!(behind(300), [""; 0]);
-        assert_eq!(behind(301), ["head_behind"]);
-    }
-
-    #[test]
-    fn of_a_stopped_deployment_only_that_is_said() {
-        let mut state = state();
-        let inputs = seeing(vec![Problem::new(BackupState::NoAgent, Some(0), String::new())]);
-        assert_eq!(kinds(&state, &inputs, &Thresholds::default()), ["agent_down"]);
-        state.deployments.get_mut(set().deployment()).unwrap().active = false;
-        assert_eq!(kinds(&state, &inputs, &Thresholds::default()), ["stopped"]);
-    }
-}
+pub(super) mod tests;

@@ -16,9 +16,10 @@ use crate::text::shorten;
 /// The commands that make the open alerts match the present problems. An alert whose subject cannot be seen stays as it
 /// is.
 pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i64) -> Vec<Command> {
-    let now: BTreeMap<String, &Problem> = problems.iter().map(|problem| (problem.id(), problem)).collect();
+    let present: BTreeMap<String, &Problem> = problems.iter().map(|problem| (problem.id(), problem)).collect();
     let mut commands = Vec::new();
-    for (id, problem) in &now {
+
+    for (id, problem) in &present {
         let text = shorten(&problem.text(), limits::PROBLEM_MAX_BYTES);
         match state.alerts.get(id) {
             Some(open) if open.ended_ms.is_none() => {
@@ -28,21 +29,22 @@ pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i
             }
             former => {
                 // A problem that began before the former alert ended belongs to that alert.
-                let over_ms = former.and_then(|alert| alert.ended_ms);
+                let former_end_ms = former.and_then(|alert| alert.ended_ms);
                 let since_ms = problem
                     .since_ms
-                    .filter(|since| over_ms.is_none_or(|over| *since > over));
+                    .filter(|since| former_end_ms.is_none_or(|end| *since > end));
                 commands.push(problem.begin_alert(since_ms.unwrap_or(now_ms)));
             }
         }
     }
+
     let open = state.alerts.iter().filter(|(_, alert)| alert.ended_ms.is_none());
     let is_over = |alert: &Alert| match alert.kind {
         AlertKind::CopyEnded => is_end_of_copy_known(state, alert, now_ms),
         AlertKind::StoreUnsafe => stores::is_seen(&inputs.stores, alert),
         _ => is_seen(state, inputs, alert),
     };
-    for (id, _) in open.filter(|(id, alert)| !now.contains_key(id.as_str()) && is_over(alert)) {
+    for (id, _) in open.filter(|(id, alert)| !present.contains_key(id.as_str()) && is_over(alert)) {
         commands.push(Command::EndAlert {
             id: id.clone(),
             ended_ms: now_ms,
@@ -66,7 +68,8 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
         let node = state.nodes.keys().find(|node| format!("node {node}") == alert.subject);
         return node.is_none_or(|node| inputs.directories.contains_key(node));
     }
-    let by_sight = [
+
+    let reported_by_owner = [
         AlertKind::OplogBehind,
         AlertKind::HeadBehind,
         AlertKind::BackupProblem,
@@ -75,9 +78,10 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
         AlertKind::UnknownOption,
         AlertKind::AccountsUnreadable,
     ];
-    if !by_sight.contains(&alert.kind) {
+    if !reported_by_owner.contains(&alert.kind) {
         return true;
     }
+
     let set = state.replica_sets.keys().find(|set| set.to_string() == alert.subject);
     let name = match set {
         Some(set) => set.deployment(),
@@ -86,16 +90,18 @@ fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
             None => return true,
         },
     };
-    let is_stopped = state.deployments.get(name).is_none_or(|d| !d.active);
-    let is_known = state.sets_of(name).next().is_some();
-    is_stopped
-        || match set {
-            Some(set) if alert.kind == AlertKind::AccountsUnreadable => {
-                inputs.sets.get(set).is_some_and(|sight| sight.reads_accounts.is_some())
-            }
-            Some(set) => inputs.sets.contains_key(set),
-            None => is_known || inputs.unreached.contains_key(name),
-        }
+    if state.deployments.get(name).is_none_or(|deployment| !deployment.active) {
+        return true;
+    }
+
+    match set {
+        Some(set) if alert.kind == AlertKind::AccountsUnreadable => inputs
+            .sets
+            .get(set)
+            .is_some_and(|health| health.reads_accounts.is_some()),
+        Some(set) => inputs.sets.contains_key(set),
+        None => state.sets_of(name).next().is_some() || inputs.unreached.contains_key(name),
+    }
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub struct Problem {
     pub kind: AlertKind,
     /// The state in which it puts a backup; `Protected` if it concerns none.
     pub state: BackupState,
-    /// A replica set, a deployment, a node or a store. Empty while its finder knows only one; see [`Problem::about`].
+    /// A replica set, a deployment, a node or a store. [`Problem::new`] leaves it empty, and [`Problem::about`] sets it.
     pub subject: String,
     /// What tells it from others of its kind, if the subject does not.
     pub key: Option<String>,
@@ -104,8 +104,8 @@ impl Problem {
 
     /// The worst comes first.
     pub fn by_severity(&self, other: &Problem) -> Ordering {
-        fn key(one: &Problem) -> (BackupState, &str, Option<i64>, &str) {
-            (one.state, one.kind.name(), one.since_ms, &one.reason)
+        fn key(problem: &Problem) -> (BackupState, &str, Option<i64>, &str) {
+            (problem.state, problem.kind.name(), problem.since_ms, &problem.reason)
         }
         key(self).cmp(&key(other))
     }
@@ -151,11 +151,11 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
 
 /// Whether the heartbeat is sent: no backup is unprotected and no channel fails, unless a user knows of it.
 pub fn is_all_well(state: &State) -> bool {
-    let mut unknown = state
+    let mut unacknowledged = state
         .alerts
         .iter()
         .filter(|(_, alert)| alert.ended_ms.is_none() && alert.acknowledged.is_none());
-    unknown.all(|(id, alert)| alert.kind != AlertKind::ChannelFailing && state_of(id, alert).is_none())
+    unacknowledged.all(|(id, alert)| alert.kind != AlertKind::ChannelFailing && state_of(id, alert).is_none())
 }
 
 /// The problems of a backup whose alerts are open. After a restart of the daemon these hold until an agent reports again.

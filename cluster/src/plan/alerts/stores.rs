@@ -6,11 +6,11 @@ use crate::records::alerts::{Alert, AlertKind};
 /// What the last probe has shown of a store or a second copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreSafety {
-    /// This node has no verdict that counts.
+    /// This node has no usable result of a probe.
     Unknown,
-    /// It keeps its promises, or the user accepts that it does not.
+    /// The store has passed the probe, or the user accepts that it has not.
     Safe,
-    /// It breaks one; with the cause and the fix.
+    /// The store has failed the probe. The text has the cause and the fix.
     Unsafe(String),
 }
 
