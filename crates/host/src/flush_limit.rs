@@ -44,8 +44,10 @@ impl Kv for FlushLimit {
     }
 
     fn flush(&self) -> BoxFuture<'static, Result<(), KvError>> {
-        let (flush, exit) = (self.kv.flush(), self.exit.clone());
+        let flush = self.kv.flush();
+        let exit = self.exit.clone();
         let limit = Duration::from_secs(limits::KV_FLUSH_MAX_SECONDS);
+
         async move {
             match tokio::time::timeout(limit, flush).await {
                 Ok(flushed) => flushed,

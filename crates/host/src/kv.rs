@@ -56,7 +56,7 @@ pub enum KvError {
     /// The disk could not be opened.
     #[error("cannot open {path}: {reason}")]
     Open {
-        /// The folder.
+        /// The directory.
         path: String,
         /// The system's error message.
         reason: String,
@@ -64,7 +64,7 @@ pub enum KvError {
     /// Durable data are missing or were changed.
     #[error("the local state in {path} is damaged: {reason}; move the directory away, and rejoin with an empty one")]
     Damaged {
-        /// The folder.
+        /// The directory.
         path: String,
         /// What is missing.
         reason: String,
@@ -106,7 +106,7 @@ pub trait Kv: Send + Sync {
     fn flush(&self) -> BoxFuture<'static, Result<(), KvError>>;
 }
 
-/// Refuses a batch with a key or value beyond the limits. Every implementation of [`Kv::write`] calls it.
+/// Rejects a batch with a key or value beyond the limits. Every implementation of [`Kv::write`] calls it.
 pub fn check(batch: &[Op]) -> Result<(), KvError> {
     let fits = |what, bytes, max| {
         if bytes <= max {

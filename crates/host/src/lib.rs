@@ -5,6 +5,8 @@
 //! environment. Only [`real`] accesses the operating system; [`memory`] has deterministic implementations for tests and
 //! the simulation. Monotonic time is not here: `tokio::time` is used directly, which a simulation can pause. Besides,
 //! [`backoff`] says how long to wait before the environment is asked again.
+//!
+//! Begin at [`Host`], which bundles the traits that most code needs.
 
 pub mod backoff;
 pub mod blocking;

@@ -50,8 +50,8 @@ impl PoolShare {
         self.bytes = bytes;
     }
 
-    /// How large the buffer may be: what the others leave, and at least an equal part. A buffer shrinks only when it is used, so all
-    /// together can take about twice the pool.
+    /// How large the buffer may be: what the others leave, and at least an equal part. A buffer shrinks only when it is
+    /// used, so all together can take about twice the pool.
     pub fn allowance(&self) -> usize {
         let usage = self.pool.usage.lock();
         let left = self.pool.bytes.saturating_sub(usage.bytes - self.bytes);

@@ -28,17 +28,17 @@ impl Shares {
 
     /// Waits for `units`, which must fit into a share.
     pub async fn take(&self, owner: &str, units: u32) -> Result<Share, AcquireError> {
-        let own = self.of(owner).acquire_many_owned(units).await?;
+        let own = self.semaphore_of(owner).acquire_many_owned(units).await?;
         Ok([own, self.all.clone().acquire_many_owned(units).await?])
     }
 
     /// Takes one unit if it is free.
     pub fn try_take(&self, owner: &str) -> Option<Share> {
-        let own = self.of(owner).try_acquire_owned().ok()?;
+        let own = self.semaphore_of(owner).try_acquire_owned().ok()?;
         Some([own, self.all.clone().try_acquire_owned().ok()?])
     }
 
-    fn of(&self, owner: &str) -> Arc<Semaphore> {
+    fn semaphore_of(&self, owner: &str) -> Arc<Semaphore> {
         let mut owners = self.owners.lock();
         owners.get(owner).and_then(Weak::upgrade).unwrap_or_else(|| {
             owners.retain(|_, share| share.strong_count() > 0);

@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-/// Work without any progress for so long hangs. A request to a bucket is retried for minutes, and a snapshot waits ten for the head.
+/// Work without any progress for so long hangs. A request to a bucket is retried for minutes, and a snapshot waits ten for
+/// the head.
 pub const PATIENCE: Duration = Duration::from_secs(1800);
-/// The patience is counted in looks, so that a process that was suspended does not take its work for hung.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// The patience is counted in checks, so that a process that was suspended does not take its work for hung.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Work was given up because it hung.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,22 +24,22 @@ pub fn unless_stalled<F: Future>(work: F) -> impl Future<Output = Result<F::Outp
     let mut work = Box::pin(work);
     async move {
         let was_woken = AtomicBool::new(false);
-        let noted = poll_fn(|cx| {
+        let observed = poll_fn(|cx| {
             was_woken.store(true, Ordering::Relaxed);
             work.as_mut().poll(cx)
         });
         // This polls the work only when it was woken, and not for the timer or for other work in the same task.
-        let mut only = FuturesUnordered::from_iter([noted]);
+        let mut own_waker = FuturesUnordered::from_iter([observed]);
 
-        let mut still = Duration::ZERO;
-        while still < PATIENCE {
-            if let Ok(Some(output)) = tokio::time::timeout(LOOK_EVERY, only.next()).await {
+        let mut idle = Duration::ZERO;
+        while idle < PATIENCE {
+            if let Ok(Some(output)) = tokio::time::timeout(CHECK_INTERVAL, own_waker.next()).await {
                 return Ok(output);
             }
             if was_woken.swap(false, Ordering::Relaxed) {
-                still = Duration::ZERO;
+                idle = Duration::ZERO;
             } else {
-                still += LOOK_EVERY;
+                idle += CHECK_INTERVAL;
             }
         }
         Err(Stalled)

@@ -55,12 +55,13 @@ impl MemoryDisk {
     /// Simulates a power failure: a prefix of the unflushed batches survives, with a length determined by `seed`, and
     /// every [`MemoryKv`] opened before stops working.
     pub fn crash(&self, seed: u64) {
-        let mut platter = self.contents();
-        let survivors = StdRng::seed_from_u64(seed).gen_range(0..=platter.unflushed.len());
-        self.settle(&mut platter, survivors);
-        platter.unflushed.clear();
-        platter.visible = platter.durable.clone();
-        platter.boots += 1;
+        let mut contents = self.contents();
+        let survivors = StdRng::seed_from_u64(seed).gen_range(0..=contents.unflushed.len());
+        self.make_durable(&mut contents, survivors);
+
+        contents.unflushed.clear();
+        contents.visible = contents.durable.clone();
+        contents.boots += 1;
     }
 
     /// Makes the next `count` flushes fail.
@@ -75,14 +76,14 @@ impl MemoryDisk {
 
     /// Changes the value of a key without a write, like a damaged disk. Only while no process has the disk open.
     pub fn corrupt(&self, key: &[u8], value: &[u8]) {
-        let mut platter = self.contents();
-        platter.durable.insert(key.to_vec(), value.to_vec());
-        platter.visible.insert(key.to_vec(), value.to_vec());
+        let mut contents = self.contents();
+        contents.durable.insert(key.to_vec(), value.to_vec());
+        contents.visible.insert(key.to_vec(), value.to_vec());
     }
 
-    fn settle(&self, platter: &mut DiskContents, batches: usize) {
-        for batch in platter.unflushed.drain(..batches) {
-            carry_out(&mut platter.durable, batch);
+    fn make_durable(&self, contents: &mut DiskContents, batches: usize) {
+        for batch in contents.unflushed.drain(..batches) {
+            apply_batch(&mut contents.durable, batch);
         }
     }
 
@@ -93,9 +94,9 @@ impl MemoryDisk {
 
 impl MemoryKv {
     fn contents(&self, during: &'static str) -> Result<MutexGuard<'_, DiskContents>, KvError> {
-        let platter = self.disk.contents();
-        if platter.boots == self.boot {
-            Ok(platter)
+        let contents = self.disk.contents();
+        if contents.boots == self.boot {
+            Ok(contents)
         } else {
             Err(KvError::Failed {
                 during,
@@ -105,16 +106,17 @@ impl MemoryKv {
     }
 
     fn flush_now(&self) -> Result<(), KvError> {
-        let mut platter = self.contents("flush")?;
-        if platter.failing_flushes > 0 {
-            platter.failing_flushes -= 1;
+        let mut contents = self.contents("flush")?;
+        if contents.failing_flushes > 0 {
+            contents.failing_flushes -= 1;
             return Err(KvError::Failed {
                 during: "flush",
                 reason: "injected".to_owned(),
             });
         }
-        let all = platter.unflushed.len();
-        self.disk.settle(&mut platter, all);
+
+        let all = contents.unflushed.len();
+        self.disk.make_durable(&mut contents, all);
         Ok(())
     }
 }
@@ -125,28 +127,28 @@ impl Kv for MemoryKv {
     }
 
     fn range(&self, range: Range<&[u8]>, limit: usize) -> Result<Vec<Pair>, KvError> {
-        let platter = self.contents("read")?;
+        let contents = self.contents("read")?;
         if range.start >= range.end {
             return Ok(Vec::new());
         }
-        let pairs = platter.visible.range::<[u8], _>(bounds(range)).take(limit);
+        let pairs = contents.visible.range::<[u8], _>(bounds(range)).take(limit);
         Ok(pairs.map(|(key, value)| (key.clone(), value.clone())).collect())
     }
 
     fn last(&self, range: Range<&[u8]>) -> Result<Option<Pair>, KvError> {
-        let platter = self.contents("read")?;
+        let contents = self.contents("read")?;
         if range.start >= range.end {
             return Ok(None);
         }
-        let last = platter.visible.range::<[u8], _>(bounds(range)).next_back();
+        let last = contents.visible.range::<[u8], _>(bounds(range)).next_back();
         Ok(last.map(|(key, value)| (key.clone(), value.clone())))
     }
 
     fn write(&self, batch: Vec<Op>) -> Result<(), KvError> {
         kv::check(&batch)?;
-        let mut platter = self.contents("write")?;
-        carry_out(&mut platter.visible, batch.clone());
-        platter.unflushed.push_back(batch);
+        let mut contents = self.contents("write")?;
+        apply_batch(&mut contents.visible, batch.clone());
+        contents.unflushed.push_back(batch);
         Ok(())
     }
 
@@ -161,7 +163,7 @@ fn bounds(range: Range<&[u8]>) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(range.start), Bound::Excluded(range.end))
 }
 
-fn carry_out(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: Vec<Op>) {
+fn apply_batch(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: Vec<Op>) {
     for op in batch {
         match op {
             Op::Put { key, value } => {

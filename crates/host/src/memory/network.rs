@@ -60,7 +60,7 @@ impl MemoryNetwork {
         self.links().interrupted.clear();
     }
 
-    fn carries(&self, from: u64, to: u64) -> Result<(), TransportError> {
+    fn check_link(&self, from: u64, to: u64) -> Result<(), TransportError> {
         if self.links().interrupted.contains(&(from, to)) {
             Err(TransportError::Unreachable {
                 peer: to,
@@ -80,7 +80,7 @@ impl Transport for MemoryTransport {
     fn call(&self, peer: u64, kind: u8, body: Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         let MemoryTransport { network, from } = self.clone();
         async move {
-            network.carries(from, peer)?;
+            network.check_link(from, peer)?;
             let server = network
                 .links()
                 .peers
@@ -88,10 +88,12 @@ impl Transport for MemoryTransport {
                 .cloned()
                 .ok_or(TransportError::UnknownPeer(peer))?;
             let answer = server.serve(kind, body).await;
-            network.carries(peer, from).map_err(|_| TransportError::Unreachable {
-                peer,
-                reason: "the answer was lost".to_owned(),
-            })?;
+            network
+                .check_link(peer, from)
+                .map_err(|_| TransportError::Unreachable {
+                    peer,
+                    reason: "the answer was lost".to_owned(),
+                })?;
             Ok(answer)
         }
         .boxed()

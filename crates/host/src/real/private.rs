@@ -1,4 +1,4 @@
-//! Files and folders that only their owner can read.
+//! Files and directories that only their owner can read.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -8,18 +8,20 @@ use rustix::process::umask;
 
 const OTHERS: u32 = 0o077;
 
-/// From now on, files and folders that this process creates are readable by its own user only.
+/// From now on, files and directories that this process creates are readable by its own user only.
 pub fn keep_private() {
     umask(Mode::from_raw_mode(OTHERS));
 }
 
-/// Warns if other users can read or change a folder, such as one that an earlier release created.
-pub fn warn_of_open(folder: &Path) {
-    let Ok(found) = std::fs::metadata(folder) else { return };
+/// Warns if other users can read or change a directory, such as one that an earlier release created.
+pub fn warn_of_open(directory: &Path) {
+    let Ok(found) = std::fs::metadata(directory) else {
+        return;
+    };
     if found.permissions().mode() & OTHERS != 0 {
         tracing::warn!(
             "other users of this machine can read {0}, which has backups and keys: run chmod -R go-rwx {0}",
-            folder.display()
+            directory.display()
         );
     }
 }

@@ -39,11 +39,11 @@ const _: () = assert!(
     "a full page must stay in the file that we make durable"
 );
 
-/// A sled database in a folder of its own. Clones are the same database; the folder is locked while any clone is alive.
+/// A sled database in a directory of its own. Clones are the same database; the directory is locked while any clone is alive.
 #[derive(Clone)]
 pub struct SledKv {
     tree: sled::Tree,
-    // Keeps the database open, and so the folder locked, until the last clone is dropped.
+    // Keeps the database open, and so the directory locked, until the last clone is dropped.
     _db: sled::Db,
     file: Arc<File>,
     written: Arc<Mutex<WriteChecksum>>,
@@ -52,7 +52,7 @@ pub struct SledKv {
 }
 
 impl SledKv {
-    /// Opens or creates the database in the folder `path`, and reads all of it. Blocks; flushes will run on `blocking`.
+    /// Opens or creates the database in the directory `path`, and reads all of it. Blocks; flushes will run on `blocking`.
     pub fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
         // Some damage makes sled panic.
         catch_unwind(AssertUnwindSafe(|| open(path, blocking))).unwrap_or_else(|panic| {
@@ -68,12 +68,13 @@ impl SledKv {
 fn remove_half_written(path: &Path) -> bool {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.path());
-    let is_half = |path: &std::path::PathBuf| {
+    let is_incomplete = |path: &std::path::PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         name.is_some_and(|name| name.starts_with("snap.") && name.ends_with(".generating"))
     };
+
     let removed = names
-        .filter(is_half)
+        .filter(is_incomplete)
         .filter(|path| std::fs::remove_file(path).is_ok())
         .count();
     if removed > 0 {
@@ -88,7 +89,7 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
         reason,
     };
     let failed = |reason: String| cannot(format!("{reason}; make sure that the directory is writable"));
-    let opened = |error: sled::Error| match error {
+    let open_error = |error: sled::Error| match error {
         sled::Error::Corruption { .. } => damaged(path, "a checksum does not match"),
         sled::Error::Io(error) if is_locked(&error) => {
             cannot("another process uses it; is a daemon already running with this directory?".to_owned())
@@ -98,6 +99,7 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
         )),
         other => failed(other.to_string()),
     };
+
     let config = sled::Config::new()
         .path(path)
         .segment_size(SEGMENT_BYTES)
@@ -108,12 +110,14 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
         Err(sled::Error::Corruption { .. }) if remove_half_written(path) => open_once_released(&config),
         opened => opened,
     };
-    let db = db.map_err(opened)?;
+    let db = db.map_err(open_error)?;
+
     let is_new = !path.join(write_checksum::FILE).exists();
     let file = OpenOptions::new().read(true).write(true).open(path.join("db"));
     let file = file.map_err(|error| failed(error.to_string()))?;
-    let tree = db.open_tree(b"headwater").map_err(opened)?;
-    let written = count(&tree).map_err(opened)?;
+    let tree = db.open_tree(b"headwater").map_err(open_error)?;
+
+    let written = verified_checksum(&tree).map_err(open_error)?;
     if is_new && written != Some(WriteChecksum::default()) {
         return Err(damaged(path, "the record of durable writes is missing"));
     }
@@ -121,11 +125,13 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
     let flushed = flushed.ok_or_else(|| damaged(path, "the record of durable writes cannot be read"))?;
     let written = written.ok_or_else(|| damaged(path, "its contents differ from what was written"))?;
     if written.batches < flushed.batches() {
-        let (durable, lost) = (flushed.batches(), flushed.batches() - written.batches);
+        let durable = flushed.batches();
+        let lost = flushed.batches() - written.batches;
         let reason = format!("the last {lost} of {durable} durable batches are missing");
         return Err(damaged(path, &reason));
     }
-    sync_folders(path).map_err(|error| failed(error.to_string()))?;
+
+    sync_directories(path).map_err(|error| failed(error.to_string()))?;
     Ok(SledKv {
         tree,
         _db: db,
@@ -137,7 +143,7 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
 }
 
 /// Counts and sums the stored pairs; `None` if they are not what was written.
-fn count(tree: &sled::Tree) -> sled::Result<Option<WriteChecksum>> {
+fn verified_checksum(tree: &sled::Tree) -> sled::Result<Option<WriteChecksum>> {
     let mut found = WriteChecksum::default();
     let mut recorded = Some(WriteChecksum::default());
     for pair in tree.iter() {
@@ -185,25 +191,25 @@ fn is_locked(error: &io::Error) -> bool {
     message.contains(NO_LOCK) && message.contains("WouldBlock")
 }
 
-/// Whether the lock was refused for any other reason: NFS without a lock daemon, SMB.
+/// Whether the lock was rejected for any other reason: NFS without a lock daemon, SMB.
 fn is_without_locks(error: &io::Error) -> bool {
     error.to_string().contains(NO_LOCK) && !is_locked(error)
 }
 
 /// Makes the directory entries of the files durable: without this, a crash right after the first flush could lose the
-/// whole folder.
-fn sync_folders(path: &Path) -> io::Result<()> {
+/// whole directory.
+fn sync_directories(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()?;
     match path.parent() {
-        Some(parent) if parent.as_os_str().is_empty() => sync_above(Path::new(".")),
-        Some(parent) => sync_above(parent),
+        Some(parent) if parent.as_os_str().is_empty() => sync_parent(Path::new(".")),
+        Some(parent) => sync_parent(parent),
         None => Ok(()),
     }
 }
 
-/// Syncs the parent of the database's folder where that is possible: autofs and some FUSE file systems cannot sync
-/// folders, and a folder with mode 0711 can be entered but not opened. Refusing to start there would be worse.
-fn sync_above(parent: &Path) -> io::Result<()> {
+/// Syncs the parent of the database's directory where that is possible: autofs and some FUSE file systems cannot sync
+/// directories, and a directory with mode 0711 can be entered but not opened. Refusing to start there would be worse.
+fn sync_parent(parent: &Path) -> io::Result<()> {
     match File::open(parent).and_then(|parent| parent.sync_all()) {
         Err(error)
             if matches!(
@@ -228,7 +234,7 @@ impl Kv for SledKv {
         if range.start >= range.end {
             return Ok(Vec::new());
         }
-        let pairs = self.tree.range(range).filter(is_users).take(limit);
+        let pairs = self.tree.range(range).filter(is_user_data).take(limit);
         pairs
             .map(|pair| pair.map(owned).map_err(|error| failed("read", error)))
             .collect()
@@ -238,7 +244,7 @@ impl Kv for SledKv {
         if range.start >= range.end {
             return Ok(None);
         }
-        let last = self.tree.range(range).rfind(is_users);
+        let last = self.tree.range(range).rfind(is_user_data);
         last.map(|pair| pair.map(owned).map_err(|error| failed("read", error)))
             .transpose()
     }
@@ -248,6 +254,8 @@ impl Kv for SledKv {
         let mut written = self.written.lock();
         let mut next = *written;
         next.batches += 1;
+
+        // Only the last operation on each key counts.
         let mut values: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
         for op in batch {
             let (key, value) = match op {
@@ -256,21 +264,25 @@ impl Kv for SledKv {
             };
             values.insert(key, value);
         }
-        let mut steps = sled::Batch::default();
+
+        let mut sled_batch = sled::Batch::default();
         for (key, value) in values {
             if let Some(before) = self.tree.get(&key).map_err(|error| failed("write", error))? {
-                next.take(&key, &before);
+                next.remove(&key, &before);
             }
             match value {
                 Some(value) => {
                     next.add(&key, &value);
-                    steps.insert(key, value);
+                    sled_batch.insert(key, value);
                 }
-                None => steps.remove(key),
+                None => sled_batch.remove(key),
             }
         }
-        steps.insert(write_checksum::KEY, next.bytes());
-        self.tree.apply_batch(steps).map_err(|error| failed("write", error))?;
+
+        sled_batch.insert(write_checksum::KEY, next.bytes());
+        self.tree
+            .apply_batch(sled_batch)
+            .map_err(|error| failed("write", error))?;
         *written = next;
         release_garbage();
         Ok(())
@@ -292,6 +304,7 @@ impl SledKv {
         if flushed.batches() >= wanted {
             return Ok(());
         }
+
         let batches = self.written.lock().batches;
         self.tree.flush().map_err(|error| failed("flush", error))?;
         release_garbage();
@@ -305,8 +318,8 @@ fn release_garbage() {
     sled::crossbeam_pin().flush();
 }
 
-/// Whether a pair belongs to the users of the disk, and is not the tally.
-fn is_users(pair: &sled::Result<(sled::IVec, sled::IVec)>) -> bool {
+/// Whether a pair belongs to the users of the disk, and is not the checksum.
+fn is_user_data(pair: &sled::Result<(sled::IVec, sled::IVec)>) -> bool {
     pair.as_ref().map_or(true, |(key, _)| &key[..] != write_checksum::KEY)
 }
 
@@ -342,10 +355,10 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_above_that_cannot_be_synced_is_no_obstacle() {
+    fn a_directory_above_that_cannot_be_synced_is_no_obstacle() {
         let proc = Path::new("/proc");
         assert!(File::open(proc).unwrap().sync_all().is_err(), "it syncs no folders");
-        sync_above(proc).unwrap();
-        assert!(sync_above(Path::new("/proc/no-such-folder")).is_err());
+        sync_parent(proc).unwrap();
+        assert!(sync_parent(Path::new("/proc/no-such-folder")).is_err());
     }
 }

@@ -30,7 +30,8 @@ pub fn write(text: String) {
     }
 }
 
-/// From now on, nothing waits long for a reader that has stopped reading. This suits a service; a command must wait for its pager.
+/// From now on, nothing waits long for a reader that has stopped reading. This suits a service; a command must wait for its
+/// pager.
 pub fn never_block() -> io::Result<()> {
     let relay = Relay::start(io::stderr())?;
     RELAY.get_or_init(|| relay);

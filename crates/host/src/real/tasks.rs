@@ -42,10 +42,11 @@ impl Spawn for TokioTasks {
         // A runtime that ends drops this task, which ends the thread too.
         let (mut alive, runtime_ended) = oneshot::channel::<()>();
         self.0.spawn(async move { alive.cancellation().await });
+
         let runtime = self.0.clone();
         let thread = std::thread::Builder::new().name("isolated".to_owned());
-        if let Err(error) = thread.spawn(move || runtime.block_on(async { drop(select(runtime_ended, future).await) }))
-        {
+        let run = move || runtime.block_on(async { drop(select(runtime_ended, future).await) });
+        if let Err(error) = thread.spawn(run) {
             tracing::error!(%error, "cannot start a thread");
         }
     }

@@ -9,7 +9,7 @@ use headwater_model::written::{self, NotText};
 
 /// Reads such a file as [`written::text`] does. The error says what is wrong with the file, but never quotes it.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    written::text(&read(path)?).map_err(refused)
+    written::text(&read(path)?).map_err(invalid_data)
 }
 
 /// Reads a file of certificates or keys in PEM. Text between them is ignored, so it may have any encoding.
@@ -17,7 +17,7 @@ pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
     let bytes = read(path)?;
     match written::text(&bytes) {
         Ok(text) => Ok(text.into_bytes()),
-        Err(fault @ NotText::TooLarge) => Err(refused(fault)),
+        Err(error @ NotText::TooLarge) => Err(invalid_data(error)),
         Err(_) => Ok(bytes),
     }
 }
@@ -30,8 +30,8 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn refused(fault: NotText) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, fault)
+fn invalid_data(error: NotText) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub struct TlsAcceptor(Arc<Inner>);
 struct Inner {
     cert: PathBuf,
     key: PathBuf,
-    present: Mutex<Loaded>,
+    current: Mutex<Loaded>,
 }
 
 #[derive(Clone)]
@@ -84,13 +84,13 @@ impl TlsAcceptor {
         Ok(TlsAcceptor(Arc::new(Inner {
             cert: cert.to_owned(),
             key: key.to_owned(),
-            present: Mutex::new(Loaded { pems, config }),
+            current: Mutex::new(Loaded { pems, config }),
         })))
     }
 
     /// Does the TLS handshake on a connection.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Secured> {
-        let config = self.present().config;
+        let config = self.current().config;
         tokio_rustls::TlsAcceptor::from(config).accept(stream).await
     }
 
@@ -98,17 +98,18 @@ impl TlsAcceptor {
     /// key are being replaced, one is there before the other. The files are small, so reading them is not worth a thread.
     pub fn reload_if_changed(&self) -> Result<bool, TlsError> {
         let pems = (read(&self.0.cert)?, read(&self.0.key)?);
-        if pems == self.present().pems {
+        if pems == self.current().pems {
             return Ok(false);
         }
+
         let config = config(&self.0.cert, &self.0.key, &pems)?;
-        *self.0.present.lock() = Loaded { pems, config };
+        *self.0.current.lock() = Loaded { pems, config };
         tracing::info!(cert = %self.0.cert.display(), "using a new certificate");
         Ok(true)
     }
 
-    fn present(&self) -> Loaded {
-        self.0.present.lock().clone()
+    fn current(&self) -> Loaded {
+        self.0.current.lock().clone()
     }
 }
 
@@ -131,6 +132,7 @@ fn config(cert: &Path, key: &Path, pems: &(Vec<u8>, Vec<u8>)) -> Result<Arc<Serv
         return Err(empty(cert, "certificates"));
     }
     let secret = PrivateKeyDer::from_pem_slice(&pems.1).map_err(|_| empty(key, "a private key"))?;
+
     let unfit = |error: rustls::Error| TlsError::Unfit {
         path: cert.to_owned(),
         reason: error.to_string(),

@@ -25,13 +25,13 @@ type Renew<T> = Box<dyn FnMut() -> Option<T> + Send>;
 /// The pool on which a value is renewed, and how.
 type Source<T> = (Arc<dyn Blocking>, Mutex<Renew<T>>);
 
-/// Such a value. While a file is missing or invalid, for example because it is just being written, the former value is
-/// used. Clones share their state.
+/// A value that follows its files. While a file is missing or invalid, for example because it is just being written, the
+/// former value is used. Clones share their state.
 pub struct Watched<T>(Arc<Inner<T>>);
 
 struct Inner<T> {
     value: Mutex<Arc<T>>,
-    looked: Mutex<Instant>,
+    last_check: Mutex<Instant>,
     source: Option<Source<T>>,
 }
 
@@ -62,14 +62,15 @@ impl<T> Inner<T> {
         }
     }
 
-    /// The pool for the next look at the files, if that is due. Other callers use the known value meanwhile.
-    fn due(&self) -> Option<&dyn Blocking> {
+    /// If a check of the files is due, returns the pool to run it on. Other callers use the known value meanwhile.
+    fn claim_due_check(&self) -> Option<&dyn Blocking> {
         let (blocking, _) = self.source.as_ref()?;
-        let mut looked = self.looked.lock();
-        (looked.elapsed() >= CHECK_INTERVAL).then(|| {
-            *looked = Instant::now();
-            blocking.as_ref()
-        })
+        let mut last_check = self.last_check.lock();
+        if last_check.elapsed() < CHECK_INTERVAL {
+            return None;
+        }
+        *last_check = Instant::now();
+        Some(blocking.as_ref())
     }
 }
 
@@ -90,20 +91,27 @@ impl<T: Send + Sync + 'static> Watched<T> {
         if files.is_empty() || files.iter().any(is_pipe) {
             return read().map(Watched::fixed);
         }
-        let (mut known, mut reported) = (digest(&files), None);
+
+        let mut known = digest(&files);
+        let mut reported = None;
         let first = read()?;
         let renew = move || {
-            let found = Some(digest(&files)).filter(|found| *found != known)?;
+            let found = digest(&files);
+            if found == known {
+                return None;
+            }
+
             let file = files[0].display();
             match read() {
                 Ok(value) => {
                     tracing::info!(%file, "a file with credentials or certificates has changed; using the new content");
-                    (known, reported) = (found, None);
+                    known = found;
+                    reported = None;
                     Some(value)
                 }
-                Err(fault) => {
+                Err(error) => {
                     if reported.replace(found) != Some(found) {
-                        tracing::warn!(%file, %fault, "a changed file cannot be used; still using its previous content");
+                        tracing::warn!(%file, fault = %error, "a changed file cannot be used; still using its previous content");
                     }
                     None
                 }
@@ -115,7 +123,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     fn new(value: T, source: Option<(Arc<dyn Blocking>, Renew<T>)>) -> Self {
         Watched(Arc::new(Inner {
             value: Mutex::new(Arc::new(value)),
-            looked: Mutex::new(Instant::now()),
+            last_check: Mutex::new(Instant::now()),
             source: source.map(|(blocking, renew)| (blocking, Mutex::new(renew))),
         }))
     }
@@ -125,24 +133,33 @@ impl<T: Send + Sync + 'static> Watched<T> {
         &self,
         make: impl Fn(&T) -> Result<U, E> + Send + 'static,
     ) -> Result<Watched<U>, E> {
-        let (origin, mut known) = (self.0.clone(), self.0.value());
+        let origin = self.0.clone();
+        let mut known = self.0.value();
         let first = make(&known)?;
         let renew: Renew<U> = Box::new(move || {
             origin.renew();
-            known = Some(origin.value()).filter(|found| !Arc::ptr_eq(found, &known))?;
-            let made = make(&known);
-            made.inspect_err(
-                |fault| tracing::warn!(%fault, "a changed file cannot be used; still using its previous content"),
-            )
-            .ok()
+            let found = origin.value();
+            if Arc::ptr_eq(&found, &known) {
+                return None;
+            }
+            known = found;
+
+            match make(&known) {
+                Ok(value) => Some(value),
+                Err(error) => {
+                    tracing::warn!(fault = %error, "a changed file cannot be used; still using its previous content");
+                    None
+                }
+            }
         });
+
         let source = self.0.source.as_ref().map(|(blocking, _)| (blocking.clone(), renew));
         Ok(Watched::new(first, source))
     }
 
     /// The value for the present content of the files.
     pub async fn current(&self) -> Arc<T> {
-        if let Some(pool) = self.0.due() {
+        if let Some(pool) = self.0.claim_due_check() {
             let inner = self.0.clone();
             blocking::run(pool, move || inner.renew()).await;
         }
@@ -151,7 +168,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
 
     /// The known value, for callers that must never wait for a disk. A later call gets the new one.
     pub fn recent(&self) -> Arc<T> {
-        if let Some(pool) = self.0.due() {
+        if let Some(pool) = self.0.claim_due_check() {
             let inner = self.0.clone();
             pool.run(Box::new(move || inner.renew()));
         }
@@ -166,7 +183,8 @@ impl Authorities {
         blocking: Arc<dyn Blocking>,
         read: impl Fn(&Path) -> Result<Vec<u8>, E> + Send + 'static,
     ) -> Result<Self, E> {
-        let (ca_file, system) = (ca_file.map(Path::to_owned), openssl_probe::probe());
+        let ca_file = ca_file.map(Path::to_owned);
+        let system = openssl_probe::probe();
         let files = ca_file.iter().cloned().chain(system.cert_file).chain(system.cert_dir);
         Watched::open(files.collect(), blocking, move || {
             ca_file.as_deref().map(&read).transpose()
@@ -195,8 +213,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_changed_file_counts_and_half_a_file_does_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
         let open = || {
             let path = path.clone();
             Watched::open(vec![path.clone()], Host::real().unwrap().blocking, move || {
@@ -207,7 +225,7 @@ mod tests {
         std::fs::write(&path, "old").unwrap();
         let file = open().unwrap();
         let shouted = file.map(|text| Ok::<_, String>(text.to_uppercase())).unwrap();
-        for (text, due) in [
+        for (text, expected) in [
             (Some("new"), "new"),
             (Some(""), "new"),
             (None, "new"),
@@ -217,9 +235,9 @@ mod tests {
                 Some(text) => std::fs::write(&path, text).unwrap(),
                 None => std::fs::remove_file(&path).unwrap(),
             }
-            *shouted.0.looked.lock() -= CHECK_INTERVAL;
-            assert_eq!(*shouted.current().await, due.to_uppercase(), "{text:?}");
-            assert_eq!(*file.current().await, due, "{text:?}");
+            *shouted.0.last_check.lock() -= CHECK_INTERVAL;
+            assert_eq!(*shouted.current().await, expected.to_uppercase(), "{text:?}");
+            assert_eq!(*file.current().await, expected, "{text:?}");
         }
         assert!(!format!("{file:?}").contains("newer"));
         std::fs::remove_file(&path).unwrap();

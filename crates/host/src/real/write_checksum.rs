@@ -20,14 +20,14 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-/// The key of the tally in the database.
+/// The key of the checksum in the database.
 pub(super) const KEY: &[u8] = b"\xffheadwater tally";
 /// The name of the file beside the database.
 pub(super) const FILE: &str = "flushed";
 
 const MAGIC: &[u8; 4] = b"HWFL";
 const VERSION: u8 = 1;
-const TALLY_BYTES: usize = 1 + 8 + 16;
+const RECORD_BYTES: usize = 1 + 8 + 16;
 const SLOT_BYTES: usize = 4 + 1 + 8 + 8;
 const SLOT_AT: [u64; 2] = [0, 512];
 
@@ -43,12 +43,12 @@ pub(super) struct WriteChecksum {
 impl WriteChecksum {
     /// Adds a pair to the checksum.
     pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.sum = self.sum.wrapping_add(weight(key, value));
+        self.sum = self.sum.wrapping_add(hash_of_pair(key, value));
     }
 
     /// Removes a pair from the checksum.
-    pub(super) fn take(&mut self, key: &[u8], value: &[u8]) {
-        self.sum = self.sum.wrapping_sub(weight(key, value));
+    pub(super) fn remove(&mut self, key: &[u8], value: &[u8]) {
+        self.sum = self.sum.wrapping_sub(hash_of_pair(key, value));
     }
 
     /// The value of [`KEY`]: version, batches, sum, little-endian.
@@ -58,16 +58,18 @@ impl WriteChecksum {
 
     /// Reads the value of [`KEY`].
     pub(super) fn read(bytes: &[u8]) -> Option<WriteChecksum> {
-        let bytes: &[u8; TALLY_BYTES] = bytes.try_into().ok()?;
+        let bytes: &[u8; RECORD_BYTES] = bytes.try_into().ok()?;
+        if bytes[0] != VERSION {
+            return None;
+        }
         Some(WriteChecksum {
             batches: u64::from_le_bytes(bytes[1..9].try_into().ok()?),
             sum: u128::from_le_bytes(bytes[9..].try_into().ok()?),
         })
-        .filter(|_| bytes[0] == VERSION)
     }
 }
 
-fn weight(key: &[u8], value: &[u8]) -> u128 {
+fn hash_of_pair(key: &[u8], value: &[u8]) -> u128 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(key).update(value);
@@ -85,23 +87,29 @@ pub(super) struct Flushed {
 }
 
 impl Flushed {
-    /// Opens the file in an existing folder, or creates it; the caller syncs the folder. `None` if neither slot can be
+    /// Opens the file in an existing directory, or creates it; the caller syncs the directory. `None` if neither slot can be
     /// read.
-    pub(super) fn open(folder: &Path) -> io::Result<Option<Flushed>> {
+    pub(super) fn open(directory: &Path) -> io::Result<Option<Flushed>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let mut file = options.open(folder.join(FILE))?;
+        let mut file = options.open(directory.join(FILE))?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
+
         // An empty file was created just before a crash, so there was no flush yet either.
         if bytes.is_empty() {
-            let (batches, slot) = (0, 0);
-            let mut made = Flushed { file, batches, slot };
-            made.write(0)?;
-            return Ok(Some(made));
+            let mut flushed = Flushed {
+                file,
+                batches: 0,
+                slot: 0,
+            };
+            flushed.write(0)?;
+            return Ok(Some(flushed));
         }
+
         let slots = SLOT_AT.map(|at| bytes.get(at as usize..).and_then(read_slot));
         let newest = slots.into_iter().flatten().max();
+        // The next write must leave the newest slot intact.
         let slot = usize::from(slots[0] == newest);
         Ok(newest.map(|batches| Flushed { file, batches, slot }))
     }
@@ -132,8 +140,11 @@ impl Flushed {
 
 fn read_slot(bytes: &[u8]) -> Option<u64> {
     let (body, sum) = bytes.get(..SLOT_BYTES)?.split_at(SLOT_BYTES - 8);
-    let whole = body.starts_with(MAGIC) && body[4] == VERSION && blake3::hash(body).as_bytes()[..8] == *sum;
-    whole.then(|| body[5..].try_into().map(u64::from_le_bytes).ok())?
+    let is_intact = body.starts_with(MAGIC) && body[4] == VERSION && blake3::hash(body).as_bytes()[..8] == *sum;
+    if !is_intact {
+        return None;
+    }
+    body[5..].try_into().map(u64::from_le_bytes).ok()
 }
 
 #[cfg(test)]
@@ -142,13 +153,14 @@ mod tests {
 
     #[test]
     fn a_sum_is_of_what_is_there_in_whatever_order_it_came() {
-        let (mut one, mut other) = (WriteChecksum::default(), WriteChecksum::default());
+        let mut one = WriteChecksum::default();
+        let mut other = WriteChecksum::default();
         one.add(b"a", b"1");
         one.add(b"b", b"2");
         other.add(b"b", b"2");
         other.add(b"a", b"old");
         assert_ne!(one, other);
-        other.take(b"a", b"old");
+        other.remove(b"a", b"old");
         other.add(b"a", b"1");
         assert_eq!(one, other);
         let mut shifted = WriteChecksum::default();
@@ -162,9 +174,9 @@ mod tests {
 
     #[test]
     fn a_record_of_flushes_survives_the_loss_of_one_slot_and_not_of_both() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(FILE);
-        let mut made = Flushed::open(folder.path()).unwrap().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE);
+        let mut made = Flushed::open(directory.path()).unwrap().unwrap();
         made.record(4).unwrap();
         made.record(5).unwrap();
         made.record(3).unwrap();
@@ -173,7 +185,9 @@ mod tests {
         assert_eq!(hex_of(&whole[..13]), golden);
         let opened = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            Flushed::open(folder.path()).unwrap().map(|flushed| flushed.batches())
+            Flushed::open(directory.path())
+                .unwrap()
+                .map(|flushed| flushed.batches())
         };
         assert_eq!(opened(&whole), Some(5));
         for bit in 0..SLOT_BYTES * 8 {
