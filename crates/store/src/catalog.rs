@@ -7,8 +7,8 @@
 //! one of a cluster that was recovered elsewhere never sorts after that of its successor. Each is a record of kind
 //! `catalog`, `{"version":1,"catalog":…}`; the last [`KEPT`] are kept.
 //!
-//! In a bucket, `catalog-floor/<name>` says that the catalogs up to that one were deleted, so that a listing can begin behind their
-//! delete markers. It is only a hint: a listing that finds too few catalogs behind it is repeated without it.
+//! In a bucket, `catalog-floor/<name>` says that the catalogs up to that one were deleted, so that a listing can begin
+//! behind their delete markers. It is only a hint: a listing that finds too few catalogs behind it is repeated without it.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -20,7 +20,7 @@ use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, list_recent, ti
 
 /// How many catalogs are kept.
 pub const KEPT: usize = 8;
-/// So many of 256 deleted catalogs become the floor. A listing then passes about 64 markers, and 45 a day of former floors.
+/// How many of 256 deleted catalogs become a floor. A listing then passes about 64 markers, and 45 a day of former floors.
 const FLOORS_IN_256: u8 = 4;
 const KIND: &str = "catalog";
 const VERSION: u32 = 1;
@@ -117,12 +117,14 @@ fn seal<T: Serialize>(catalog: &T) -> Result<Bytes, StoreError> {
 /// one, since readers would not use this one.
 pub async fn write<T: Serialize>(objects: &dyn Objects, name: CatalogName, catalog: &T) -> Result<Put, StoreError> {
     let put = objects.put_new(&name.key(), seal(catalog)?).await?;
+
     let key_of = |index| CatalogName { index, ..name }.key();
-    let names = newest_first(&list_recent(objects, CATALOGS, (name.index, key_of), KEPT + 1).await?);
+    let names = newest_first(&list_recent(objects, CATALOGS, name.index, key_of, KEPT + 1).await?);
     if let Some(newer) = names.first().filter(|newest| **newest > name) {
         let detail = format!("it has the newer catalog {}", newer.key());
         return Err(StoreError::refused(&name.key(), detail));
     }
+
     tidied(
         "old catalogs",
         remove(objects, names.get(KEPT..).unwrap_or_default()).await,
@@ -135,6 +137,7 @@ async fn remove(objects: &dyn Objects, names: &[CatalogName]) -> Result<(), Stor
     for name in names.iter().rev() {
         objects.delete(&name.key()).await?;
     }
+
     // Indexes may advance in regular steps, so they are hashed.
     let is_floor = |name: &&CatalogName| blake3::hash(name.key().as_bytes()).as_bytes()[0] < FLOORS_IN_256;
     match names.iter().find(is_floor) {
@@ -147,12 +150,9 @@ async fn raise_floor(objects: &dyn Objects, floor: CatalogName) -> Result<(), St
     let key = layout::floor_of_catalog(&floor.key());
     let text = Bytes::from_static(b"Headwater has deleted the catalogs up to the one with this name.\n");
     objects.put_new(&key, text).await?;
-    for other in objects
-        .list(CATALOG_FLOORS)
-        .await?
-        .iter()
-        .filter(|other| other.key != key)
-    {
+
+    let floors = objects.list(CATALOG_FLOORS).await?;
+    for other in floors.iter().filter(|other| other.key != key) {
         objects.delete(&other.key).await?;
     }
     Ok(())

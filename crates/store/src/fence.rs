@@ -5,7 +5,7 @@
 //!
 //! A process may be paused for hours between this check and its write, so a late write must do no harm. Packs and
 //! images carry the epoch of their writer in their names, so nothing of a successor is overwritten. Nothing refers to
-//! them until a command that carries the epoch is committed, and the control state refuses a command with a stale
+//! them until a command that carries the epoch is committed, and the control state rejects a command with a stale
 //! epoch. What a writer deletes must be of its own epoch or an older one.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const KIND: &str = "fence";
 /// A writer's record at the fence.
 pub struct Fence {
     objects: Arc<dyn Objects>,
-    folder: String,
+    directory: String,
     epoch: Epoch,
     /// Whether the store was too full for the record. Every check tries again, and so every write of a pack does.
     is_deferred: AtomicBool,
@@ -58,7 +58,7 @@ impl Fence {
     fn new(objects: Arc<dyn Objects>, prefix: &str, epoch: Epoch) -> Fence {
         Fence {
             objects,
-            folder: fences::directory(prefix),
+            directory: fences::directory(prefix),
             epoch,
             is_deferred: AtomicBool::new(false),
         }
@@ -79,9 +79,11 @@ impl Fence {
 
     /// The highest epoch that has claimed the fence of `prefix`.
     pub async fn highest(objects: &dyn Objects, prefix: &str) -> Result<Epoch, StoreError> {
-        let folder = fences::directory(prefix);
-        let listed = objects.list(&folder).await?;
-        let epochs = listed.iter().filter_map(|object| fences::parse(&folder, &object.key));
+        let directory = fences::directory(prefix);
+        let listed = objects.list(&directory).await?;
+        let epochs = listed
+            .iter()
+            .filter_map(|object| fences::parse(&directory, &object.key));
         Ok(epochs.max().unwrap_or(Epoch(0)))
     }
 
@@ -127,13 +129,13 @@ impl Fence {
 
     async fn lower_epochs(&self) -> Result<Vec<u64>, StoreError> {
         let mut lower = Vec::new();
-        for object in self.objects.list(&self.folder).await? {
-            let Some(Epoch(found)) = fences::parse(&self.folder, &object.key) else {
+        for object in self.objects.list(&self.directory).await? {
+            let Some(Epoch(found)) = fences::parse(&self.directory, &object.key) else {
                 continue;
             };
             if found > self.epoch.0 {
                 return Err(StoreError::Fenced {
-                    key: self.folder.clone(),
+                    key: self.directory.clone(),
                     ours: self.epoch.0,
                     current: found,
                 });
@@ -146,6 +148,6 @@ impl Fence {
     }
 
     fn key(&self, epoch: u64) -> String {
-        fences::key(&self.folder, Epoch(epoch))
+        fences::key(&self.directory, Epoch(epoch))
     }
 }

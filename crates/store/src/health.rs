@@ -18,7 +18,7 @@ use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 use answers::{Answers, End, Kind};
 use space::Space;
 
-/// How long a rejection is shown: two rests, so that the next attempt comes before.
+/// How long a rejection is shown: twice the pause after a rejected deletion, so that the next attempt can renew it.
 const REJECTION_SHOWN_FOR: Duration = Duration::from_secs(2 * REJECTED_DELETION_REST_SECONDS);
 
 /// What keeps a store from taking backups.
@@ -45,16 +45,14 @@ pub struct StoreHealth {
 impl StoreHealth {
     /// The worst trouble, and for how long it has lasted.
     pub fn problem(&self) -> Option<(Duration, StoreProblem)> {
-        let failed = self.failed_sync.get();
-        let failed = failed.map(|(at, error)| (at.elapsed(), StoreProblem::NotDurable(error.clone())));
-        let silent = || {
-            self.answers
-                .lock()
-                .silence()
-                .map(|(span, error)| (span, StoreProblem::Silent(error)))
-        };
-        let full = || self.space.full_for().map(|span| (span, StoreProblem::Full));
-        failed.or_else(full).or_else(silent)
+        if let Some((at, error)) = self.failed_sync.get() {
+            return Some((at.elapsed(), StoreProblem::NotDurable(error.clone())));
+        }
+        if let Some(duration) = self.space.full_for() {
+            return Some((duration, StoreProblem::Full));
+        }
+        let (duration, error) = self.answers.lock().silence()?;
+        Some((duration, StoreProblem::Silent(error)))
     }
 
     /// A warning with the cause, if the store has lately rejected a replacement or a deletion. It still takes backups.
@@ -71,9 +69,11 @@ impl StoreHealth {
         self.space.full_for().is_some()
     }
 
-    async fn watched<T>(
+    async fn observe<T>(
         &self,
-        (key, kind, bytes): (&str, Kind, u64),
+        key: &str,
+        kind: Kind,
+        bytes: u64,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let open = OpenRequest {
@@ -81,7 +81,8 @@ impl StoreHealth {
             number: self.answers.lock().begin(key, kind, bytes),
         };
         let outcome = request.await;
-        self.record_lasting(&outcome);
+
+        self.record_lasting_problem(&outcome);
         let end = match &outcome {
             Err(StoreError::Unavailable { detail, .. }) => End::Failed(detail.clone()),
             Err(error @ StoreError::Archived(_)) => End::Failed(error.to_string()),
@@ -91,10 +92,11 @@ impl StoreHealth {
         outcome
     }
 
-    fn record_lasting<T>(&self, outcome: &Result<T, StoreError>) {
+    fn record_lasting_problem<T>(&self, outcome: &Result<T, StoreError>) {
         if let Err(StoreError::NotDurable { detail, .. }) = outcome {
             self.failed_sync.get_or_init(|| (Instant::now(), detail.clone()));
         }
+
         if let Err(StoreError::Immutable { detail, .. }) = outcome {
             let mut rejected = self.rejected.lock();
             let first = rejected.take().filter(|(at, _)| at.elapsed() < REJECTION_SHOWN_FOR);
@@ -130,7 +132,7 @@ impl Monitored {
         size: usize,
         request: impl Future<Output = Result<Put, StoreError>>,
     ) -> Result<Put, StoreError> {
-        let outcome = self.health.watched((key, Kind::Write, size as u64), request).await;
+        let outcome = self.health.observe(key, Kind::Write, size as u64, request).await;
         // If the object existed already, nothing was written.
         if !matches!(outcome, Ok(Put::Exists)) {
             self.health.space.record(key, size, &outcome);
@@ -151,7 +153,7 @@ impl Objects for Monitored {
         match room {
             Room::Ordinary => self.create(key, size, request).await,
             // Its success does not show that there is space for backups.
-            Room::Reserve => self.health.watched((key, Kind::Write, size as u64), request).await,
+            Room::Reserve => self.health.observe(key, Kind::Write, size as u64, request).await,
         }
     }
 
@@ -159,43 +161,43 @@ impl Objects for Monitored {
         let size = bytes.len();
         let outcome = self
             .health
-            .watched((key, Kind::Write, size as u64), self.objects.put(key, bytes))
+            .observe(key, Kind::Write, size as u64, self.objects.put(key, bytes))
             .await;
         self.health.space.record(key, size, &outcome);
         outcome
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        self.health.watched((key, Kind::Read, 0), self.objects.get(key)).await
+        self.health.observe(key, Kind::Read, 0, self.objects.get(key)).await
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         let bytes = range.end.saturating_sub(range.start);
         self.health
-            .watched((key, Kind::Read, bytes), self.objects.get_range(key, range))
+            .observe(key, Kind::Read, bytes, self.objects.get_range(key, range))
             .await
     }
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         self.health
-            .watched((prefix, Kind::List, 0), self.objects.list_part(prefix, part))
+            .observe(prefix, Kind::List, 0, self.objects.list_part(prefix, part))
             .await
     }
 
     /// A store that rejects deletions still takes backups.
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         let outcome = self.objects.delete(key).await;
-        self.health.record_lasting(&outcome);
+        self.health.record_lasting_problem(&outcome);
         outcome
     }
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        self.health.watched((key, Kind::Read, 0), self.objects.size(key)).await
+        self.health.observe(key, Kind::Read, 0, self.objects.size(key)).await
     }
 
     async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
         self.health
-            .watched((key, Kind::Write, 0), self.objects.make_durable(key))
+            .observe(key, Kind::Write, 0, self.objects.make_durable(key))
             .await
     }
 

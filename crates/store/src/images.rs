@@ -28,14 +28,14 @@ struct Header {
 pub struct ImageStore {
     objects: Arc<dyn Objects>,
     replica_set: ReplicaSetId,
-    folder: String,
+    directory: String,
     listing: SavedListing,
     fence: Option<Arc<Fence>>,
 }
 
 /// The images that a listing has found.
 pub struct ImageListing {
-    folder: String,
+    directory: String,
     listed: Listed,
 }
 
@@ -43,7 +43,7 @@ impl ImageListing {
     /// Their names, sorted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let objects = self.listed.objects.iter();
-        objects.filter_map(|object| object.key.strip_prefix(&self.folder))
+        objects.filter_map(|object| object.key.strip_prefix(&self.directory))
     }
 
     /// The images before this position come from a [saved listing](crate::saved_listing). `None` if none was used.
@@ -54,7 +54,7 @@ impl ImageListing {
     /// Leaves out an image that was deleted.
     pub fn remove(&mut self, name: &str) {
         let objects = &mut self.listed.objects;
-        objects.retain(|object| object.key.strip_prefix(&self.folder) != Some(name));
+        objects.retain(|object| object.key.strip_prefix(&self.directory) != Some(name));
     }
 }
 
@@ -67,21 +67,21 @@ impl ImageStore {
         incarnation: Incarnation,
         fence: Option<Arc<Fence>>,
     ) -> ImageStore {
-        let folder = layout::images::directory(prefix, incarnation);
+        let directory = layout::images::directory(prefix, incarnation);
         ImageStore {
-            listing: SavedListing::new(&objects, prefix, &folder),
+            listing: SavedListing::new(&objects, prefix, &directory),
             objects,
             replica_set: replica_set.clone(),
-            folder,
+            directory,
             fence,
         }
     }
 
-    async fn writable(&self) -> Result<(), StoreError> {
+    async fn require_writable(&self) -> Result<(), StoreError> {
         match &self.fence {
             Some(fence) => fence.check().await.map(drop),
             None => Err(StoreError::refused(
-                &self.folder,
+                &self.directory,
                 "opened to read; open it with an epoch to write",
             )),
         }
@@ -91,7 +91,7 @@ impl ImageStore {
         if name.contains('/') {
             return Err(StoreError::refused(name, "the name of an image must not contain /"));
         }
-        Ok(layout::images::key(&self.folder, name))
+        Ok(layout::images::key(&self.directory, name))
     }
 
     /// The key and the bytes of an image that is about to be written.
@@ -101,8 +101,9 @@ impl ImageStore {
             replica_set: self.replica_set.clone(),
             name: name.to_owned(),
         };
-        self.writable().await?;
-        let bytes = frame::seal(FrameKind::Image, &header, manifest).map_err(|e| StoreError::refused(&key, e))?;
+        self.require_writable().await?;
+        let bytes =
+            frame::seal(FrameKind::Image, &header, manifest).map_err(|error| StoreError::refused(&key, error))?;
         Ok((key, bytes))
     }
 
@@ -112,7 +113,7 @@ impl ImageStore {
         put_unless_same(self.objects.as_ref(), &key, bytes).await
     }
 
-    /// Stores an image, durably. If another image has this name, the call is refused.
+    /// Stores an image, durably. If another image has this name, the call is rejected.
     pub async fn put(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
         let (key, bytes) = self.framed(name, manifest).await?;
         match self.objects.put_new(&key, bytes.clone()).await? {
@@ -130,13 +131,14 @@ impl ImageStore {
     pub async fn get(&self, name: &str) -> Result<Bytes, StoreError> {
         let key = self.key(name)?;
         let frame = Frame::open(FrameKind::Image, self.objects.get(&key).await?);
-        let frame = frame.map_err(|e| StoreError::damaged(&key, e))?;
-        let header: Header = frame.header().map_err(|e| StoreError::damaged(&key, e))?;
+        let frame = frame.map_err(|error| StoreError::damaged(&key, error))?;
+
+        let header: Header = frame.header().map_err(|error| StoreError::damaged(&key, error))?;
         if header.replica_set != self.replica_set || header.name != name {
             let detail = format!("it is image {} of {}", header.name, header.replica_set);
             return Err(StoreError::damaged(&key, detail));
         }
-        frame.payload().map_err(|e| StoreError::damaged(&key, e))
+        frame.payload().map_err(|error| StoreError::damaged(&key, error))
     }
 
     /// Names of all stored images, sorted. The control state says which of them exist for the cluster.
@@ -147,7 +149,7 @@ impl ImageStore {
     /// Like [`ImageStore::list`], and it may use the saved listing.
     pub async fn listing(&self, extent: Extent) -> Result<ImageListing, StoreError> {
         Ok(ImageListing {
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             listed: self.listing.list(extent).await?,
         })
     }
@@ -155,7 +157,7 @@ impl ImageStore {
     /// In a bucket, saves the images of a listing that are before a position. The caller knows that no more are written there.
     pub async fn save_listing(&self, images: &ImageListing, before: Ts) -> Result<(), StoreError> {
         if self.listing.is_useful() {
-            self.writable().await?;
+            self.require_writable().await?;
             let before = layout::images::names_from(before);
             self.listing.save(&images.listed.objects, &before).await;
         }
@@ -164,7 +166,7 @@ impl ImageStore {
 
     /// Removes an image; it is no error if there is none.
     pub async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        self.writable().await?;
+        self.require_writable().await?;
         self.objects.delete(&self.key(name)?).await
     }
 }

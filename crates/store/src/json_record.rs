@@ -18,7 +18,7 @@ fn checksum(kind: &str, body: &str) -> String {
 
 /// Encodes a record of the given kind, which contains no blanks.
 pub fn seal<T: Serialize>(kind: &str, value: &T) -> Result<Bytes, StoreError> {
-    let mut body = serde_json::to_string(value).map_err(|e| StoreError::refused(kind, e))?;
+    let mut body = serde_json::to_string(value).map_err(|error| StoreError::refused(kind, error))?;
     body.push('\n');
     Ok(format!("{OPENING} {kind} {}\n{body}", checksum(kind, &body)).into())
 }
@@ -33,7 +33,7 @@ pub fn open<T: DeserializeOwned>(kind: &str, key: &str, bytes: &[u8]) -> Result<
     if line != format!("{OPENING} {kind} {}", checksum(kind, body)) {
         return Err(damaged(&format!("the record of kind {kind} is damaged")));
     }
-    serde_json::from_str(body).map_err(|e| StoreError::damaged(key, e))
+    serde_json::from_str(body).map_err(|error| StoreError::damaged(key, error))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The keys of a store. Only this module builds and parses them; `docs/internals/formats.md` lists what they hold.
 //!
-//! This file has the top level. Everything of a replica set lies below its [`prefix`], in the directories of [`packs`], [`images`],
-//! [`oplog`], [`sync`], [`fences`] and [`cursors`]. `listing` tells a backend which keys it may skip. Every directory ends with
-//! `/`, and numbers have a fixed count of hexadecimal digits, so that they sort numerically.
+//! This file has the top level. Everything of a replica set lies below its [`prefix`], in the directories of [`packs`],
+//! [`images`], [`oplog`], [`sync`], [`fences`] and [`cursors`]. `listing` tells a backend which keys it may skip. Every
+//! directory ends with `/`, and numbers have a fixed count of hexadecimal digits, so that they sort numerically.
 
 pub mod cursors;
 pub mod data_keys;

@@ -13,6 +13,24 @@
 //! * [`json_record`]: small checksummed records.
 //!
 //! Every format here is described in the file that writes it, and has a test with fixed bytes.
+//!
+//! Begin at [`objects::Objects`], on which everything else is built, and then read [`repository`].
+//!
+//! ```
+//! use headwater_store::backend::memory::MemoryObjects;
+//! use headwater_store::objects::{Objects, Put, StoreError};
+//!
+//! # async fn example() -> Result<(), StoreError> {
+//! let store = MemoryObjects::new();
+//! assert_eq!(store.put_new("greeting", "hello".into()).await?, Put::Created);
+//!
+//! // Only the first writer of a key wins.
+//! assert_eq!(store.put_new("greeting", "goodbye".into()).await?, Put::Exists);
+//! assert_eq!(store.get("greeting").await?, "hello");
+//! # Ok(())
+//! # }
+//! # futures::FutureExt::now_or_never(example()).unwrap().unwrap();
+//! ```
 
 pub mod aligned;
 pub mod backend;

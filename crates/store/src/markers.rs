@@ -14,13 +14,13 @@ use headwater_model::limits;
 use crate::layout::{self, KNOCK, MARKERS};
 use crate::objects::{Objects, StoreError, list_recent, tidied};
 
-/// A listing beside a write and a deletion may miss both objects, and still finds an earlier one.
+/// How many markers are kept. A listing that races with a write and a deletion may miss both objects, and still finds another.
 const KEPT: usize = 3;
 /// One more than a writer adds, so that a backlog shrinks, and a key without the right to delete makes few requests.
 const DELETED_AT_ONCE: usize = 2;
 /// How often a leader looks for a knock.
 pub const KNOCK_HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// How long to wait for the answer: a leader has two turns, and time for an election.
+/// How long to wait for the answer: enough for a leader to look twice, and for an election.
 pub const KNOCK_ANSWERED_WITHIN: Duration = Duration::from_secs(12);
 
 /// A marker.
@@ -56,10 +56,11 @@ pub async fn list(objects: &dyn Objects) -> Result<Vec<Marker>, StoreError> {
     Ok(listed.iter().filter_map(|object| Marker::parse(&object.key)).collect())
 }
 
-/// Like [`list`]. It has all markers of `cluster` from `number` on, and may lack others while that cluster has as many as it keeps.
+/// Like [`list`]. It has all markers of `cluster` from `number` on, and may lack others while that cluster has as many as
+/// it keeps.
 pub async fn list_from(objects: &dyn Objects, cluster: &str, number: u64) -> Result<Vec<Marker>, StoreError> {
     let key_of = |number| layout::markers_from(cluster, number);
-    let listed = list_recent(objects, MARKERS, (number, key_of), KEPT).await?;
+    let listed = list_recent(objects, MARKERS, number, key_of, KEPT).await?;
     let found = Vec::from_iter(listed.iter().filter_map(|object| Marker::parse(&object.key)));
     if found.len() == KEPT && found.iter().any(|marker| marker.cluster != cluster) {
         list(objects).await
@@ -72,6 +73,7 @@ pub async fn list_from(objects: &dyn Objects, cluster: &str, number: u64) -> Res
 pub async fn write(objects: &dyn Objects, marker: &Marker, listed: &[Marker]) -> Result<(), StoreError> {
     let text = Bytes::from_static(b"Headwater recognises its own history by the name of this object.\n");
     objects.put_new(&marker.key(), text).await?;
+
     let (own, former): (Vec<_>, Vec<_>) = listed.iter().partition(|other| other.cluster == marker.cluster);
     let old = &own[..own.len().saturating_sub(KEPT - 1)];
     for other in old.iter().chain(&former).take(DELETED_AT_ONCE) {
@@ -103,6 +105,7 @@ pub async fn while_knocking<T, F: Future<Output = T>>(
             Duration::ZERO
         }
     };
+
     let seen = watch(delay).await;
     tidied("the knock", objects.delete(KNOCK).await);
     seen

@@ -26,17 +26,19 @@ pub struct CopyPlan {
 impl CopyPlan {
     /// Compares two listings. Objects that describe the place itself, such as its claim, are not copied.
     pub fn plan(from: &[ObjectMeta], to: &[ObjectMeta]) -> CopyPlan {
-        let there: BTreeMap<&str, u64> = to.iter().map(|object| (object.key.as_str(), object.size)).collect();
-        let wanted: BTreeSet<&str> = from.iter().map(|object| object.key.as_str()).collect();
-        let moves = |key: &str| !layout::describes_store(key);
-        let lacks = |object: &&ObjectMeta| {
-            moves(&object.key)
-                && (there.get(object.key.as_str()) != Some(&object.size) || layout::may_change(&object.key))
+        let target_sizes: BTreeMap<&str, u64> = to.iter().map(|object| (object.key.as_str(), object.size)).collect();
+        let source_keys: BTreeSet<&str> = from.iter().map(|object| object.key.as_str()).collect();
+
+        let is_moved = |key: &str| !layout::describes_store(key);
+        let needs_copy = |object: &&ObjectMeta| {
+            is_moved(&object.key)
+                && (target_sizes.get(object.key.as_str()) != Some(&object.size) || layout::may_change(&object.key))
         };
-        let gone = |object: &&ObjectMeta| moves(&object.key) && !wanted.contains(object.key.as_str());
+        let is_gone = |object: &&ObjectMeta| is_moved(&object.key) && !source_keys.contains(object.key.as_str());
+
         CopyPlan {
-            copy: from.iter().filter(lacks).cloned().collect(),
-            remove: to.iter().filter(gone).map(|object| object.key.clone()).collect(),
+            copy: from.iter().filter(needs_copy).cloned().collect(),
+            remove: to.iter().filter(is_gone).map(|object| object.key.clone()).collect(),
         }
     }
 
@@ -69,13 +71,15 @@ impl CopyPlan {
                 Ok(())
             }
         };
+
         let copies: Vec<_> = self.copy.iter().map(copy).collect();
         stream::iter(copies)
             .buffer_unordered(AT_ONCE)
             .try_collect::<Vec<()>>()
             .await?;
+
         for key in &self.remove {
-            // What stays is a leftover there, as it was here before it was removed.
+            // An object that cannot be deleted stays as a harmless leftover.
             unless_immutable(to.delete(key).await)?;
         }
         Ok(())
@@ -98,7 +102,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_plan_copies_what_is_missing_and_removes_what_is_gone() {
-        let (from, to) = (MemoryObjects::new(), MemoryObjects::new());
+        let from = MemoryObjects::new();
+        let to = MemoryObjects::new();
         ownership::write_owner(&from, "a").await.unwrap();
         for (key, text) in [("rs/p", "pack"), ("rs/q", "pack"), ("keys/shop/k-1", "key")] {
             from.put_new(key, text.into()).await.unwrap();
@@ -124,7 +129,8 @@ mod tests {
 
     #[tokio::test]
     async fn objects_groomed_between_listing_and_reading_are_ignored() {
-        let (from, to) = (MemoryObjects::new(), MemoryObjects::new());
+        let from = MemoryObjects::new();
+        let to = MemoryObjects::new();
         from.put_new("rs/p", "pack".into()).await.unwrap();
         let plan = plan(&from, &to).await;
         from.delete("rs/p").await.unwrap();

@@ -122,7 +122,7 @@ fn is_part(part: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
 }
 
-/// Refuses a key that some backend could not store, or that could escape from the store's folder.
+/// Rejects a key that some backend could not store, or that could escape from the store's directory.
 pub fn check_key(key: &str) -> Result<(), StoreError> {
     if key.len() <= KEY_MAX_BYTES && key.split('/').all(is_part) {
         Ok(())
@@ -134,7 +134,7 @@ pub fn check_key(key: &str) -> Result<(), StoreError> {
     }
 }
 
-/// Refuses a prefix that no key can begin with. The empty prefix matches every key. Otherwise a prefix is whole parts,
+/// Rejects a prefix that no key can begin with. The empty prefix matches every key. Otherwise a prefix is whole parts,
 /// each followed by `/`, and then possibly the beginning of a part.
 pub fn check_prefix(prefix: &str) -> Result<(), StoreError> {
     match prefix.strip_suffix('/').unwrap_or(prefix) {
@@ -179,8 +179,8 @@ pub enum Part<'a> {
     /// Those whose key sorts after this one, which need not exist. It must not continue the name of a subdirectory with `-` or
     /// `.`, since SeaweedFS then skips that directory.
     After(&'a str),
-    /// Enough to find every replica set and incarnation. The store may leave out the slices of an oplog that has other objects, and
-    /// a directory that has a [saved listing](crate::saved_listing).
+    /// Enough to find every replica set and incarnation. The store may leave out the slices of an oplog that has other
+    /// objects, and a directory that has a [saved listing](crate::saved_listing).
     Outline,
     /// All, but the store may begin each oplog at a slice before which all were merged and deleted. That misses the rare one that
     /// a paused writer stores under a freed name.
@@ -210,7 +210,7 @@ pub enum Room {
 }
 
 /// A backing store. Keys are `/`-separated, each part of `[A-Za-z0-9._-]`, none beginning with a dot; no key is also a
-/// folder of another (`a` and `a/b` never exist together). Other keys are [`StoreError::Refused`].
+/// directory of another (`a` and `a/b` never exist together). Other keys are [`StoreError::Refused`].
 ///
 /// Promises: when a method returns `Ok`, its effect is durable; a reader sees an object whole or not at all; of several
 /// concurrent `put_new` of one key exactly one returns `Created`; `list` is complete and sorted by key. A method that
@@ -275,11 +275,13 @@ pub async fn size_by_listing(objects: &dyn Objects, key: &str) -> Result<u64, St
 pub(crate) async fn list_recent(
     objects: &dyn Objects,
     directory: &str,
-    (number, key_of): (u64, impl Fn(u64) -> String),
+    number: u64,
+    key_of: impl Fn(u64) -> String,
     expected: usize,
 ) -> Result<Vec<ObjectMeta>, StoreError> {
     /// Passing so many markers takes about as long as one more request.
     const FIRST_STEP: u64 = 256;
+
     let mut step = FIRST_STEP;
     while step < number && objects.bills_requests(directory) {
         let listed = objects
@@ -326,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_could_climb_out_of_a_folder_are_refused() {
+    fn keys_that_could_climb_out_of_a_directory_are_refused() {
         let long = "x".repeat(KEY_PART_MAX_BYTES + 1);
         for wrong in [
             "", "/", "a/", "/a", "a//b", ".", "..", "a/../b", "a/.b", "a b", "ü", "a\\b", &long,

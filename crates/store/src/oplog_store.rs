@@ -54,7 +54,7 @@ pub struct OplogStore {
     objects: Arc<dyn Objects>,
     replica_set: ReplicaSetId,
     incarnation: Incarnation,
-    folder: String,
+    directory: String,
     index: Mutex<Option<Index>>,
     /// The chain is known to be durable up to here; see [`Objects::make_durable`].
     durable: Mutex<Optime>,
@@ -63,7 +63,7 @@ pub struct OplogStore {
     /// One merge or trim at a time.
     maintaining: tokio::sync::Mutex<()>,
     /// When this process last listed the manifests and knew the newest one.
-    looked: Mutex<Option<Instant>>,
+    manifests_listed: Mutex<Option<Instant>>,
     /// When the index was last read from the store.
     refreshed: Mutex<Option<Instant>>,
     /// When a listing last showed that there is nothing to merge.
@@ -100,12 +100,12 @@ impl OplogStore {
             objects,
             replica_set: replica_set.clone(),
             incarnation,
-            folder: keys::directory(prefix, incarnation),
+            directory: keys::directory(prefix, incarnation),
             index: Mutex::default(),
             durable: Mutex::new(Optime::ZERO),
             appending: tokio::sync::Mutex::default(),
             maintaining: tokio::sync::Mutex::default(),
-            looked: Mutex::default(),
+            manifests_listed: Mutex::default(),
             refreshed: Mutex::default(),
             found_idle: Mutex::default(),
             segment: Mutex::default(),
@@ -128,7 +128,8 @@ impl OplogStore {
         .await
     }
 
-    /// Writes the first manifest unless one is known. The stored entries begin at `start`, which is later than `origin` in a copy.
+    /// Writes the first manifest unless one is known. The stored entries begin at `start`, which is later than `origin` in
+    /// a copy.
     async fn begin_at(&self, origin: Optime, start: ChainPosition) -> Result<(), StoreError> {
         if self.index().is_none() {
             let first = Manifest {
@@ -139,16 +140,17 @@ impl OplogStore {
                 start,
                 segments: Vec::new(),
             };
-            let key = keys::manifest(&self.folder, 0);
+            let key = keys::manifest(&self.directory, 0);
             self.objects.put_new(&key, json_record::seal(MANIFEST, &first)?).await?;
             self.refresh().await?;
         }
+
         let known = self.read_index(|index| index.manifest.origin)?;
         if known == origin {
             return Ok(());
         }
         let detail = format!("the oplog begins after {known}, not after {origin}: start a new incarnation");
-        Err(StoreError::refused(&self.folder, detail))
+        Err(StoreError::refused(&self.directory, detail))
     }
 
     /// The end of the chain, where the tail continues; `None` before `begin`. Uses what this process knows, and reads
@@ -157,7 +159,8 @@ impl OplogStore {
         if self.index().is_none() {
             self.refresh().await?;
         }
-        let is_billed = self.objects.bills_requests(&self.folder);
+
+        let is_billed = self.objects.bills_requests(&self.directory);
         let slice_age_ms = is_billed.then_some(limits::OPLOG_SLICE_MAX_AGE_BILLED_MS);
         Ok(self.index().as_ref().map(|index| TailOrder {
             slice_age_ms,
@@ -192,17 +195,17 @@ impl OplogStore {
 
     /// Each segment and slice: the position before it, its last entry, and its stored bytes.
     pub fn sizes(&self) -> Vec<(Optime, Optime, u64)> {
-        let sizes = |index: &Index| {
-            let segments = index.manifest.segments.iter();
-            let slices = index.slices.iter();
-            let slices = slices.map(|(previous, size)| (*previous, index.after_slice(*previous), *size));
-            Vec::from_iter(
-                segments
-                    .map(|one| (one.previous, one.end.after, one.size))
-                    .chain(slices),
-            )
-        };
-        self.read_index(sizes).unwrap_or_default()
+        let index = self.index();
+        let Some(index) = index.as_ref() else { return Vec::new() };
+
+        let mut sizes = Vec::new();
+        for segment in &index.manifest.segments {
+            sizes.push((segment.previous, segment.end.after, segment.size));
+        }
+        for (previous, size) in &index.slices {
+            sizes.push((*previous, index.after_slice(*previous), *size));
+        }
+        sizes
     }
 
     fn index(&self) -> MutexGuard<'_, Option<Index>> {
@@ -215,7 +218,7 @@ impl OplogStore {
 
     fn not_begun(&self) -> StoreError {
         let detail = "the oplog has not begun: an agent must start the initial sync of this incarnation";
-        StoreError::refused(&self.folder, detail)
+        StoreError::refused(&self.directory, detail)
     }
 
     /// The error for a chain that is intact up to `after` and does not continue.
@@ -223,6 +226,6 @@ impl OplogStore {
         let detail = format!(
             "the oplog is broken after {after}: {detail}; later points in time need a newer snapshot, or else a resync"
         );
-        StoreError::damaged(&self.folder, detail)
+        StoreError::damaged(&self.directory, detail)
     }
 }

@@ -1,5 +1,8 @@
 //! Which cluster a store belongs to: one record, `cluster`, with the name of the cluster that keeps its backups there.
 //!
+//! That record is the *claim*. Besides a plain name, it can be one of the texts of [`moved_to`], [`moving_from`] and [`copy_of`].
+//! These equal no cluster's name, so no daemon takes such a store for its own.
+//!
 //! Two clusters in one store would each take the other's oplog for their own. A new cluster claims its store first, and
 //! every node checks the claim before it works there, so that a wrong address is reported and nothing is written to it.
 //!
@@ -9,7 +12,7 @@
 //!
 //! The claim is the oldest object of a store and never changes, so a lifecycle rule that deletes old objects takes it
 //! first. The catalogs then show the owner ([`reclaim`]): they are written only where a claim or an older catalog names
-//! the same cluster, never into an empty folder where the volume is not mounted.
+//! the same cluster, never into an empty directory where the volume is not mounted.
 
 use serde::Deserialize;
 
@@ -19,20 +22,23 @@ use crate::layout::{self, CLAIM, REPLICA_SETS};
 use crate::objects::{Objects, Part, StoreError, put_unless_same};
 use crate::revisions;
 
-const KIND: &str = "cluster";
-const LEFT: &str = "left";
+const CLAIM_KIND: &str = "cluster";
+const MOVED_PART_KIND: &str = "left";
 
-const RULE: &str = "check whether a lifecycle rule deletes old objects there. Backups need every object, however old";
+const LIFECYCLE_ADVICE: &str =
+    "check whether a lifecycle rule deletes old objects there. Backups need every object, however old";
 
 /// The cluster that the store belongs to; `None` if it has no claim.
 pub async fn owner(objects: &dyn Objects) -> Result<Option<String>, StoreError> {
     let bytes = revisions::read(objects, CLAIM).await?;
-    bytes.map(|bytes| json_record::open(KIND, CLAIM, &bytes)).transpose()
+    bytes
+        .map(|bytes| json_record::open(CLAIM_KIND, CLAIM, &bytes))
+        .transpose()
 }
 
 /// Claims the store for `cluster`; repeating it is harmless. [`StoreError::Refused`] if it belongs to another one.
 pub async fn write_owner(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
-    let record = json_record::seal(KIND, &cluster)?;
+    let record = json_record::seal(CLAIM_KIND, &cluster)?;
     objects.put_new(CLAIM, record).await?;
     require_owner(objects, cluster).await
 }
@@ -40,7 +46,7 @@ pub async fn write_owner(objects: &dyn Objects, cluster: &str) -> Result<(), Sto
 /// Claims the store for `cluster` although it belongs to another one: for a cluster that is recovered from it. Daemons
 /// of the former cluster find that the store is no longer theirs.
 pub async fn take_over(objects: &dyn Objects, cluster: &str) -> Result<(), StoreError> {
-    revisions::write(objects, CLAIM, json_record::seal(KIND, &cluster)?).await?;
+    revisions::write(objects, CLAIM, json_record::seal(CLAIM_KIND, &cluster)?).await?;
     require_owner(objects, cluster).await
 }
 
@@ -62,20 +68,22 @@ pub enum ClusterTraces {
     Unknown,
 }
 
+/// The one field of a catalog that is needed here.
 #[derive(Deserialize)]
-struct ClaimRecord {
+struct CatalogOwner {
     cluster: String,
 }
 
 /// Looks for the owner of a store without a claim.
 pub async fn traces(objects: &dyn Objects) -> Result<ClusterTraces, StoreError> {
     for name in catalog::list(objects).await? {
-        match catalog::read::<ClaimRecord>(objects, name).await {
-            Ok(ClaimRecord { cluster }) => return Ok(ClusterTraces::Of(cluster)),
+        match catalog::read::<CatalogOwner>(objects, name).await {
+            Ok(CatalogOwner { cluster }) => return Ok(ClusterTraces::Of(cluster)),
             Err(StoreError::Damaged { .. } | StoreError::NotFound(_)) => {}
             Err(error) => return Err(error),
         }
     }
+
     if objects.list_part(REPLICA_SETS, Part::Outline).await?.is_empty() {
         Ok(ClusterTraces::None)
     } else {
@@ -98,7 +106,7 @@ async fn restore_claim(objects: &dyn Objects, cluster: &str) -> Result<(), Store
     tracing::warn!(
         cluster,
         "the object `{CLAIM}`, which names the cluster that owns the store, was missing, and this daemon has written \
-         it again: {RULE}"
+         it again: {LIFECYCLE_ADVICE}"
     );
     Ok(())
 }
@@ -114,7 +122,7 @@ pub fn lost() -> StoreError {
     )
 }
 
-/// The same error for a store of oplog or sync slices only, which never has a catalog.
+/// Like [`lost`], for a store of oplog or sync slices only, which never has a catalog.
 pub fn lost_separate_store() -> StoreError {
     StoreError::refused(
         CLAIM,
@@ -145,8 +153,8 @@ pub fn abandoned(cluster: &str) -> StoreError {
 }
 
 /// The claim on a store whose objects are being moved elsewhere, or were.
-pub fn moved_to(cluster: &str, place: &str) -> String {
-    format!("{cluster} (moved to {place})")
+pub fn moved_to(cluster: &str, destination: &str) -> String {
+    format!("{cluster} (moved to {destination})")
 }
 
 /// The claim on a store that is the target of a move.
@@ -171,7 +179,7 @@ pub fn cluster_of(claim: &str) -> &str {
 
 /// Records that a part, `oplog` or `sync`, is stored at `to` from now on.
 pub async fn mark_moved(objects: &dyn Objects, part: &str, to: &str) -> Result<(), StoreError> {
-    put_unless_same(objects, &layout::left(part), json_record::seal(LEFT, &to)?).await
+    put_unless_same(objects, &layout::left(part), json_record::seal(MOVED_PART_KIND, &to)?).await
 }
 
 /// Where a part was moved, if it is no longer stored here.
@@ -179,7 +187,7 @@ pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<Stri
     let key = layout::left(part);
     match objects.get(&key).await {
         Err(StoreError::NotFound(_)) => Ok(None),
-        read => json_record::open(LEFT, &key, &read?).map(Some),
+        read => json_record::open(MOVED_PART_KIND, &key, &read?).map(Some),
     }
 }
 
@@ -195,7 +203,9 @@ pub fn another(owner: &str) -> StoreError {
                       cluster recover --store URI --dir DIR`";
         return StoreError::refused(CLAIM, detail);
     }
-    if cluster_of(owner) != owner {
+
+    let is_part_of_move = cluster_of(owner) != owner;
+    if is_part_of_move {
         return StoreError::refused(
             CLAIM,
             format!(
@@ -203,6 +213,7 @@ pub fn another(owner: &str) -> StoreError {
             ),
         );
     }
+
     StoreError::refused(
         CLAIM,
         format!(

@@ -49,7 +49,7 @@ use cache::BlockCache;
 pub use repair::RepairPlan;
 use state::State;
 pub use stats::PackStats;
-pub use verify::{PackVerdict, Unsound};
+pub use verify::{PackVerdict, StoredBlocks};
 
 /// Limits of a pack store.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ struct Inner {
     objects: Arc<dyn Objects>,
     naming: BlockNaming,
     /// `…/blocks/`
-    folder: String,
+    directory: String,
     listing: SavedListing,
     /// `None` if opened for reading.
     epoch: Option<Epoch>,
@@ -132,8 +132,7 @@ impl PackStore {
         epoch: Epoch,
         settings: PackSettings,
     ) -> Result<Arc<PackStore>, StoreError> {
-        let writer = (Some(epoch), None);
-        Self::open_as(objects, host, prefix, writer, &BTreeSet::new(), settings).await
+        Self::open_as(objects, host, prefix, Some(epoch), None, &BTreeSet::new(), settings).await
     }
 
     /// Like [`PackStore::open`] under the epoch of `fence`, for a repository that can move from one daemon to another.
@@ -146,18 +145,18 @@ impl PackStore {
         condemned: &BTreeSet<String>,
         settings: PackSettings,
     ) -> Result<Arc<PackStore>, StoreError> {
-        let writer = (Some(fence.epoch()), Some(fence));
-        Self::open_as(objects, host, prefix, writer, condemned, settings).await
+        let epoch = fence.epoch();
+        Self::open_as(objects, host, prefix, Some(epoch), Some(fence), condemned, settings).await
     }
 
-    /// Opens the blocks under `prefix` for reading only; `put` is refused.
+    /// Opens the blocks under `prefix` for reading only; `put` is rejected.
     pub async fn open_to_read(
         objects: Arc<dyn Objects>,
         host: &Host,
         prefix: &str,
         settings: PackSettings,
     ) -> Result<Arc<PackStore>, StoreError> {
-        Self::open_as(objects, host, prefix, (None, None), &BTreeSet::new(), settings).await
+        Self::open_as(objects, host, prefix, None, None, &BTreeSet::new(), settings).await
     }
 
     /// Like [`PackStore::open_to_read`], but no index is read before a block is, or before [`PackStore::load_new_packs`].
@@ -167,36 +166,38 @@ impl PackStore {
         prefix: &str,
         settings: PackSettings,
     ) -> Arc<PackStore> {
-        Self::unread(objects, host, prefix, (None, None), &BTreeSet::new(), settings)
+        Self::without_indexes(objects, host, prefix, None, None, &BTreeSet::new(), settings)
     }
 
     async fn open_as(
         objects: Arc<dyn Objects>,
         host: &Host,
         prefix: &str,
-        writer: (Option<Epoch>, Option<Arc<Fence>>),
+        epoch: Option<Epoch>,
+        fence: Option<Arc<Fence>>,
         condemned: &BTreeSet<String>,
         settings: PackSettings,
     ) -> Result<Arc<PackStore>, StoreError> {
-        let store = Self::unread(objects, host, prefix, writer, condemned, settings);
+        let store = Self::without_indexes(objects, host, prefix, epoch, fence, condemned, settings);
         open::load(&store.inner, Extent::Recent).await?;
         Ok(store)
     }
 
-    fn unread(
+    fn without_indexes(
         objects: Arc<dyn Objects>,
         host: &Host,
         prefix: &str,
-        (epoch, fence): (Option<Epoch>, Option<Arc<Fence>>),
+        epoch: Option<Epoch>,
+        fence: Option<Arc<Fence>>,
         condemned: &BTreeSet<String>,
         settings: PackSettings,
     ) -> Arc<PackStore> {
-        let folder = layout::packs::directory(prefix);
+        let directory = layout::packs::directory(prefix);
         let inner = Arc::new(Inner {
             naming: objects.naming(),
-            listing: SavedListing::new(&objects, prefix, &folder),
+            listing: SavedListing::new(&objects, prefix, &directory),
             objects,
-            folder,
+            directory,
             epoch,
             fence,
             state: Mutex::new(State::without(condemned)),
@@ -221,7 +222,8 @@ impl PackStore {
         open::load(&self.inner, Extent::Recent).await
     }
 
-    /// Whether an unknown block may yet be in the store, since the packs are known from a saved listing. Reading the block finds out.
+    /// Whether an unknown block may yet be in the store, since the packs are known from a saved listing. Reading the block
+    /// finds out.
     pub fn may_lack_packs(&self) -> bool {
         self.inner.state().may_lack_packs()
     }
@@ -237,15 +239,19 @@ impl PackStore {
 
     /// In a bucket, saves a listing of the packs for the next opening, without those that are about to be deleted.
     pub async fn save_listing(&self, condemned: &[String]) -> Result<(), StoreError> {
-        let Some(epoch) = self.inner.epoch.filter(|_| self.inner.listing.is_useful()) else {
+        let Some(epoch) = self.inner.epoch else { return Ok(()) };
+        if !self.inner.listing.is_useful() {
             return Ok(());
-        };
+        }
+
         let before = {
             let _none_is_written = self.writing_alone.write().await;
             layout::packs::stem(epoch, self.inner.state().first_unwritten_sequence())
         };
-        let (mut packs, condemned) = (self.packs().await?, BTreeSet::from_iter(condemned));
+        let mut packs = self.packs().await?;
+        let condemned = BTreeSet::from_iter(condemned);
         packs.retain(|pack| !condemned.contains(&pack.key) && !self.inner.state().condemned.contains(&pack.key));
+
         self.inner.check_fence().await?;
         self.inner.listing.save(&packs, &before).await;
         Ok(())
@@ -260,6 +266,7 @@ impl PackStore {
             read = self.read_moved(id).await;
             may_lack_packs = true;
         }
+
         if may_lack_packs && matches!(read, Err(StoreError::NotFound(_))) {
             self.load_all_packs().await?;
             read = verify::read(&self.inner, id).await;
@@ -286,7 +293,7 @@ impl PackStore {
         let fresh = Arc::new(Inner {
             objects: self.inner.objects.clone(),
             naming: self.inner.naming.clone(),
-            folder: self.inner.folder.clone(),
+            directory: self.inner.directory.clone(),
             listing: self.inner.listing.clone(),
             epoch: None,
             fence: None,
@@ -294,6 +301,7 @@ impl PackStore {
             cache: Mutex::new(BlockCache::new(0)),
         });
         open::load(&fresh, Extent::Recent).await?;
+
         let state = std::mem::take(&mut *fresh.state());
         *self.inner.state() = state;
         Ok(())
@@ -316,18 +324,19 @@ impl PackStore {
 
     /// Reads every pack whole and verifies every byte; returns the keys of damaged ones with what is wrong.
     pub async fn verify(&self) -> Result<Vec<(String, String)>, StoreError> {
-        let mut faults = Vec::new();
-        for pack in self.inner.objects.list(&self.inner.folder).await? {
+        let mut damaged = Vec::new();
+        for pack in self.inner.objects.list(&self.inner.directory).await? {
             match self.inner.objects.get(&pack.key).await {
                 Ok(bytes) => {
-                    let fault = format::verify(&self.inner.naming, &bytes).err();
-                    faults.extend(fault.map(|fault| (pack.key, fault.to_string())));
+                    if let Err(error) = format::verify(&self.inner.naming, &bytes) {
+                        damaged.push((pack.key, error.to_string()));
+                    }
                 }
-                Err(StoreError::Damaged { key, detail }) => faults.push((key, detail)),
+                Err(StoreError::Damaged { key, detail }) => damaged.push((key, detail)),
                 Err(other) => return Err(other),
             }
         }
-        Ok(faults)
+        Ok(damaged)
     }
 
     /// How blocks get their ids.
@@ -349,6 +358,7 @@ impl PackStore {
             // A block that is only pending is not durable.
             seen.insert(*id) && !(state.contains(id) && state.table.number(id).is_some())
         });
+
         if !blocks.is_empty() {
             let _writing = self.writing_alone.read().await;
             write::write_alone(&self.inner, blocks).await?;
@@ -360,7 +370,7 @@ impl PackStore {
         match self.inner.epoch {
             Some(_) => Ok(()),
             None => Err(StoreError::refused(
-                &self.inner.folder,
+                &self.inner.directory,
                 "opened to read; open it with an epoch to write",
             )),
         }
@@ -376,6 +386,7 @@ impl PackStore {
             }
         };
         in_flight.push(self.host.spawn_watched(write));
+
         // The outcome of a write does not matter here: a pack that it did not store is still closed, and the next flush
         // retries it.
         while let Some(Some(_)) = in_flight.next().now_or_never() {}
@@ -419,6 +430,7 @@ impl Blocks for PackStore {
             );
             return Err(StoreError::refused("a block", detail));
         }
+
         let id = self.inner.naming.id(&raw);
         let waiting = {
             let mut state = self.inner.state();
@@ -431,6 +443,7 @@ impl Blocks for PackStore {
         if waiting > self.settings.packs_in_flight + self.settings.packs_failed {
             self.flush_pending().await?;
         }
+
         let stored = headwater_block::stored::pack(&raw);
         let closed = self.inner.state().add(id, stored, self.settings.pack_bytes);
         if let Some(closed) = closed {
@@ -443,6 +456,7 @@ impl Blocks for PackStore {
         if let Some(raw) = self.inner.cache().get(&id) {
             return Ok(raw);
         }
+
         let raw = match self.read(id).await {
             Err(StoreError::Damaged { key, detail }) => match self.read_from_other_pack(id, &key).await? {
                 Some(raw) => raw,
@@ -450,6 +464,7 @@ impl Blocks for PackStore {
             },
             read => read?,
         };
+
         self.inner.state().figures.blocks_read += 1;
         self.inner.cache().insert(id, raw.clone());
         Ok(raw)

@@ -6,22 +6,22 @@ use crate::objects::StoreError;
 use crate::slice_error::SliceError;
 
 impl From<StoreError> for RequestError {
-    fn from(e: StoreError) -> Self {
-        let kind = match &e {
+    fn from(error: StoreError) -> Self {
+        let kind = match &error {
             StoreError::NotFound(_) => RequestErrorKind::NotFound,
             StoreError::Full(_) => RequestErrorKind::StoreFull,
             StoreError::Damaged { .. } => RequestErrorKind::Internal,
             _ => RequestErrorKind::Unavailable,
         };
-        RequestError::new(kind, e.to_string())
+        RequestError::new(kind, error.to_string())
     }
 }
 
 impl From<SliceError> for RequestError {
-    fn from(e: SliceError) -> Self {
-        let message = e.to_string();
-        match e {
-            SliceError::Store(e) => e.into(),
+    fn from(error: SliceError) -> Self {
+        let message = error.to_string();
+        match error {
+            SliceError::Store(error) => error.into(),
             SliceError::Gap { tail } => RequestError {
                 tail: Some(tail),
                 ..RequestError::new(RequestErrorKind::Gap, message)

@@ -29,7 +29,7 @@ pub async fn read(objects: &dyn Objects, key: &str) -> Result<Option<Bytes>, Sto
 
 /// Makes a record have these bytes. If it has them, nothing is written, so that needs no free space.
 pub async fn write(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-    // Another round follows a writer that was quicker, or a deleted first revision behind which later ones are left.
+    // The loop repeats if another writer was quicker, or if the first revision was missing and later ones may still exist.
     for _ in 0..REVISIONS_MAX {
         let revision = match last(objects, key).await {
             Ok(Some((revision, known))) if known == bytes => {
@@ -42,15 +42,14 @@ pub async fn write(objects: &dyn Objects, key: &str, bytes: Bytes) -> Result<(),
             }
             Err(error) => return Err(error),
         };
+
         match objects.put(&layout::revision(key, revision), bytes.clone()).await {
             Err(StoreError::Immutable { .. }) if revision < REVISIONS_MAX => {}
             put => return put,
         }
-        if objects
-            .put_new(&layout::revision(key, revision + 1), bytes.clone())
-            .await?
-            == Put::Created
-        {
+
+        let next_key = layout::revision(key, revision + 1);
+        if objects.put_new(&next_key, bytes.clone()).await? == Put::Created {
             return Ok(());
         }
     }

@@ -1,7 +1,7 @@
 //! Saved listings, by which a bucket lists packs and images without passing the markers of deleted ones.
 //!
-//! Those markers lie between live objects, so no starting point avoids them. The record `listings/<directory>` of a replica set has
-//! the objects of a directory up to a name below which no more are written, and a listing continues from there.
+//! Those markers lie between live objects, so no starting point avoids them. The record `listings/<directory>` of a replica
+//! set has the objects of a directory up to a name below which no more are written, and a listing continues from there.
 //!
 //! It is only a hint. It may name objects that were deleted since, and it lacks those that a user has undeleted. So a caller
 //! skips what it cannot read, and lists the whole directory before it takes anything for missing, or a block for unused.
@@ -73,13 +73,17 @@ impl SavedListing {
                 saved_before: None,
             });
         };
+
         let start = format!("{}{before}", self.directory);
         let saved = objects.into_iter().map(|(name, size)| ObjectMeta {
             key: format!("{}{name}", self.directory),
             size,
         });
         let mut objects: Vec<ObjectMeta> = saved.collect();
-        objects.iter().for_each(|object| self.objects.note_size(object));
+        for object in &objects {
+            self.objects.note_size(object);
+        }
+
         objects.extend(self.objects.list_part(&self.directory, Part::After(&start)).await?);
         Ok(Listed {
             objects,
@@ -95,8 +99,8 @@ impl SavedListing {
         }
     }
 
-    /// Saves those of `listed` whose names are lower than `before`, which must not be the name of an object itself. An empty directory
-    /// keeps no record. A failure only costs time later, so it is logged.
+    /// Saves those of `listed` whose names are lower than `before`, which must not be the name of an object itself. An
+    /// empty directory keeps no record. A failure only costs time later, so it is logged.
     pub async fn save(&self, listed: &[ObjectMeta], before: &str) {
         let named = listed.iter().filter_map(|object| {
             let name = object.key.strip_prefix(&self.directory)?;
@@ -106,7 +110,9 @@ impl SavedListing {
             before: before.to_owned(),
             objects: named.collect(),
         };
-        if let Err(error) = self.replace(Some(&record).filter(|_| !listed.is_empty())).await {
+
+        let record = if listed.is_empty() { None } else { Some(&record) };
+        if let Err(error) = self.replace(record).await {
             tracing::warn!(%error, "a listing cannot be saved, so the next ones take longer");
         }
     }

@@ -22,42 +22,43 @@ pub struct SplitObjects {
 }
 
 impl SplitObjects {
-    fn of(&self, key: &str) -> &dyn Objects {
-        let apart = match StoreSelector::of(key) {
+    fn store_of(&self, key: &str) -> &dyn Objects {
+        let separate = match StoreSelector::of(key) {
             StoreSelector::Blocks => None,
             StoreSelector::Oplog => self.oplog.as_deref(),
             StoreSelector::Sync => self.sync.as_deref(),
         };
-        apart.unwrap_or(self.blocks.as_ref())
+        separate.unwrap_or(self.blocks.as_ref())
     }
 }
 
 #[async_trait]
 impl Objects for SplitObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.of(key).put_new(key, bytes).await
+        self.store_of(key).put_new(key, bytes).await
     }
 
     async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
-        self.of(key).put_new_uncached(key, bytes, room).await
+        self.store_of(key).put_new_uncached(key, bytes, room).await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.of(key).put(key, bytes).await
+        self.store_of(key).put(key, bytes).await
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        self.of(key).get(key).await
+        self.store_of(key).get(key).await
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.of(key).get_range(key, range).await
+        self.store_of(key).get_range(key, range).await
     }
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         if is_in_one_store(prefix) {
-            return self.of(prefix).list_part(prefix, part).await;
+            return self.store_of(prefix).list_part(prefix, part).await;
         }
+
         let mut listed = Vec::new();
         for (store, own) in [
             (Some(&self.blocks), None),
@@ -74,31 +75,32 @@ impl Objects for SplitObjects {
                     StoreSelector::Sync => self.sync.is_none(),
                 },
             };
-            let of_one = store.list_part(prefix, part).await?.into_iter();
-            listed.extend(of_one.filter(|object| belongs(&object.key)));
+            let found = store.list_part(prefix, part).await?.into_iter();
+            listed.extend(found.filter(|object| belongs(&object.key)));
         }
+
         listed.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(listed)
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        self.of(key).delete(key).await
+        self.store_of(key).delete(key).await
     }
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        self.of(key).size(key).await
+        self.store_of(key).size(key).await
     }
 
     async fn make_durable(&self, key: &str) -> Result<(), StoreError> {
-        self.of(key).make_durable(key).await
+        self.store_of(key).make_durable(key).await
     }
 
     fn bills_requests(&self, key: &str) -> bool {
-        self.of(key).bills_requests(key)
+        self.store_of(key).bills_requests(key)
     }
 
     fn note_size(&self, object: &ObjectMeta) {
-        self.of(&object.key).note_size(object);
+        self.store_of(&object.key).note_size(object);
     }
 
     fn naming(&self) -> BlockNaming {

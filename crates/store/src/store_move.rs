@@ -50,21 +50,21 @@ pub struct Move {
     /// The cluster whose backups move.
     pub cluster: String,
     /// Whether the old stores are claimed as moved already.
-    expired: bool,
+    is_source_retired: bool,
     /// Whether they are claimed as moved to these new stores: this same move was begun before, and may have reached any later
     /// step.
-    goes_on: bool,
+    is_resumed: bool,
 }
 
 struct MoveEndpoint {
-    places: StoreUris,
+    uris: StoreUris,
     opened: OpenedStores,
 }
 
 impl MoveEndpoint {
-    async fn open(places: StoreUris, host: &Host) -> Outcome<MoveEndpoint> {
-        let opened = open::open(&places, open::Access::Write, host).await?;
-        Ok(MoveEndpoint { places, opened })
+    async fn open(uris: StoreUris, host: &Host) -> Outcome<MoveEndpoint> {
+        let opened = open::open(&uris, open::Access::Write, host).await?;
+        Ok(MoveEndpoint { uris, opened })
     }
 
     fn has(&self, uri: &StoreUri) -> bool {
@@ -107,16 +107,15 @@ impl Move {
     /// Opens all stores and checks whether the move is possible.
     pub async fn inspect(host: &Host, from: StoreUris, to: StoreUris) -> Outcome<Move> {
         if from == to {
-            let (message, help) = (
-                "the old and the new store are the same",
-                "specify the new store: --to URI, --to-oplog URI, --to-sync URI",
-            );
+            let message = "the old and the new store are the same";
+            let help = "specify the new store: --to URI, --to-oplog URI, --to-sync URI";
             return Err(MoveError::Rejected(
                 RequestErrorKind::Invalid,
                 message.to_owned(),
                 Some(help),
             ));
         }
+
         Move::between(
             MoveEndpoint::open(from, host).await?,
             MoveEndpoint::open(to, host).await?,
@@ -127,19 +126,21 @@ impl Move {
     async fn between(from: MoveEndpoint, to: MoveEndpoint) -> Outcome<Move> {
         let claimed = ownership::owner(from.opened.objects.as_ref()).await?;
         let Some(claimed) = claimed else {
-            let message = format!("no cluster keeps its backups in {}", from.places.blocks);
+            let message = format!("no cluster keeps its backups in {}", from.uris.blocks);
             let help = "pass the same --store and settings file that the daemons use";
             return Err(MoveError::Rejected(RequestErrorKind::NotFound, message, Some(help)));
         };
+
         let cluster = ownership::cluster_of(&claimed).to_owned();
         let mut found = Move {
             from,
             to,
-            expired: claimed != cluster,
-            goes_on: false,
+            is_source_retired: claimed != cluster,
+            is_resumed: false,
             cluster,
         };
-        found.goes_on = claimed == found.moved();
+        found.is_resumed = claimed == found.moved_claim();
+
         found.require_not_moved().await?;
         found.require_unfinished().await?;
         found.require_empty().await?;
@@ -147,7 +148,7 @@ impl Move {
     }
 
     fn all_parts(&self) -> impl Iterator<Item = (&'static str, &StoreUri, &StoreUri)> {
-        let both = self.from.places.parts().into_iter().zip(self.to.places.parts());
+        let both = self.from.uris.parts().into_iter().zip(self.to.uris.parts());
         both.map(|((part, from), (_, to))| (part, from, to))
     }
 
@@ -157,7 +158,7 @@ impl Move {
     }
 
     /// The claim on the old stores from step 3 on.
-    fn moved(&self) -> String {
+    fn moved_claim(&self) -> String {
         let new: BTreeSet<String> = self.to.opened.stores.iter().map(|(uri, _)| uri.to_string()).collect();
         ownership::moved_to(&self.cluster, &Vec::from_iter(new).join(" and "))
     }
@@ -165,22 +166,23 @@ impl Move {
     /// Whether the old store has the record that this same move brought the part to its new store.
     async fn has_left(&self, part: &str, from: &StoreUri, to: &StoreUri) -> Outcome<bool> {
         let left = ownership::moved_away(self.from.opened.at(from).as_ref(), part).await;
-        Ok(self.goes_on && left? == Some(to.to_string()))
+        Ok(self.is_resumed && left? == Some(to.to_string()))
     }
 
     /// Checks that the old stores hold all parts except those that this same move has taken away.
     async fn require_not_moved(&self) -> Outcome {
-        let looked = self.from.opened.require_not_moved(&self.from.places).await;
-        let mut own = true;
+        let checked = self.from.opened.require_not_moved(&self.from.uris).await;
+        let mut is_all_accounted_for = true;
         for (part, from, to) in self.all_parts() {
             let left = ownership::moved_away(self.from.opened.at(from).as_ref(), part).await;
             let stays = left?.is_none();
-            own &= stays || from != to && self.has_left(part, from, to).await?;
+            is_all_accounted_for &= stays || (from != to && self.has_left(part, from, to).await?);
         }
-        if self.goes_on && own {
+
+        if self.is_resumed && is_all_accounted_for {
             return Ok(());
         }
-        looked.map_err(MoveError::Store)
+        checked.map_err(MoveError::Store)
     }
 
     /// Refuses to repeat a finished move: daemons may have written to the new stores since.
@@ -189,16 +191,16 @@ impl Move {
         let claimed = ownership::owner(blocks).await?;
         // If the old store of blocks still holds another part, it is claimed last. While it is claimed as moved, the move is
         // unfinished.
-        let stays = self.to.has(&self.from.places.blocks);
-        if self.expired && !stays && claimed.as_ref() == Some(&self.cluster) {
-            Err(self.is_there(&self.to.places.blocks.to_string()))
+        let stays = self.to.has(&self.from.uris.blocks);
+        if self.is_source_retired && !stays && claimed.as_ref() == Some(&self.cluster) {
+            Err(self.already_moved_error(&self.to.uris.blocks.to_string()))
         } else {
             Ok(())
         }
     }
 
-    fn is_there(&self, place: &str) -> MoveError {
-        let message = format!("the backups of cluster {} are already in {place}", self.cluster);
+    fn already_moved_error(&self, uri: &str) -> MoveError {
+        let message = format!("the backups of cluster {} are already in {uri}", self.cluster);
         conflict(message, Some("start the daemons with that store"))
     }
 
@@ -212,10 +214,11 @@ impl Move {
             }
             let objects = self.to.opened.at(to);
             let left = ownership::moved_away(objects.as_ref(), part).await?;
-            if left.is_none() && !self.of_part(objects, part).await?.is_empty() {
+            if left.is_none() && !self.list_part_of_backups(objects, part).await?.is_empty() {
                 return Err(conflict(format!("{to} already contains {part} slices"), None));
             }
         }
+
         for (uri, objects) in &self.to.opened.stores {
             if self.from.has(uri) {
                 continue;
@@ -223,8 +226,10 @@ impl Move {
             match ownership::owner(objects.as_ref()).await? {
                 Some(claimed) if claimed == begun => {}
                 // Step 6 of this same move claimed it, and was interrupted before the last claim.
-                Some(claimed) if self.goes_on && claimed == self.cluster => {}
-                Some(claimed) if self.expired && claimed == self.cluster => return Err(self.is_there(&uri.to_string())),
+                Some(claimed) if self.is_resumed && claimed == self.cluster => {}
+                Some(claimed) if self.is_source_retired && claimed == self.cluster => {
+                    return Err(self.already_moved_error(&uri.to_string()));
+                }
                 Some(claimed) => return Err(conflict(format!("{uri} belongs to cluster {claimed}"), None)),
                 None if is_unused(&objects.list_part("", Part::Live).await?) => {}
                 None => return Err(conflict(format!("{uri} is not empty"), Some("choose an empty store"))),
@@ -233,7 +238,7 @@ impl Move {
         Ok(())
     }
 
-    async fn of_part(&self, objects: &Arc<dyn Objects>, part: &str) -> Outcome<Vec<ObjectMeta>> {
+    async fn list_part_of_backups(&self, objects: &Arc<dyn Objects>, part: &str) -> Outcome<Vec<ObjectMeta>> {
         let mut all = objects.list_part(layout::REPLICA_SETS, Part::Live).await?;
         all.retain(|object| layout::is_of_part(&object.key, part));
         Ok(all)
@@ -241,22 +246,28 @@ impl Move {
 
     /// What is still to be copied: only parts that move.
     pub async fn plan(&self) -> Outcome<CopyPlan> {
-        let moves = |object: &ObjectMeta| self.from.places.uri_of(&object.key) != self.to.places.uri_of(&object.key);
+        let moves = |object: &ObjectMeta| self.from.uris.uri_of(&object.key) != self.to.uris.uri_of(&object.key);
         let listed = |objects: Arc<dyn Objects>| async move {
             // A slice that only the source lists would be copied in every round.
             let mut all = layout::oplog::without_merged_slices(objects.list_part("", Part::Live).await?);
             all.retain(moves);
             Ok::<_, MoveError>(all)
         };
+
         // The target is listed first. Otherwise an object that is removed from both in between would seem to be missing
         // there.
-        let there = listed(self.to.opened.objects.clone()).await?;
-        Ok(CopyPlan::plan(&listed(self.from.opened.objects.clone()).await?, &there))
+        let in_target = listed(self.to.opened.objects.clone()).await?;
+        Ok(CopyPlan::plan(
+            &listed(self.from.opened.objects.clone()).await?,
+            &in_target,
+        ))
     }
 
     async fn carry_out(&self, plan: &CopyPlan) -> Outcome {
-        let (done, total) = (AtomicU64::new(0), plan.bytes());
-        let (from, to) = (self.from.opened.objects.as_ref(), self.to.opened.objects.as_ref());
+        let done = AtomicU64::new(0);
+        let total = plan.bytes();
+        let from = self.from.opened.objects.as_ref();
+        let to = self.to.opened.objects.as_ref();
         with_progress(plan.carry_out(from, to, &done), &done, total)
             .await
             .map_err(MoveError::Store)
@@ -270,6 +281,7 @@ impl Move {
                 ownership::take_over(objects.as_ref(), &begun).await?;
             }
         }
+
         // A part that returns finds outdated objects, which are deleted. The record is written first, so that after a crash
         // the next run knows that the objects there are its own.
         for (part, from, to) in self.parts().filter(|(_, _, to)| self.from.has(to)) {
@@ -278,10 +290,11 @@ impl Move {
             }
             let objects = self.to.opened.at(to);
             ownership::mark_moved(objects.as_ref(), part, &from.to_string()).await?;
-            for object in self.of_part(objects, part).await? {
+            for object in self.list_part_of_backups(objects, part).await? {
                 objects.delete(&object.key).await?;
             }
         }
+
         let mut bytes = 0;
         for _ in 0..ROUNDS {
             let plan = self.plan().await?;
@@ -296,10 +309,12 @@ impl Move {
 
     /// Ends the daemons, copies the rest, and claims the new stores for the cluster.
     pub async fn finish(&self) -> Outcome<u64> {
-        let (old, new) = (&self.from.places.blocks, &self.to.places.blocks);
-        self.from.claim_all(&self.moved(), old).await?;
+        let old = &self.from.uris.blocks;
+        let new = &self.to.uris.blocks;
+        self.from.claim_all(&self.moved_claim(), old).await?;
         errln!("the daemons stop now; agents wait for them");
         let bytes = self.until_quiet().await?;
+
         for (part, from, to) in self.parts() {
             ownership::mark_moved(self.from.opened.at(from).as_ref(), part, &to.to_string()).await?;
             ownership::reclaim_part(self.to.opened.at(to).as_ref(), part).await?;
@@ -310,11 +325,14 @@ impl Move {
     }
 
     async fn until_quiet(&self) -> Outcome<u64> {
-        let (begin, mut changed, mut bytes) = (Instant::now(), Instant::now(), 0);
+        let begin = Instant::now();
+        let mut changed = Instant::now();
+        let mut bytes = 0;
         loop {
             let plan = self.plan().await?;
             self.carry_out(&plan).await?;
             bytes += plan.bytes();
+
             match plan.first_change() {
                 Some(key) if begin.elapsed() > PATIENCE => {
                     let help = "stop all daemons, then run the same command again; it resumes";
@@ -333,7 +351,7 @@ impl Move {
 
     /// The new stores, as daemons need them in their settings.
     pub fn destination(&self) -> &StoreUris {
-        &self.to.places
+        &self.to.uris
     }
 
     /// The old stores whose addresses are not among the new ones, each once.
@@ -355,7 +373,7 @@ impl Move {
         let mut left = Vec::new();
         for uri in self.leaving() {
             let claim = ownership::owner(self.from.opened.at(uri).as_ref()).await;
-            if claim.is_ok_and(|claim| claim == Some(self.moved())) {
+            if claim.is_ok_and(|claim| claim == Some(self.moved_claim())) {
                 left.push(uri.to_string());
             }
         }

@@ -11,7 +11,7 @@
 //! durable, so the names alone show the progress.
 //!
 //! The first slice of part 0 of a collection settles the plan of its parts. A slice of another part is accepted only
-//! once that one is durable, and refused if it was made under another plan. So all parts of a collection fit each
+//! once that one is durable, and rejected if it was made under another plan. So all parts of a collection fit each
 //! other, whichever daemons accepted them: the daemons agree because a name can be written only once.
 //!
 //! `removed` is durable before the first slice is removed; reversed, a crash would leave a sync that looks complete and
@@ -106,14 +106,37 @@ impl State {
         if self.removed {
             return;
         }
-        for (place, held) in before.parts {
-            let known = self.parts.get(&place).map_or(0, |part| part.sizes.len());
-            if held.sizes.len() > known {
-                self.parts.insert(place, held);
+
+        for (part_id, stored) in before.parts {
+            let known = self.parts.get(&part_id).map_or(0, |part| part.sizes.len());
+            if stored.sizes.len() > known {
+                self.parts.insert(part_id, stored);
             }
         }
         self.begun = self.begun.take().or(before.begun);
         self.ended = self.ended.take().or(before.ended);
+    }
+
+    /// Fails unless the sync has begun, and every part that this end needs is complete.
+    fn require_complete(&self, end: &SyncEnd) -> Result<(), SliceError> {
+        if self.begun.is_none() {
+            let detail = "the initial sync has not begun; open the stream again".to_owned();
+            return Err(SliceError::Stale { detail });
+        }
+
+        for ((collection, part), stored) in &self.parts {
+            if stored.done || *collection == SMALL_COLLECTIONS {
+                continue;
+            }
+            if !end.dropped.contains(collection) && !end.left_out.contains(collection) {
+                let detail = format!(
+                    "part {part} of collection {collection} is not complete; open the stream again and continue with slice {}",
+                    stored.sizes.len()
+                );
+                return Err(SliceError::Stale { detail });
+            }
+        }
+        Ok(())
     }
 }
 
@@ -122,7 +145,7 @@ pub struct SyncStore {
     objects: Arc<dyn Objects>,
     replica_set: ReplicaSetId,
     incarnation: Incarnation,
-    folder: String,
+    directory: String,
     state: Mutex<State>,
     fence: Option<Arc<Fence>>,
 }
@@ -152,7 +175,7 @@ impl SyncStore {
             objects,
             replica_set: replica_set.clone(),
             incarnation,
-            folder: keys::directory(prefix, incarnation),
+            directory: keys::directory(prefix, incarnation),
             state: Mutex::default(),
             fence: None,
         }
@@ -166,7 +189,7 @@ impl SyncStore {
         Ok(())
     }
 
-    /// Removal is refused once a higher epoch owns the replica set.
+    /// Removal is rejected once a higher epoch owns the replica set.
     pub fn fenced(mut self, fence: Option<Arc<Fence>>) -> SyncStore {
         self.fence = fence;
         self
@@ -177,19 +200,20 @@ impl SyncStore {
     }
 
     fn key(&self, name: &str) -> String {
-        format!("{}{name}", self.folder)
+        format!("{}{name}", self.directory)
     }
 
     fn slice_key(&self, collection: CollectionUuid, part: u32, number: u32) -> String {
-        keys::slice(&self.folder, collection, part, number)
+        keys::slice(&self.directory, collection, part, number)
     }
 
     /// Begins the sync with a frame of kind `SyncBegin`. Calling it again with the same frame changes nothing.
     pub async fn begin(&self, frame: Frame) -> Result<(), SliceError> {
-        self.refuse_if_removed()?;
+        self.reject_if_removed()?;
         let begun = self
             .read_begin(&frame)
             .map_err(|detail| SliceError::Invalid { detail })?;
+
         let key = self.key(keys::BEGIN);
         if self.objects.put_new(&key, frame.bytes().clone()).await? == Put::Exists {
             let found = self.load_begin(&key).await?;
@@ -217,12 +241,12 @@ impl SyncStore {
     /// The progress by collection and part, and where the scan of each continues.
     pub async fn progress(&self) -> Result<Vec<PartProgress>, StoreError> {
         let state = self.state();
-        let progress = |(&(collection, part), held): (&(CollectionUuid, u32), &Part)| PartProgress {
+        let progress = |(&(collection, part), stored): (&(CollectionUuid, u32), &Part)| PartProgress {
             collection,
             part,
-            next_number: held.sizes.len() as u32,
-            resume: held.resume.clone(),
-            done: held.done,
+            next_number: stored.sizes.len() as u32,
+            resume: stored.resume.clone(),
+            done: stored.done,
         };
         Ok(state.parts.iter().map(progress).collect())
     }
@@ -230,11 +254,11 @@ impl SyncStore {
     /// The progress without the positions at which the scan continues.
     pub fn arrived(&self) -> Vec<Arrived> {
         let state = self.state();
-        let arrived = |(&(collection, part), held): (&(CollectionUuid, u32), &Part)| Arrived {
+        let arrived = |(&(collection, part), stored): (&(CollectionUuid, u32), &Part)| Arrived {
             collection,
             part,
-            slices: held.sizes.len() as u32,
-            done: held.done,
+            slices: stored.sizes.len() as u32,
+            done: stored.done,
         };
         state.parts.iter().map(arrived).collect()
     }
@@ -242,33 +266,19 @@ impl SyncStore {
     /// Records the end of the scan. Every part must be complete, unless its collection was dropped meanwhile. The first
     /// end counts: a repeated call, even with a later end, returns the first.
     pub async fn end(&self, end: SyncEnd) -> Result<SyncEnd, SliceError> {
-        self.refuse_if_removed()?;
+        self.reject_if_removed()?;
         if end.incarnation != self.incarnation {
             return Err(self.stale(end.incarnation));
         }
+
         {
             let state = self.state();
             if let Some(ended) = &state.ended {
                 return Ok(ended.clone());
             }
-            let open = state.parts.iter().find(|((collection, _), p)| {
-                !p.done
-                    && *collection != SMALL_COLLECTIONS
-                    && !end.dropped.contains(collection)
-                    && !end.left_out.contains(collection)
-            });
-            let detail = match (&state.begun, open) {
-                (None, _) => Some("the initial sync has not begun; open the stream again".to_owned()),
-                (_, Some(((collection, part), held))) => Some(format!(
-                    "part {part} of collection {collection} is not complete; open the stream again and continue with slice {}",
-                    held.sizes.len()
-                )),
-                _ => None,
-            };
-            if let Some(detail) = detail {
-                return Err(SliceError::Stale { detail });
-            }
+            state.require_complete(&end)?;
         }
+
         let key = self.key(keys::END);
         let ended = match self.objects.put_new(&key, json_record::seal(END, &end)?).await? {
             Put::Created => end,
@@ -295,7 +305,8 @@ impl SyncStore {
         if (header.collection, header.part, header.number) != (slice.collection, slice.part, slice.number) {
             return Err(StoreError::damaged(&key, "it is another slice"));
         }
-        let payload = frame.payload().map_err(|e| StoreError::damaged(&key, e))?;
+
+        let payload = frame.payload().map_err(|error| StoreError::damaged(&key, error))?;
         if !FrameKind::SyncLeafList.begins(frame.bytes()) {
             return Ok(SliceContent::Documents(payload));
         }
@@ -303,7 +314,7 @@ impl SyncStore {
         Ok(SliceContent::Leaves(leaves))
     }
 
-    fn refuse_if_removed(&self) -> Result<(), SliceError> {
+    fn reject_if_removed(&self) -> Result<(), SliceError> {
         if self.state().removed {
             Err(self.stale(self.incarnation))
         } else {
@@ -323,6 +334,7 @@ impl SyncStore {
         if let Some(fence) = &self.fence {
             fence.check().await?;
         }
+
         let marker = self.key(keys::REMOVED);
         // Unlike a replacement, this needs neither free space nor the right to delete if the marker is there.
         let record = json_record::seal(REMOVED, &self.incarnation)?;
@@ -331,7 +343,8 @@ impl SyncStore {
             removed: true,
             ..State::default()
         };
-        for object in self.objects.list(&self.folder).await? {
+
+        for object in self.objects.list(&self.directory).await? {
             if object.key != marker {
                 self.objects.delete(&object.key).await?;
             }

@@ -1,5 +1,5 @@
 //! Objects in a bucket of Amazon S3 and compatible services, of Google Cloud Storage, or in a container of Azure Blob
-//! Storage. Only this folder uses the crate `object_store`.
+//! Storage. Only this directory uses the crate `object_store`.
 //!
 //! The promises of [`Objects`] hold because the service acknowledges only what is durable, because reads and listings
 //! see every acknowledged write, and because a condition (`If-None-Match: *`; Google's `x-goog-if-generation-match: 0`)
@@ -38,7 +38,7 @@ use crate::block_id::BlockNaming;
 use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError, check_key, check_prefix, check_range};
 
 /// How often `put_new` retries after a conflict with another writer of the same key that did not write after all.
-const CONFLICTS: usize = 5;
+const CONFLICT_ATTEMPTS: usize = 5;
 /// Larger objects are uploaded in parts of this size, several at once.
 const PART_BYTES: usize = 16 << 20;
 const PARTS_AT_ONCE: usize = 4;
@@ -75,18 +75,19 @@ impl BucketObjects {
 
     fn path(&self, key: &str) -> Result<Path, StoreError> {
         check_key(key)?;
-        Path::parse(format!("{}{key}", self.prefix)).map_err(|e| StoreError::refused(key, e))
+        Path::parse(format!("{}{key}", self.prefix)).map_err(|error| StoreError::refused(key, error))
     }
 
     /// The version to read, with its length; `None` for the current one.
     fn version(&self, key: &str) -> Result<Option<&(String, u64)>, StoreError> {
-        let found = self.past.as_ref().map(|past| past.get(key));
-        found
-            .map(|version| version.ok_or_else(|| StoreError::NotFound(key.to_owned())))
-            .transpose()
+        let Some(past) = &self.past else { return Ok(None) };
+        match past.get(key) {
+            Some(version) => Ok(Some(version)),
+            None => Err(StoreError::NotFound(key.to_owned())),
+        }
     }
 
-    fn reading(&self, key: &str) -> Result<GetOptions, StoreError> {
+    fn get_options(&self, key: &str) -> Result<GetOptions, StoreError> {
         Ok(GetOptions::new().with_version(self.version(key)?.map(|(id, _)| id)))
     }
 
@@ -108,14 +109,15 @@ impl BucketObjects {
     async fn read(&self, key: &str, path: &Path) -> Result<Bytes, StoreError> {
         let found = self
             .store
-            .get_opts(path, self.reading(key)?)
+            .get_opts(path, self.get_options(key)?)
             .await
-            .map_err(|e| failure(key, &e))?;
+            .map_err(|error| failure(key, &error))?;
         let size = found.meta.size;
-        let bytes = found.bytes().await.map_err(|e| failure(key, &e))?;
+        let bytes = found.bytes().await.map_err(|error| failure(key, &error))?;
         if bytes.len() as u64 == size {
             return Ok(bytes);
         }
+
         let detail = format!("only {} of its {size} bytes were received", bytes.len());
         Err(StoreError::unavailable(key, detail))
     }
@@ -125,7 +127,8 @@ impl BucketObjects {
             check_range(key, &range, self.head(key, path).await?)?;
             return Ok(Bytes::new());
         }
-        let options = self.reading(key)?.with_range(Some(range.clone()));
+
+        let options = self.get_options(key)?.with_range(Some(range.clone()));
         let read = async { self.store.get_opts(path, options).await?.bytes().await };
         let error = match read.await {
             Ok(bytes) if bytes.len() as u64 == range.end - range.start => return Ok(bytes),
@@ -138,6 +141,7 @@ impl BucketObjects {
         if matches!(error, StoreError::NotFound(_)) {
             return Err(error);
         }
+
         // Services report an invalid range in different ways, and some return the part that exists.
         check_range(key, &range, self.head(key, path).await?)?;
         Err(error)
@@ -147,7 +151,7 @@ impl BucketObjects {
         if let Some((_, size)) = self.version(key)? {
             return Ok(*size);
         }
-        Ok(self.store.head(path).await.map_err(|e| failure(key, &e))?.size)
+        Ok(self.store.head(path).await.map_err(|error| failure(key, &error))?.size)
     }
 }
 
@@ -162,7 +166,8 @@ impl Objects for BucketObjects {
                 Err(error) => Err(error),
             };
         }
-        for _ in 0..CONFLICTS {
+
+        for _ in 0..CONFLICT_ATTEMPTS {
             let payload = PutPayload::from_bytes(bytes.clone());
             match self.store.put_opts(&path, payload, PutMode::Create.into()).await {
                 Ok(_) => return Ok(Put::Created),
@@ -178,6 +183,7 @@ impl Objects for BucketObjects {
                     };
                 }
             }
+
             // Another writer may only be about to write the object: check whether it did.
             match self.head(key, &path).await {
                 Ok(_) => return Ok(Put::Exists),
@@ -201,9 +207,10 @@ impl Objects for BucketObjects {
                 put => put,
             },
         };
+
         match put {
             Err(error) if is_rejection(&error) && self.head(key, &path).await.is_ok() => Err(rejection(key, &error)),
-            put => put.map_err(|e| failure(key, &e)),
+            put => put.map_err(|error| failure(key, &error)),
         }
     }
 

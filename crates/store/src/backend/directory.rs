@@ -1,6 +1,6 @@
 //! Objects as files in one directory tree, which needs no other service. A key is a path below the root.
 //!
-//! An acknowledged write is durable: file and folders are fsynced before a method returns `Ok`. We found no crate for
+//! An acknowledged write is durable: file and directories are fsynced before a method returns `Ok`. We found no crate for
 //! object stores that promises this for local files, hence this implementation. The file system must support hard
 //! links.
 
@@ -75,7 +75,8 @@ impl DirectoryObjects {
         work: impl FnOnce(&Disk, &str) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         check_key(key)?;
-        let (disk, key) = (self.disk.clone(), key.to_owned());
+        let disk = self.disk.clone();
+        let key = key.to_owned();
         blocking::run(self.blocking.as_ref(), move || work(&disk, &key)).await
     }
 
@@ -101,17 +102,19 @@ impl DirectoryObjects {
     ) -> Result<T, StoreError> {
         check_key(key)?;
         let read = || {
-            let (disk, name, work) = (self.disk.clone(), key.to_owned(), work.clone());
+            let disk = self.disk.clone();
+            let name = key.to_owned();
+            let work = work.clone();
             blocking::run(self.blocking.as_ref(), move || work(&disk, &name))
         };
-        twice(read).await.map_err(|error| disk::read_error(key, &error))
+        retry_once(read).await.map_err(|error| disk::read_error(key, &error))
     }
 }
 
 /// Repeats a read after an I/O error: it is damage only if the second read fails too.
-async fn twice<T, F: Future<Output = io::Result<T>>>(read: impl Fn() -> F) -> io::Result<T> {
+async fn retry_once<T, F: Future<Output = io::Result<T>>>(read: impl Fn() -> F) -> io::Result<T> {
     match read().await {
-        Err(error) if disk::is_of_medium(&error) => {
+        Err(error) if disk::is_medium_error(&error) => {
             tracing::warn!(%error, "the store's disk could not be read; trying once more");
             tokio::time::sleep(MEDIUM_PAUSE).await;
             read().await
@@ -151,7 +154,8 @@ impl Objects for DirectoryObjects {
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
-        let (disk, prefix) = (self.disk.clone(), prefix.to_owned());
+        let disk = self.disk.clone();
+        let prefix = prefix.to_owned();
         let listed = blocking::run(self.blocking.as_ref(), move || disk.list(&prefix)).await?;
         Ok(part.of(listed))
     }
@@ -205,8 +209,8 @@ mod tests {
                 Ok(reads.get())
             }
         };
-        assert_eq!(twice(fails(1)).await.unwrap(), 2);
-        let lost = twice(fails(9)).await.unwrap_err();
+        assert_eq!(retry_once(fails(1)).await.unwrap(), 2);
+        let lost = retry_once(fails(9)).await.unwrap_err();
         assert_eq!(reads.get(), 2);
         assert!(matches!(disk::read_error("a", &lost), StoreError::Damaged { .. }));
     }

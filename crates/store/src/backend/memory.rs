@@ -109,6 +109,7 @@ impl MemoryObjects {
         let mut state = self.state.lock();
         let number = state.calls;
         state.calls += 1;
+
         let fault = state
             .hook
             .as_mut()

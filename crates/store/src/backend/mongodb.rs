@@ -74,7 +74,7 @@ impl BlobId {
         BlobId(name)
     }
 
-    fn made_ms(self) -> u64 {
+    fn created_ms(self) -> u64 {
         self.0[..6].iter().fold(0, |ms, byte| ms << 8 | u64::from(*byte))
     }
 
@@ -91,7 +91,7 @@ struct ObjectHeader {
 
 enum ObjectBytes {
     Inline(Bytes),
-    Apart(BlobId),
+    Chunked(BlobId),
 }
 
 impl MongodbObjects {
@@ -108,7 +108,7 @@ impl MongodbObjects {
     }
 
     /// Limits the time of an operation: a server that stopped responding must not block callers permanently.
-    async fn within<T>(
+    async fn with_deadline<T>(
         &self,
         key: &str,
         operation: impl Future<Output = Result<T, StoreError>>,
@@ -125,33 +125,33 @@ impl MongodbObjects {
 impl Objects for MongodbObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
         check_key(key)?;
-        self.within(key, self.write_new(key, &bytes)).await
+        self.with_deadline(key, self.write_new(key, &bytes)).await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
         check_key(key)?;
-        self.within(key, self.replace(key, &bytes)).await
+        self.with_deadline(key, self.replace(key, &bytes)).await
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
         check_key(key)?;
-        self.within(key, self.read(key, None)).await
+        self.with_deadline(key, self.read(key, None)).await
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         check_key(key)?;
-        self.within(key, self.read(key, Some(range))).await
+        self.with_deadline(key, self.read(key, Some(range))).await
     }
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
         check_prefix(prefix)?;
-        let listed = self.within(prefix, self.list_prefix(prefix)).await?;
+        let listed = self.with_deadline(prefix, self.list_prefix(prefix)).await?;
         Ok(part.of(listed))
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         check_key(key)?;
-        self.within(key, self.remove(key)).await
+        self.with_deadline(key, self.remove(key)).await
     }
 
     async fn put_new_uncached(&self, key: &str, bytes: Bytes, _room: Room) -> Result<Put, StoreError> {
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn the_name_of_separate_bytes_has_their_time_and_orders_the_chunks() {
         let name = BlobId([0, 0, 0, 0, 1, 2, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9]);
-        assert_eq!(name.made_ms(), 258);
+        assert_eq!(name.created_ms(), 258);
         assert!(name.chunk(255) < name.chunk(256));
         assert_eq!(name.chunk(1).len(), 20);
     }

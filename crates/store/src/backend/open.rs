@@ -48,12 +48,12 @@ impl StoreUris {
 
     /// The store of an object with this key.
     pub fn uri_of(&self, key: &str) -> &StoreUri {
-        let apart = match StoreSelector::of(key) {
+        let separate = match StoreSelector::of(key) {
             StoreSelector::Blocks => &None,
             StoreSelector::Oplog => &self.oplog,
             StoreSelector::Sync => &self.sync,
         };
-        apart.as_ref().unwrap_or(&self.blocks)
+        separate.as_ref().unwrap_or(&self.blocks)
     }
 }
 
@@ -88,17 +88,17 @@ impl OpenedStores {
     }
 
     /// The store with this address.
-    pub fn at(&self, place: &StoreUri) -> &Arc<dyn Objects> {
-        let found = self.stores.iter().find(|(uri, _)| uri == place);
+    pub fn at(&self, address: &StoreUri) -> &Arc<dyn Objects> {
+        let found = self.stores.iter().find(|(uri, _)| uri == address);
         found.map_or(&self.objects, |(_, objects)| objects)
     }
 
-    /// Refuses stores from which a part was moved away.
-    pub async fn require_not_moved(&self, places: &StoreUris) -> Result<(), StoreError> {
-        for (part, place) in places.parts() {
-            if let Some(to) = ownership::moved_away(self.at(place).as_ref(), part).await? {
+    /// Rejects stores from which a part was moved away.
+    pub async fn require_not_moved(&self, uris: &StoreUris) -> Result<(), StoreError> {
+        for (part, uri) in uris.parts() {
+            if let Some(to) = ownership::moved_away(self.at(uri).as_ref(), part).await? {
                 let detail =
-                    format!("the {part} slices are no longer stored in {place} but in {to}: change the settings");
+                    format!("the {part} slices are no longer stored in {uri} but in {to}: change the settings");
                 return Err(StoreError::refused(layout::CLAIM, detail));
             }
         }
@@ -108,23 +108,25 @@ impl OpenedStores {
 
 /// Opens all stores; fails if one of them does not keep its promises.
 pub fn open<'a>(
-    places: &'a StoreUris,
+    uris: &'a StoreUris,
     access: Access,
     host: &'a Host,
 ) -> BoxFuture<'a, Result<OpenedStores, StoreError>> {
     Box::pin(async move {
         let mut findings = Findings::default();
-        let blocks = open_one(&places.blocks, access, host, &mut findings).await?;
-        let mut stores = vec![(places.blocks.clone(), blocks.clone())];
-        let mut apart = [None, None];
-        for (opened, uri) in apart.iter_mut().zip([&places.oplog, &places.sync]) {
-            if let Some(uri) = uri.as_ref().filter(|uri| **uri != places.blocks) {
+        let blocks = open_one(&uris.blocks, access, host, &mut findings).await?;
+        let mut stores = vec![(uris.blocks.clone(), blocks.clone())];
+
+        let mut separate = [None, None];
+        for (opened, uri) in separate.iter_mut().zip([&uris.oplog, &uris.sync]) {
+            if let Some(uri) = uri.as_ref().filter(|uri| **uri != uris.blocks) {
                 let objects = open_one(uri, access, host, &mut findings).await?;
                 stores.push((uri.clone(), objects.clone()));
                 *opened = Some(objects);
             }
         }
-        let objects = match apart {
+
+        let objects = match separate {
             [None, None] => blocks,
             [oplog, sync] => Arc::new(SplitObjects { blocks, oplog, sync }),
         };
@@ -156,17 +158,18 @@ async fn open_one(
         }
         opened.objects
     };
+
     let blocking = host.blocking.clone();
     let objects: Arc<dyn Objects> = match uri {
-        StoreUri::File(folder) => Arc::new(match access {
-            Access::Read => DirectoryObjects::open_to_read(folder, blocking).await?,
-            Access::Write | Access::Probe => DirectoryObjects::open_with_reserve(folder, blocking).await?,
+        StoreUri::File(directory) => Arc::new(match access {
+            Access::Read => DirectoryObjects::open_to_read(directory, blocking).await?,
+            Access::Write | Access::Probe => DirectoryObjects::open_with_reserve(directory, blocking).await?,
         }),
-        StoreUri::S3(place) => of_bucket(bucket::amazon(place, access, host).await?),
-        StoreUri::Google(place) => of_bucket(bucket::google(place, access, host).await?),
-        StoreUri::Azure(place) => of_bucket(bucket::azure(place, access, host).await?),
-        StoreUri::Mongodb(place) => {
-            let (objects, set) = mongodb::connect(place, access, host).await?;
+        StoreUri::S3(config) => of_bucket(bucket::amazon(config, access, host).await?),
+        StoreUri::Google(config) => of_bucket(bucket::google(config, access, host).await?),
+        StoreUri::Azure(config) => of_bucket(bucket::azure(config, access, host).await?),
+        StoreUri::Mongodb(config) => {
+            let (objects, set) = mongodb::connect(config, access, host).await?;
             findings.backing_sets.push(set);
             objects
         }

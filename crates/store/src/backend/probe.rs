@@ -124,7 +124,7 @@ impl Probe<'_> {
             let key = layout::probe(run, round);
             let raced = has_one_winner(self.objects, &key).await;
             self.delete(&key).await;
-            self.judge_conditions(raced)?;
+            self.record_conditions(raced)?;
         }
 
         let key = layout::probe(run, "again");
@@ -142,7 +142,7 @@ impl Probe<'_> {
         }
 
         let late = rejects_late_writer(self.objects, &key).await;
-        self.judge_conditions(late)?;
+        self.record_conditions(late)?;
         self.list(&key).await;
         Ok(())
     }
@@ -154,7 +154,7 @@ impl Probe<'_> {
         }
     }
 
-    fn judge_conditions(&mut self, have_held: Result<bool, StoreError>) -> Result<(), StoreError> {
+    fn record_conditions(&mut self, have_held: Result<bool, StoreError>) -> Result<(), StoreError> {
         match have_held {
             Ok(true) => {}
             Ok(false) => self.record(Fault::IgnoresConditions),
@@ -210,11 +210,11 @@ async fn has_one_winner(objects: &dyn Objects, key: &str) -> Result<bool, StoreE
         .collect();
     let is_late_rejected = rejects_late_writer(objects, key).await?;
 
-    let stays = objects.get(key).await?;
+    let stored = objects.get(key).await?;
     // There may be no winner: its answer was lost, and the repeated request found its own object. That is no fault.
     let is_of_winner = match winners.as_slice() {
-        [] => stays.first() != Some(&WRITERS),
-        [winner] => stays == vec![*winner; 16],
+        [] => stored.first() != Some(&WRITERS),
+        [winner] => stored == vec![*winner; 16],
         _ => false,
     };
     Ok(is_of_winner && is_late_rejected)
@@ -284,7 +284,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_service_that_ignores_conditions_is_found_out_and_nothing_stays() {
-        let (host, memory) = (Host::real().unwrap(), MemoryObjects::new());
+        let host = Host::real().unwrap();
+        let memory = MemoryObjects::new();
         admit(&memory, Conditions::Required, &host).await.unwrap();
         let refused = admit(&Careless(memory.clone()), Conditions::Required, &host)
             .await

@@ -14,7 +14,7 @@ pub fn watch<T: Send + Sync + 'static>(
 ) -> Result<Watched<T>, String> {
     let path = path.to_owned();
     Watched::open(vec![path.clone()], blocking, move || {
-        parse(&read_text(&path).map_err(|e| e.to_string())?)
+        parse(&read_text(&path).map_err(|error| error.to_string())?)
     })
 }
 

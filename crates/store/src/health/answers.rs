@@ -10,10 +10,10 @@ use crate::layout::StoreSelector;
 
 /// Failures with a longer pause between them are separate. Agents and tasks retry after 15 s at the latest.
 const RETRIED_WITHIN: Duration = Duration::from_secs(20);
-/// The time that a listing has on top. It is one request here, and a million objects are a thousand pages.
+/// The extra time that a listing may take. It is one request here, and a million objects are a thousand pages.
 const LISTING_TAKES: Duration = Duration::from_secs(300);
 
-/// The kind of a request. Each needs a right of its own.
+/// The kind of a request. Each needs a permission of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// It reads an object, or its size.
@@ -27,7 +27,7 @@ pub enum Kind {
 /// Requests that are judged together: a store may answer one kind only, and the oplog may have a store of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lane {
-    place: StoreSelector,
+    store: StoreSelector,
     kind: Kind,
 }
 
@@ -59,7 +59,7 @@ pub enum End {
 /// The recent requests to the stores.
 #[derive(Debug, Default)]
 pub struct Answers {
-    begun: u64,
+    last_number: u64,
     open: BTreeMap<u64, Open>,
     answered: BTreeMap<Lane, Instant>,
     failures: BTreeMap<Lane, Failures>,
@@ -69,20 +69,19 @@ impl Answers {
     /// Records the begin of a request that moves so many bytes; returns its number.
     pub fn begin(&mut self, key: &str, kind: Kind, bytes: u64) -> u64 {
         let lane = Lane {
-            place: StoreSelector::of(key),
+            store: StoreSelector::of(key),
             kind,
         };
-        if self
-            .failures
-            .get(&lane)
-            .is_some_and(|failures| !self.go_on(lane, failures))
+        if let Some(failures) = self.failures.get(&lane)
+            && !self.is_still_failing(lane, failures)
         {
             self.failures.remove(&lane);
         }
+
         let begun = Instant::now();
-        self.begun += 1;
-        self.open.insert(self.begun, Open { lane, begun, bytes });
-        self.begun
+        self.last_number += 1;
+        self.open.insert(self.last_number, Open { lane, begun, bytes });
+        self.last_number
     }
 
     /// Records the end of a request.
@@ -92,6 +91,7 @@ impl Answers {
         let Some((open, since)) = self.open.remove(&number).zip(since) else {
             return;
         };
+
         let error = match end {
             End::Answered => {
                 self.answered.insert(open.lane, now);
@@ -101,6 +101,7 @@ impl Answers {
             End::Failed(error) => Some(error),
             End::Abandoned => None,
         };
+
         let failures = self.failures.entry(open.lane).or_insert(Failures {
             since,
             last: now,
@@ -121,11 +122,13 @@ impl Answers {
             }
         };
         let hanging = self.open.values().map(|open| (since(open).elapsed(), None));
+
         let failing = self
             .failures
             .iter()
-            .filter(|(lane, failures)| self.go_on(**lane, failures));
+            .filter(|(lane, failures)| self.is_still_failing(**lane, failures));
         let failing = failing.map(|(_, failures)| (failures.since.elapsed(), failures.error.clone()));
+
         let longest = hanging.chain(failing).max();
         longest.filter(|(span, _)| span.as_secs() >= STORE_SILENT_S)
     }
@@ -135,7 +138,7 @@ impl Answers {
         self.answered.get(&open.lane).map_or(due, |at| due.max(*at))
     }
 
-    /// When the bytes of a request have passed the slowest line, which it shares with the others of its lane.
+    /// When a request should have ended even on the slowest supported link, which it shares with the others of its lane.
     fn due(&self, open: &Open) -> Instant {
         if open.lane.kind == Kind::List {
             return open.begun + LISTING_TAKES;
@@ -145,7 +148,7 @@ impl Answers {
         open.begun + Duration::from_secs(bytes / STORE_SLOWEST_BYTES_PER_SECOND)
     }
 
-    fn go_on(&self, lane: Lane, failures: &Failures) -> bool {
+    fn is_still_failing(&self, lane: Lane, failures: &Failures) -> bool {
         failures.last.elapsed() < RETRIED_WITHIN || self.open.values().any(|open| open.lane == lane)
     }
 }

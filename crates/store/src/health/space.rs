@@ -9,16 +9,16 @@ use tokio::time::Instant;
 use crate::layout::StoreSelector;
 use crate::objects::StoreError;
 
-/// After this long without another refusal, the store counts as having space again. Refused slices are sent again
-/// within seconds, so a store that is still full refuses more often.
+/// After this long without another rejection, the store counts as having space again. Refused slices are sent again
+/// within seconds, so a store that is still full rejects more often.
 const OVER_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct Refused {
-    /// The first refusal since writes last succeeded.
+    /// The first rejection since writes last succeeded.
     since: Instant,
     last: Instant,
-    /// The size of the smallest refused write.
+    /// The size of the smallest rejected write.
     bytes: usize,
 }
 
@@ -36,19 +36,26 @@ impl Space {
 
     /// Records the outcome of a write of so many bytes.
     pub fn record<T>(&self, key: &str, bytes: usize, outcome: &Result<T, StoreError>) {
-        let (now, place) = (Instant::now(), StoreSelector::of(key));
+        let now = Instant::now();
+        let store = StoreSelector::of(key);
         let mut refused = self.0.lock();
-        match (outcome, refused.get_mut(&place)) {
+        match (outcome, refused.get_mut(&store)) {
             (Err(StoreError::Full(_)), Some(known)) if now - known.last < OVER_AFTER => {
                 known.last = now;
                 known.bytes = known.bytes.min(bytes);
             }
             (Err(StoreError::Full(_)), _) => {
-                let (since, last) = (now, now);
-                refused.insert(place, Refused { since, last, bytes });
+                refused.insert(
+                    store,
+                    Refused {
+                        since: now,
+                        last: now,
+                        bytes,
+                    },
+                );
             }
             // A smaller object may still fit where a slice does not, so its success proves nothing.
-            (Ok(_), Some(known)) if bytes >= known.bytes => drop(refused.remove(&place)),
+            (Ok(_), Some(known)) if bytes >= known.bytes => drop(refused.remove(&store)),
             _ => {}
         }
     }

@@ -81,7 +81,7 @@ async fn level(lister: &dyn Lister, directory: String, part: Part<'_>) -> Result
     let objects = match Directory::of(&directory) {
         Directory::ReplicaSet if part == Part::Outline => return outline_of_replica_set(lister, &directory).await,
         Directory::ReplicaSet | Directory::AboveOplogs => return lister.one_level(&directory).await,
-        Directory::Oplog => of_oplog(lister, &directory, part).await?,
+        Directory::Oplog => list_oplog(lister, &directory, part).await?,
         Directory::Other => lister.all_levels(&directory, None).await?,
     };
     Ok(Level {
@@ -91,7 +91,7 @@ async fn level(lister: &dyn Lister, directory: String, part: Part<'_>) -> Result
 }
 
 /// Manifests and segments sort after all slices, and their names show which slices were merged and deleted.
-async fn of_oplog(lister: &dyn Lister, directory: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
+async fn list_oplog(lister: &dyn Lister, directory: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
     let merged = lister
         .all_levels(directory, Some(&oplog::after_all_slices(directory)))
         .await?;
@@ -132,8 +132,8 @@ async fn outline_of_replica_set(lister: &dyn Lister, prefix: &str) -> Result<Lev
     Ok(level)
 }
 
-/// For an object in a *queue*: the directory of that queue, and the rank of the object in it. The objects of a queue sort by their
-/// ranks, and are deleted in that order. The slices of an oplog are one, ranked by their seconds.
+/// For an object in a *queue*: the directory of that queue, and the rank of the object in it. The objects of a queue sort
+/// by their ranks, and are deleted in that order. The slices of an oplog are one, ranked by their seconds.
 pub fn rank_in_queue(key: &str) -> Option<(&str, u32)> {
     oplog::second_of_slice(key)
 }

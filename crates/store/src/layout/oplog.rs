@@ -60,21 +60,25 @@ pub fn after_all_slices(directory: &str) -> String {
 
 /// A name before all slices that still exist, by the keys of the manifests and segments of an oplog, so without its data key.
 ///
-/// The slices before the floor of the oldest manifest are gone. A segment for that manifest, or an earlier one, begins before that floor.
+/// The slices before the floor of the oldest manifest are gone. A segment for that manifest, or an earlier one, begins
+/// before that floor.
 pub fn before_live_slices<'a>(directory: &str, keys: impl Iterator<Item = &'a str> + Clone) -> String {
     let manifests = keys.clone().filter_map(|key| match parse(directory, key)? {
         Kind::Manifest(number) => Some(number),
         _ => None,
     });
     let oldest = manifests.min();
-    let begin = |key: &str| match parse(directory, key)? {
+
+    let segment_start = |key: &str| match parse(directory, key)? {
         Kind::Segment(number) if Some(number) <= oldest => {
             let (_, positions) = key.rsplit('/').next()?.split_once('-')?;
             parse_position(positions.get(..33)?)
         }
         _ => None,
     };
-    slices_from(directory, keys.filter_map(begin).max().map_or(0, |at| at.ts.seconds()))
+
+    let latest_start = keys.filter_map(segment_start).max();
+    slices_from(directory, latest_start.map_or(0, |at| at.ts.seconds()))
 }
 
 /// Leaves the slices before [`before_live_slices`] out of a sorted listing, as a bucket does by itself.
@@ -168,7 +172,8 @@ mod tests {
 
     #[test]
     fn a_listing_loses_only_the_slices_before_the_live_ones() {
-        let (at, oplog) = (|second| Optime::new(Ts::new(second, 1), 1), "rs/a/b/oplog/1/");
+        let at = |second| Optime::new(Ts::new(second, 1), 1);
+        let oplog = "rs/a/b/oplog/1/";
         let keys = [
             slice(oplog, at(5)),
             slice(oplog, at(10)),

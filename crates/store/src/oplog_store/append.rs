@@ -12,10 +12,12 @@ use crate::slice_error::SliceError;
 
 /// How a slice relates to the known chain.
 enum Relation {
+    /// It continues the chain at its tip.
     Follows,
     /// The chain continues from there already: where those entries are stored, to compare them with the slice. `None`
     /// if they were trimmed.
     Earlier(Option<SliceLocation>),
+    /// It follows a position or a slice that is not known here.
     Elsewhere,
 }
 
@@ -27,8 +29,9 @@ impl OplogStore {
     /// After an error of the store the slice may or may not be durable; sending it again resolves that.
     pub async fn append(&self, frame: Frame) -> Result<TailOrder, SliceError> {
         let header = self.check(&frame)?;
-        let key = keys::slice(&self.folder, header.previous);
+        let key = keys::slice(&self.directory, header.previous);
         let mut refreshed = false;
+
         let _one_at_a_time = self.appending.lock().await;
         loop {
             let (relation, tip) = self.relate(&header)?;
@@ -40,13 +43,14 @@ impl OplogStore {
                     }
                     continue;
                 }
-                Relation::Earlier(place) => {
-                    if self.is_stored(&header, &frame, place).await? {
+                Relation::Earlier(location) => {
+                    if self.is_stored(&header, &frame, location).await? {
                         return Ok(tip.order());
                     }
                 }
                 Relation::Elsewhere => {}
             }
+
             if refreshed {
                 return Err(SliceError::Gap { tail: tip.order() });
             }
@@ -73,15 +77,18 @@ impl OplogStore {
             after: header.last,
             slice: hex::encode(frame.checksum()),
         };
+
         if put == Put::Created && self.no_name_was_freed(oldest).await? {
             return self.advance(frame.bytes().len() as u64, advanced).map(Some);
         }
+
         let Some(newest) = self.newest_manifest().await? else {
             // Another process removed the oplog: the incarnation has ended, and nothing can follow.
             *self.index() = None;
             return Err(self.not_begun());
         };
         self.record_listing();
+
         if newest > known {
             // The name may have been free only because its slice was merged away. Compare again before anything is
             // acknowledged; in that case the object just written lies before the end of the segments and never counts.
@@ -96,7 +103,8 @@ impl OplogStore {
 
     fn check(&self, frame: &Frame) -> Result<OplogSliceHeader, SliceError> {
         let invalid = |detail: String| SliceError::Invalid { detail };
-        let header: OplogSliceHeader = frame.header().map_err(|e| invalid(e.to_string()))?;
+        let header: OplogSliceHeader = frame.header().map_err(|error| invalid(error.to_string()))?;
+
         if header.replica_set.set() != self.replica_set.set() {
             return Err(invalid(format!(
                 "it belongs to {}, not to {}",
@@ -104,19 +112,22 @@ impl OplogStore {
             )));
         }
         if header.incarnation != self.incarnation {
-            let (found, current) = (header.incarnation, self.incarnation);
+            let found = header.incarnation;
+            let current = self.incarnation;
             let detail =
                 format!("it belongs to incarnation {found}, the current one is {current}; open the stream again");
             return Err(SliceError::Stale { detail });
         }
-        let ordered = header.previous.ts < header.first.ts
-            && if header.count == 1 {
-                header.first == header.last
-            } else {
-                header.first.ts < header.last.ts
-            };
+
+        let ends_are_ordered = if header.count == 1 {
+            header.first == header.last
+        } else {
+            header.first.ts < header.last.ts
+        };
+        let ordered = header.previous.ts < header.first.ts && ends_are_ordered;
         if header.count == 0 || !ordered {
-            let (count, previous) = (header.count, header.previous);
+            let count = header.count;
+            let previous = header.previous;
             return Err(invalid(format!(
                 "{count} entries from {} to {} cannot follow {previous}",
                 header.first, header.last
@@ -145,9 +156,12 @@ impl OplogStore {
         if tip <= *self.durable.lock() {
             return Ok(());
         }
+
         let last = self.read_index(|index| index.slices.range(..tip).next_back().map(|(previous, _)| *previous))?;
         if let Some(previous) = last {
-            self.objects.make_durable(&keys::slice(&self.folder, previous)).await?;
+            self.objects
+                .make_durable(&keys::slice(&self.directory, previous))
+                .await?;
         }
         *self.durable.lock() = tip;
         Ok(())
@@ -186,7 +200,10 @@ impl OplogStore {
         if found.header.previous_slice != tip.slice {
             return Err(self.broken(tip.after, "its successor follows another slice"));
         }
-        self.objects.make_durable(&keys::slice(&self.folder, tip.after)).await?;
+
+        self.objects
+            .make_durable(&keys::slice(&self.directory, tip.after))
+            .await?;
         self.advance(found.frame.bytes().len() as u64, found.anchor())?;
         Ok(())
     }
@@ -196,12 +213,13 @@ impl OplogStore {
         &self,
         header: &OplogSliceHeader,
         frame: &Frame,
-        place: Option<SliceLocation>,
+        location: Option<SliceLocation>,
     ) -> Result<bool, StoreError> {
-        let stored = match place {
+        let stored = match location {
             None => return Ok(false),
             Some(SliceLocation::Slice { previous, size, .. }) if previous == header.previous => {
-                self.stored_checksum(&keys::slice(&self.folder, previous), size).await
+                self.stored_checksum(&keys::slice(&self.directory, previous), size)
+                    .await
             }
             Some(SliceLocation::Slice { .. }) => return Ok(false),
             Some(SliceLocation::Segment(segment)) => {
@@ -215,6 +233,7 @@ impl OplogStore {
                 }
             }
         };
+
         match stored {
             Ok(checksum) => Ok(checksum == hex::encode(frame.checksum())),
             // It was merged away just now. The caller then reports the tip, from which the agent can continue as well.

@@ -26,18 +26,20 @@ impl OplogStore {
         let mut reader = source.read(after);
         let mut next = match reader.next().await {
             Err(error @ StoreError::Damaged { .. }) => return Ok(Err(error.to_string())),
-            Err(StoreError::Refused { key, .. }) if key == source.folder => {
+            Err(StoreError::Refused { key, .. }) if key == source.directory => {
                 return Ok(Err(format!(
                     "the entries after {after} have expired in the primary store"
                 )));
             }
             read => read?,
         };
+
         let start = next.as_ref().map_or(source_tip, |slice| ChainPosition {
             after: slice.header.previous,
             slice: slice.header.previous_slice.clone(),
         });
         self.begin_at(origin, start.clone()).await?;
+
         let mut manifest = self.read_index(|index| index.manifest.clone())?;
         let floor = manifest.floor().clone();
         if next.is_none() {
@@ -50,6 +52,7 @@ impl OplogStore {
                 floor.after
             )));
         }
+
         let mut builder = SegmentBuilder::new(start.clone(), settings.keys_of);
         while let Some(slice) = next {
             builder.add_slice(slice);
@@ -59,6 +62,7 @@ impl OplogStore {
             // The next call meets the error again.
             next = reader.next().await.unwrap_or_default();
         }
+
         let (mut segment, bytes) = builder.finish(manifest.number + 1);
         if manifest.segments.is_empty() {
             manifest.start = start

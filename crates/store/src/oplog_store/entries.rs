@@ -33,15 +33,18 @@ impl OplogSlice {
     /// Its entries after one position and up to another.
     pub fn entries(&self, after: Ts, until: Ts) -> Result<SliceEntries, StoreError> {
         let is_within = after < self.header.first.ts && self.header.last.ts <= until;
-        let (mut start, mut end) = (0, 0);
+        let mut start = 0;
+        let mut end = 0;
         for entry in documents(&self.payload) {
-            let entry = entry.map_err(|e| self.damaged(e))?;
+            let entry = entry.map_err(|error| self.damaged(error))?;
             if !is_within {
                 let at = self.position(entry)?.ts;
                 if at > until {
                     break;
                 }
-                start += if at <= after { entry.len() } else { 0 };
+                if at <= after {
+                    start += entry.len();
+                }
             }
             end += entry.len();
         }
@@ -49,8 +52,8 @@ impl OplogSlice {
     }
 
     fn position(&self, entry: &[u8]) -> Result<Optime, StoreError> {
-        let entry = RawDocument::from_bytes(entry).map_err(|e| self.damaged(e))?;
-        let at = entry.get_timestamp("ts").map_err(|e| self.damaged(e))?;
+        let entry = RawDocument::from_bytes(entry).map_err(|error| self.damaged(error))?;
+        let at = entry.get_timestamp("ts").map_err(|error| self.damaged(error))?;
         Ok(Optime::new(at.into(), entry.get_i64("t").unwrap_or(-1)))
     }
 

@@ -31,15 +31,16 @@ impl OplogStore {
     /// Whether it is certain, after a write at the tip, that its name was not freed before. `oldest` is the oldest
     /// slice that was known before the write. `false` only means that the manifests have to be listed.
     pub(super) async fn no_name_was_freed(&self, oldest: Option<(Optime, u64)>) -> Result<bool, StoreError> {
-        let looked = *self.looked.lock();
-        if !self.objects.bills_requests(&self.folder) || looked.is_none_or(|looked| looked.elapsed() >= CHECK_INTERVAL)
-        {
+        let manifests_listed = *self.manifests_listed.lock();
+        let is_listing_due = manifests_listed.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
+        if !self.objects.bills_requests(&self.directory) || is_listing_due {
             return Ok(false);
         }
+
         let Some((previous, size)) = oldest else {
             return Ok(false);
         };
-        match self.objects.size(&keys::slice(&self.folder, previous)).await {
+        match self.objects.size(&keys::slice(&self.directory, previous)).await {
             Ok(found) => Ok(found == size),
             Err(StoreError::NotFound(_)) => Ok(false),
             Err(other) => Err(other),
@@ -48,6 +49,6 @@ impl OplogStore {
 
     /// Records that the manifests were listed just now.
     pub(super) fn record_listing(&self) {
-        *self.looked.lock() = Some(Instant::now());
+        *self.manifests_listed.lock() = Some(Instant::now());
     }
 }

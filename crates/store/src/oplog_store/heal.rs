@@ -57,7 +57,9 @@ impl OplogStore {
     }
 
     pub(super) fn note_damage(&self, after: Optime) {
-        self.others.iter().for_each(|others| others.note_damage(after));
+        if let Some(others) = &self.others {
+            others.note_damage(after);
+        }
     }
 
     /// The slice with the entry after `after` from the first other store that has it. `link` is the checksum before it.
@@ -82,17 +84,23 @@ impl OplogStore {
         if self.others.is_none() {
             return Ok(None);
         }
+
         // No merge may free the name of a slice before it is written again.
         let _one_at_a_time = self.maintaining.lock().await;
         self.refresh().await?;
-        let healed =
-            match self.read_index(|index| (after >= index.manifest.start.after).then(|| index.locate(after)))? {
-                None => Ok(None),
-                Some(None) => self.heal_end().await,
-                Some(Some(SliceLocation::Segment(segment))) => self.heal_segment(&segment, keys_of).await,
-                Some(Some(SliceLocation::Slice { previous, last, .. })) => self.heal_slices(previous, last).await,
-            };
+
+        let (is_trimmed, location) = self.read_index(|index| {
+            let is_trimmed = after < index.manifest.start.after;
+            (is_trimmed, if is_trimmed { None } else { index.locate(after) })
+        })?;
+        let healed = match location {
+            None if is_trimmed => Ok(None),
+            None => self.heal_end().await,
+            Some(SliceLocation::Segment(segment)) => self.heal_segment(&segment, keys_of).await,
+            Some(SliceLocation::Slice { previous, last, .. }) => self.heal_slices(previous, last).await,
+        };
         let healed = unless_immutable(healed)?.flatten();
+
         self.refresh().await?;
         Ok(healed)
     }
@@ -104,7 +112,8 @@ impl OplogStore {
         last: Optime,
         mut each: impl FnMut(OplogSlice),
     ) -> Result<bool, StoreError> {
-        let (mut reader, mut needed_others) = (self.read(previous), false);
+        let mut reader = self.read(previous);
+        let mut needed_others = false;
         while reader.position() < last {
             let before = reader.position();
             match reader.next_anywhere().await {
@@ -129,12 +138,11 @@ impl OplogStore {
         let mut builder = SegmentBuilder::new(start, segment.keys.map(|_| keys_of));
         // The index of the segment may be what is damaged.
         *self.segment.lock() = None;
-        if !self
-            .gather(segment.previous, segment.end.after, |slice| builder.add_slice(slice))
-            .await?
-        {
+        let add = |slice: OplogSlice| builder.add_slice(slice);
+        if !self.gather(segment.previous, segment.end.after, add).await? {
             return Ok(None);
         }
+
         if segment.is_lost {
             let is_replaced = self.replace_lost_segment(segment, builder).await?;
             return Ok(is_replaced.then(|| self.segment_key(segment)));
@@ -146,6 +154,7 @@ impl OplogStore {
         if built != *segment {
             return Ok(None);
         }
+
         let key = self.segment_key(segment);
         self.objects.put(&key, bytes).await?;
         Ok(Some(key))
@@ -158,6 +167,8 @@ impl OplogStore {
         if !self.gather(previous, last, keep).await? {
             return Ok(None);
         }
+
+        // The slice after the healed ones must still link to them.
         let end = frames.last().map(|(.., checksum)| checksum);
         if self
             .open_slice(last)
@@ -166,10 +177,11 @@ impl OplogStore {
         {
             return Ok(None);
         }
+
         for (previous, frame, _) in frames {
-            self.objects.put(&keys::slice(&self.folder, previous), frame).await?;
+            self.objects.put(&keys::slice(&self.directory, previous), frame).await?;
         }
-        Ok(Some(keys::slice(&self.folder, previous)))
+        Ok(Some(keys::slice(&self.directory, previous)))
     }
 
     /// Replaces the unreadable slices after the tip.
@@ -180,11 +192,14 @@ impl OplogStore {
                 let tip = self.read_index(|index| index.tip.clone())?;
                 let follows =
                     |slice: &OplogSlice| slice.header.previous == tip.after && slice.header.previous_slice == tip.slice;
-                let key = keys::slice(&self.folder, tip.after);
+                let key = keys::slice(&self.directory, tip.after);
                 let slice = other.read(tip.after).next_stored().await.ok().flatten().filter(follows);
-                let Some(slice) = slice.filter(|_| healed.as_ref() != Some(&key)) else {
+                let Some(slice) = slice else { break };
+                // Writing this slice has not helped, so do not repeat it forever.
+                if healed.as_ref() == Some(&key) {
                     break;
-                };
+                }
+
                 self.objects.put(&key, slice.frame).await?;
                 healed = Some(key);
                 self.refresh().await?;

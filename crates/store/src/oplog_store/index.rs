@@ -142,6 +142,7 @@ impl Index {
                 .partition_point(|segment| segment.end.after <= after);
             return self.manifest.segments.get(at).cloned().map(SliceLocation::Segment);
         }
+
         let (previous, size) = self.slices.range(..=after).next_back()?;
         let last = self.after_slice(*previous);
         Some(SliceLocation::Slice {
@@ -218,14 +219,16 @@ impl Index {
             .manifest
             .segments
             .iter()
-            .filter(|s| s.end.after > from && s.previous < to);
+            .filter(|segment| segment.end.after > from && segment.previous < to);
         let slices = self.slices.range(..to).rev();
         let slices = slices
             .take_while(|(previous, _)| self.after_slice(**previous) > from)
             .map(|(_, size)| (1, *size));
         segments
-            .map(|s| (s.slices, s.size))
+            .map(|segment| (segment.slices, segment.size))
             .chain(slices)
-            .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+            .fold((0, 0), |(all_slices, all_bytes), (slices, bytes)| {
+                (all_slices + slices, all_bytes + bytes)
+            })
     }
 }

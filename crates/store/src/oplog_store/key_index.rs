@@ -27,12 +27,8 @@ pub struct KeyHash(u64);
 impl KeyHash {
     pub fn of(key: &[u8]) -> KeyHash {
         let hash = blake3::hash(key);
-        KeyHash(
-            hash.as_bytes()
-                .first_chunk()
-                .map_or(0, |eight| u64::from_le_bytes(*eight))
-                & !0xffff,
-        )
+        let first_bytes = hash.as_bytes().first_chunk().copied().unwrap_or([0; 8]);
+        KeyHash(u64::from_le_bytes(first_bytes) & !0xffff)
     }
 
     /// The hashes of the keys that a slice touches, sorted and each once.
@@ -74,7 +70,9 @@ impl Builder {
         self.records.sort_unstable();
         let pages = (self.records.len() / PAGE_RECORDS + 1) as u32;
         let first = directory_len(pages) as u32;
-        let (mut directory, mut body) = (first.to_le_bytes().to_vec(), Vec::new());
+
+        let mut directory = first.to_le_bytes().to_vec();
+        let mut body = Vec::new();
         let mut records = self.records.into_iter().peekable();
         for page in 0..pages {
             let begin = body.len();
@@ -84,6 +82,7 @@ impl Builder {
             body.extend(checksum(page, &body[begin..]));
             directory.extend((first + body.len() as u32).to_le_bytes());
         }
+
         directory.append(&mut body);
         (directory, pages)
     }
@@ -114,9 +113,13 @@ pub fn locate(directory: &[u8], page: u32, len: u64) -> Option<Range<u64>> {
 /// The numbers of the slices that may touch a key, modulo 2¹⁶; `None` if the page is damaged.
 pub fn search(bytes: &[u8], page: u32, key: KeyHash) -> Option<Vec<u16>> {
     let (records, sum) = bytes.split_last_chunk()?;
+    if *sum != checksum(page, records) {
+        return None;
+    }
+
     let all = records.as_chunks().0.iter().map(|record| u32::from_le_bytes(*record));
     let found = all.filter(|record| record & !0xffff == key.0 as u32);
-    (*sum == checksum(page, records)).then(|| found.map(|record| record as u16).collect())
+    Some(found.map(|record| record as u16).collect())
 }
 
 #[cfg(test)]

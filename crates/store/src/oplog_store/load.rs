@@ -35,10 +35,10 @@ pub struct Listing {
 
 impl Listing {
     /// Sorts a listing by kind; other objects are ignored.
-    pub fn new(folder: &str, objects: Vec<ObjectMeta>) -> Self {
+    pub fn new(directory: &str, objects: Vec<ObjectMeta>) -> Self {
         let mut listing = Listing::default();
         for object in objects {
-            match keys::parse(folder, &object.key) {
+            match keys::parse(directory, &object.key) {
                 Some(Kind::Slice(previous)) => _ = listing.slices.insert(previous, object.size),
                 Some(Kind::Manifest(number)) => listing.manifests.push(number),
                 Some(Kind::Segment(number)) => listing.segments.push((number, object.key)),
@@ -76,16 +76,10 @@ impl OplogStore {
     /// Reads what other processes have written since.
     pub fn refresh(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let mut before = None;
+            let mut previous_damage = None;
             for _ in 0..ATTEMPTS {
-                let is_recent = self.refreshed.lock().is_some_and(|at| at.elapsed() < FLOOR_KNOWN_FOR);
-                let known = self.index().as_ref().map(|index| index.manifest.floor().after);
-                let from = match known.filter(|_| is_recent) {
-                    Some(floor) => floor,
-                    None => match self.newest_manifest().await? {
-                        Some(number) => self.floor_of(number).await?,
-                        None => return Ok(()),
-                    },
+                let Some(from) = self.listing_start().await? else {
+                    return Ok(());
                 };
                 let listing = self.listing_without_holes(from).await?;
                 let Some(newest) = listing.newest() else { return Ok(()) };
@@ -95,9 +89,10 @@ impl OplogStore {
                     *self.refreshed.lock() = None;
                     continue;
                 }
+
                 // A listed object is gone, or the slices do not begin where the manifest says: the manifest may have been
                 // replaced meanwhile. If the next look shows the same, the damage is real.
-                let fault = match &loaded {
+                let damage = match &loaded {
                     Ok(index) if index.broken.is_empty() => None,
                     Ok(index) => Some((newest, Ok(index.broken.clone()))),
                     Err(error @ (StoreError::NotFound(_) | StoreError::Damaged { .. })) => {
@@ -105,7 +100,7 @@ impl OplogStore {
                     }
                     Err(_) => None,
                 };
-                if fault.is_none() || fault == before {
+                if damage.is_none() || damage == previous_damage {
                     let index = loaded?;
                     match &mut *self.index() {
                         Some(known) => known.replace(index),
@@ -114,19 +109,34 @@ impl OplogStore {
                     *self.refreshed.lock() = Some(Instant::now());
                     return Ok(());
                 }
-                before = fault;
+                previous_damage = damage;
             }
+
             Err(StoreError::unavailable(
-                &self.folder,
+                &self.directory,
                 "the oplog's slices are being merged too often; try again",
             ))
         })
     }
 
+    /// The position from which slices have to be listed: the end of the segments. `None` if the oplog has no manifest.
+    async fn listing_start(&self) -> Result<Option<Optime>, StoreError> {
+        let is_recent = self.refreshed.lock().is_some_and(|at| at.elapsed() < FLOOR_KNOWN_FOR);
+        let known = self.index().as_ref().map(|index| index.manifest.floor().after);
+        if is_recent && known.is_some() {
+            return Ok(known);
+        }
+
+        match self.newest_manifest().await? {
+            Some(number) => self.floor_of(number).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
     /// A listing during concurrent appends may show a later slice without an earlier one. A slice is written only once
     /// the one before it exists, so a second listing is complete up to the last slice of the first.
     async fn listing_without_holes(&self, from: Optime) -> Result<Listing, StoreError> {
-        // Before the listing, which may also miss a slice that this process appends meanwhile.
+        // Read the tip before the listing, which may also miss a slice that this process appends meanwhile.
         let known = self.index().as_ref().map(|index| index.tip.after);
         let first = self.listing(from).await?;
         let Some(last) = first.slices.keys().next_back().copied() else {
@@ -136,6 +146,7 @@ impl OplogStore {
         if known.is_some_and(|tip| last <= tip) {
             return Ok(first);
         }
+
         let mut second = self.listing(from).await?;
         second.slices.retain(|previous, _| *previous <= last);
         Ok(second)
@@ -143,9 +154,9 @@ impl OplogStore {
 
     /// The manifests, the segments, and the slices from about this position on.
     async fn listing(&self, from: Optime) -> Result<Listing, StoreError> {
-        let start = keys::slices_from(&self.folder, from.ts.seconds());
-        let objects = self.objects.list_part(&self.folder, Part::After(&start)).await?;
-        Ok(Listing::new(&self.folder, objects))
+        let start = keys::slices_from(&self.directory, from.ts.seconds());
+        let objects = self.objects.list_part(&self.directory, Part::After(&start)).await?;
+        Ok(Listing::new(&self.directory, objects))
     }
 
     /// The objects of the oplog, including those that no longer count.
@@ -153,7 +164,7 @@ impl OplogStore {
     /// A clean removes manifests last and in their order, so the slices before the floor of the oldest one are gone, and a
     /// bucket is listed from there. That misses the rare slice that a paused writer stores under a freed name.
     pub(super) async fn listing_with_leftovers(&self) -> Result<Listing, StoreError> {
-        if !self.objects.bills_requests(&self.folder) {
+        if !self.objects.bills_requests(&self.directory) {
             return self.listing(Optime::ZERO).await;
         }
         let from = match self.manifests().await?.into_iter().min() {
@@ -169,8 +180,8 @@ impl OplogStore {
     }
 
     async fn manifests(&self) -> Result<Vec<u64>, StoreError> {
-        let manifests = self.objects.list(&keys::manifests(&self.folder)).await?;
-        Ok(Listing::new(&self.folder, manifests).manifests)
+        let manifests = self.objects.list(&keys::manifests(&self.directory)).await?;
+        Ok(Listing::new(&self.directory, manifests).manifests)
     }
 
     /// The floor of a manifest; zero if that was replaced meanwhile, or is damaged.
@@ -183,7 +194,7 @@ impl OplogStore {
     }
 
     async fn manifest(&self, number: u64) -> Result<Manifest, StoreError> {
-        let key = keys::manifest(&self.folder, number);
+        let key = keys::manifest(&self.directory, number);
         let manifest: Manifest = json_record::open(MANIFEST, &key, &self.objects.get(&key).await?)?;
         if (&manifest.replica_set, manifest.incarnation) != (&self.replica_set, self.incarnation) {
             return Err(StoreError::damaged(&key, "it belongs to another oplog"));
@@ -200,13 +211,15 @@ impl OplogStore {
             tip: floor.clone(),
             broken: Vec::new(),
         };
+
         let lost = |after, until, detail: &str| Walked::Broken {
-            key: keys::slice(&self.folder, after),
+            key: keys::slice(&self.directory, after),
             after,
             until,
             detail: detail.to_owned(),
         };
         let first = index.oldest_slice().map_or(floor.after, |(first, _)| first);
+
         // The chain ends with the last slice that can be read. Nothing says where those behind it end.
         let opened = loop {
             let Some(last) = index.slices.keys().next_back().copied() else {
@@ -224,10 +237,13 @@ impl OplogStore {
             }
         };
         index.tip = opened.anchor();
-        let (last, link) = (opened.header.previous, opened.header.previous_slice);
+
+        // The last slice must link to the one before it, or else to the end of the segments.
+        let last = opened.header.previous;
+        let link = opened.header.previous_slice;
         match index.slices.range(..last).next_back() {
             Some((previous, size)) => {
-                let key = keys::slice(&self.folder, *previous);
+                let key = keys::slice(&self.directory, *previous);
                 let checksum = match self.stored_checksum(&key, *size).await {
                     // No part of a damaged slice can be read if it is encrypted.
                     Err(StoreError::Damaged { .. }) => None,
@@ -243,6 +259,7 @@ impl OplogStore {
             }
             None => {}
         }
+
         if first != floor.after {
             // With its place in the index, a reader finds it missing, like any later one.
             index.slices.insert(floor.after, 0);
@@ -278,14 +295,15 @@ impl OplogStore {
 
     /// Reads and verifies the slice after `previous`.
     pub async fn open_slice(&self, previous: Optime) -> Result<Opened, StoreError> {
-        let key = keys::slice(&self.folder, previous);
+        let key = keys::slice(&self.directory, previous);
         self.verify_slice(&key, previous, self.objects.get(&key).await?)
     }
 
     /// Verifies that these bytes are the slice after `previous` of this oplog.
     pub fn verify_slice(&self, key: &str, previous: Optime, bytes: Bytes) -> Result<Opened, StoreError> {
-        let frame = Frame::open(FrameKind::OplogSlice, bytes).map_err(|e| StoreError::damaged(key, e))?;
-        let header: OplogSliceHeader = frame.header().map_err(|e| StoreError::damaged(key, e))?;
+        let frame = Frame::open(FrameKind::OplogSlice, bytes).map_err(|error| StoreError::damaged(key, error))?;
+        let header: OplogSliceHeader = frame.header().map_err(|error| StoreError::damaged(key, error))?;
+
         if (header.replica_set.set(), header.incarnation) != (self.replica_set.set(), self.incarnation) {
             return Err(StoreError::damaged(key, "it belongs to another oplog"));
         }

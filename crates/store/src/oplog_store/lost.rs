@@ -33,7 +33,7 @@ impl OplogStore {
         let slices = self.read_index(|index| Vec::from_iter(index.slices.keys().copied()))?;
         let mut remains = BytesMut::from(OPENING);
         for previous in slices {
-            let key = keys::slice(&self.folder, previous);
+            let key = keys::slice(&self.directory, previous);
             let Some(stored) = unless_lost(self.objects.get(&key).await)? else {
                 continue;
             };

@@ -148,17 +148,19 @@ impl OplogStore {
         self.merge_past(settings, &[]).await
     }
 
-    /// Like [`OplogStore::merge_small`], and goes on behind damaged slices within `lost`: stretches that no other store could heal.
+    /// Like [`OplogStore::merge_small`], and goes on behind damaged slices within `lost`: stretches that no other store
+    /// could heal.
     pub async fn merge_past(&self, settings: MergeSettings, lost: &[(Optime, Optime)]) -> Result<Merged, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
-        if self.spares_listing(|index| !settings.may_merge(index)) {
+        if self.can_skip_listing(|index| !settings.may_merge(index)) {
             return Ok(Merged::default());
         }
+
         self.refresh().await?;
-        let (manifest, run, full) = self.read_index(|index| {
-            let free = index.slices.len().saturating_sub(settings.keep_slices);
+        let (manifest, run, fills_segment) = self.read_index(|index| {
+            let mergeable = index.slices.len().saturating_sub(settings.keep_slices);
             let mut bytes = 0;
-            let run = index.slices.iter().take(free).take_while(|(_, size)| {
+            let run = index.slices.iter().take(mergeable).take_while(|(_, size)| {
                 let more = bytes < settings.segment_bytes;
                 bytes += **size;
                 more
@@ -166,7 +168,8 @@ impl OplogStore {
             let run: Vec<Optime> = run.map(|(previous, _)| *previous).collect();
             (index.manifest.clone(), run, bytes >= settings.segment_bytes)
         })?;
-        if run.len() < settings.min_slices.max(1) && !(full && run.len() > 1) {
+
+        if run.len() < settings.min_slices.max(1) && !(fills_segment && run.len() > 1) {
             *self.found_idle.lock() = Some(Instant::now());
             return Ok(Merged::default());
         }
@@ -194,9 +197,9 @@ impl OplogStore {
     }
 
     /// Whether the known index shows that there is no work, and the store need not be listed to confirm that.
-    fn spares_listing(&self, has_no_work: impl FnOnce(&Index) -> bool) -> bool {
+    fn can_skip_listing(&self, has_no_work: impl FnOnce(&Index) -> bool) -> bool {
         let is_recent = self.found_idle.lock().is_some_and(|at| at.elapsed() < LIST_EVERY);
-        (is_recent || self.objects.bills_requests(&self.folder)) && self.index().as_ref().is_some_and(has_no_work)
+        (is_recent || self.objects.bills_requests(&self.directory)) && self.index().as_ref().is_some_and(has_no_work)
     }
 
     /// Stores a segment and the successor of `manifest`. Returns `false` if another maintainer was quicker.
@@ -226,12 +229,12 @@ impl OplogStore {
         if segment.end != lost.end {
             return Ok(false);
         }
-        let Some(place) = manifest.segments.iter().position(|one| one == lost) else {
+        let Some(position) = manifest.segments.iter().position(|other| other == lost) else {
             return Ok(false);
         };
 
         put_unless_same(self.objects.as_ref(), &self.segment_key(&segment), bytes).await?;
-        manifest.segments[place] = segment;
+        manifest.segments[position] = segment;
         let won = self.publish(manifest).await?;
         self.clean().await?;
         Ok(won)
@@ -267,9 +270,10 @@ impl OplogStore {
     /// The caller must hold the replica set's epoch and know that the entries are no longer needed.
     pub async fn trim(&self, keep_after: Optime) -> Result<Optime, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
-        if self.spares_listing(|index| !index.can_trim(keep_after)) {
+        if self.can_skip_listing(|index| !index.can_trim(keep_after)) {
             return self.read_index(|index| index.manifest.start.after);
         }
+
         self.refresh().await?;
         let (mut manifest, tip, slice) = self.read_index(|index| {
             let slice = index
@@ -279,6 +283,7 @@ impl OplogStore {
                 .map(|(previous, _)| *previous);
             (index.manifest.clone(), index.tip.clone(), slice)
         })?;
+
         let start = if keep_after >= tip.after {
             tip
         } else if let Some(previous) = slice {
@@ -294,13 +299,14 @@ impl OplogStore {
                 }
             }
         } else {
-            let whole = manifest
+            let last_removable = manifest
                 .segments
                 .iter()
                 .rev()
                 .find(|segment| segment.end.after <= keep_after);
-            whole.map_or(manifest.start.clone(), |segment| segment.end.clone())
+            last_removable.map_or(manifest.start.clone(), |segment| segment.end.clone())
         };
+
         if start.after > manifest.start.after {
             manifest.segments.retain(|segment| segment.end.after > start.after);
             manifest.start = start;
@@ -317,6 +323,7 @@ impl OplogStore {
             }
             self.publish(manifest).await?;
         }
+
         self.clean().await?;
         self.read_index(|index| index.manifest.start.after)
     }
@@ -346,16 +353,18 @@ impl OplogStore {
         if self.removable_between(after, until).is_none() {
             return Ok(());
         }
+
         self.refresh().await?;
         let (mut manifest, removed) =
             self.read_index(|index| (index.manifest.clone(), index.segments_between(after, until)))?;
         let Some((first, last)) = removed else { return Ok(()) };
+
         let is_removed = |segment: &SegmentRef| first <= segment.previous && segment.end.after <= last;
         manifest.segments.retain(|segment| !is_removed(segment));
-        let mut next = manifest.segments.iter_mut();
-        if let Some(next) = next.find(|segment| last <= segment.previous) {
+        if let Some(next) = manifest.segments.iter_mut().find(|segment| last <= segment.previous) {
             next.follows_gap = true;
         }
+
         self.publish(manifest).await?;
         self.clean().await
     }
@@ -364,7 +373,7 @@ impl OplogStore {
     /// maintainer was quicker.
     async fn publish(&self, mut next: Manifest) -> Result<bool, StoreError> {
         next.number += 1;
-        let key = keys::manifest(&self.folder, next.number);
+        let key = keys::manifest(&self.directory, next.number);
         let put = self.objects.put_new(&key, json_record::seal(MANIFEST, &next)?).await?;
         // The key of a manifest that was replaced and removed long ago is free again, but its number is no longer the
         // highest.
@@ -383,12 +392,14 @@ impl OplogStore {
         self.refresh().await?;
         let manifest = self.read_index(|index| index.manifest.clone())?;
         self.unmerged_keys.lock().forget_before(manifest.floor().after);
+
         // Another process may have written the manifest, and failed to sync it.
         if listing.manifests.iter().any(|number| *number < manifest.number) {
             self.objects
-                .make_durable(&keys::manifest(&self.folder, manifest.number))
+                .make_durable(&keys::manifest(&self.directory, manifest.number))
                 .await?;
         }
+
         tidied(
             "oplog that is merged or trimmed",
             self.delete_unused(listing, &manifest).await,
@@ -399,20 +410,22 @@ impl OplogStore {
     async fn delete_unused(&self, listing: Listing, manifest: &Manifest) -> Result<(), StoreError> {
         let floor = manifest.floor().after;
         for previous in listing.slices.into_keys().filter(|previous| *previous < floor) {
-            self.objects.delete(&keys::slice(&self.folder, previous)).await?;
+            self.objects.delete(&keys::slice(&self.directory, previous)).await?;
         }
-        let named: Vec<String> = manifest
+
+        let referenced: Vec<String> = manifest
             .segments
             .iter()
             .map(|segment| self.segment_key(segment))
             .collect();
         for (number, key) in listing.segments {
-            if number <= manifest.number && !named.contains(&key) {
+            if number <= manifest.number && !referenced.contains(&key) {
                 self.objects.delete(&key).await?;
             }
         }
+
         for number in listing.manifests.into_iter().filter(|number| *number < manifest.number) {
-            self.objects.delete(&keys::manifest(&self.folder, number)).await?;
+            self.objects.delete(&keys::manifest(&self.directory, number)).await?;
         }
         Ok(())
     }
@@ -422,15 +435,17 @@ impl OplogStore {
     pub async fn remove_all(&self) -> Result<u64, StoreError> {
         let _one_at_a_time = self.maintaining.lock().await;
         // In a bucket, a listing of an oplog that is gone would pass the delete markers of all its slices.
-        if self.objects.bills_requests(&self.folder) && self.newest_manifest().await?.is_none() {
+        if self.objects.bills_requests(&self.directory) && self.newest_manifest().await?.is_none() {
             return Ok(0);
         }
+
         let listing = self.listing_with_leftovers().await?;
         let slices = listing.slices.into_keys().rev();
-        let slices = slices.map(|previous| keys::slice(&self.folder, previous));
+        let slices = slices.map(|previous| keys::slice(&self.directory, previous));
         let segments = listing.segments.into_iter().map(|(_, key)| key);
         let manifests = listing.manifests.into_iter();
-        let manifests = manifests.map(|number| keys::manifest(&self.folder, number));
+        let manifests = manifests.map(|number| keys::manifest(&self.directory, number));
+
         let mut removed = 0;
         for key in slices.chain(segments).chain(manifests) {
             self.objects.delete(&key).await?;

@@ -65,10 +65,10 @@ pub(super) struct Step {
 
 impl Step {
     /// The object that contains it.
-    pub(super) fn key(&self, folder: &str) -> String {
+    pub(super) fn key(&self, directory: &str) -> String {
         match &self.within {
             Some((segment, _)) => segment.clone(),
-            None => keys::slice(folder, self.previous),
+            None => keys::slice(directory, self.previous),
         }
     }
 
@@ -108,7 +108,7 @@ pub struct OplogReader {
 
 impl OplogStore {
     /// Reads the slices with entries after `after`, as far as they are stored: a position before the start of the oplog
-    /// is refused at the first call of [`OplogReader::next`]. The first slice may begin before `after`; the caller
+    /// is rejected at the first call of [`OplogReader::next`]. The first slice may begin before `after`; the caller
     /// skips those entries.
     pub fn read(self: &Arc<Self>, after: Optime) -> OplogReader {
         OplogReader {
@@ -153,6 +153,7 @@ impl OplogStore {
             entries: 0,
             broken: None,
         };
+
         loop {
             if let Some(end) = self.end_of_gap(reader.position()) {
                 reader = self.read(end);
@@ -177,7 +178,7 @@ impl OplogStore {
     }
 
     pub(super) fn segment_key(&self, segment: &SegmentRef) -> String {
-        let key = keys::segment(&self.folder, segment.number, segment.previous, segment.end.after);
+        let key = keys::segment(&self.directory, segment.number, segment.previous, segment.end.after);
         if segment.keys.is_some() {
             keys::with_key_index(&key)
         } else {
@@ -188,10 +189,11 @@ impl OplogStore {
     /// The index of a segment; the last one that was read is cached.
     pub(super) async fn segment_parts(&self, segment: &SegmentRef) -> Result<Arc<Vec<Part>>, StoreError> {
         let key = self.segment_key(segment);
-        let kept = self.segment.lock().clone();
-        if let Some((_, parts)) = kept.filter(|(kept, _)| *kept == key) {
+        let cached = self.segment.lock().clone();
+        if let Some((_, parts)) = cached.filter(|(cached, _)| *cached == key) {
             return Ok(parts);
         }
+
         let parts = Arc::new(self.segment_end(&key, segment).await?);
         *self.segment.lock() = Some((key, parts.clone()));
         Ok(parts)
@@ -208,12 +210,12 @@ impl OplogStore {
 
         let from = segment.size.saturating_sub(segment::end_len(segment.slices));
         let end = self.objects.get_range(key, from..segment.size).await?;
-        segment::read_end(segment.size, &end).map_err(|e| StoreError::damaged(key, e))
+        segment::read_end(segment.size, &end).map_err(|error| StoreError::damaged(key, error))
     }
 
     /// What to read for the entries after `after`: one slice, or the remaining slices of a segment.
     pub(super) async fn plan(&self, after: Optime, skips: &Skips) -> Result<Vec<Step>, StoreError> {
-        let (start, tip, place, is_in_gap) = self.read_index(|index| {
+        let (start, tip, location, is_in_gap) = self.read_index(|index| {
             let is_in_gap = index.end_of_gap(after).is_some();
             (
                 index.manifest.start.after,
@@ -224,9 +226,10 @@ impl OplogStore {
         })?;
         if after < start || is_in_gap {
             let detail = format!("{after} is no longer stored: choose a position from {start} to {tip}");
-            return Err(StoreError::refused(&self.folder, detail));
+            return Err(StoreError::refused(&self.directory, detail));
         }
-        match place {
+
+        match location {
             None => Ok(Vec::new()),
             Some(SliceLocation::Slice { previous, last, size }) => Ok(vec![Step {
                 previous,
@@ -259,7 +262,7 @@ impl OplogStore {
 
     async fn stored(&self, step: &Step) -> Result<Bytes, StoreError> {
         match &step.within {
-            None => self.objects.get(&step.key(&self.folder)).await,
+            None => self.objects.get(&step.key(&self.directory)).await,
             Some((key, part)) => self.objects.get_range(key, part.range()).await,
         }
     }
@@ -267,14 +270,8 @@ impl OplogStore {
     /// Reads adjacent slices with one request. If that meets damage, it reads them one by one, so that those before the
     /// damage are not lost.
     async fn fetch_run(self: Arc<Self>, steps: Vec<Step>) -> Run {
-        if let [
-            Step {
-                within: Some((key, first)),
-                ..
-            },
-            _,
-            ..,
-        ] = &steps[..]
+        if steps.len() > 1
+            && let Some((key, first)) = &steps[0].within
         {
             let start = first.range().start;
             let size: u64 = steps.iter().map(|step| step.size).sum();
@@ -290,6 +287,7 @@ impl OplogStore {
                 Err(error) => return Run::from([Err(error)]),
             }
         }
+
         let mut run = Run::new();
         for step in steps {
             let stored = self.stored(&step).await;
@@ -302,16 +300,21 @@ impl OplogStore {
     }
 
     fn decode(&self, step: &Step, bytes: Bytes) -> Result<OplogSlice, StoreError> {
-        let opened = self.verify_slice(&step.key(&self.folder), step.previous, bytes)?;
+        let opened = self.verify_slice(&step.key(&self.directory), step.previous, bytes)?;
         if opened.header.last != step.last {
-            let (last, due) = (opened.header.last, step.last);
+            let last = opened.header.last;
+            let expected = step.last;
             return Err(self.broken(
                 step.previous,
-                format!("the slice ends at {last}, but the next one follows {due}"),
+                format!("the slice ends at {last}, but the next one follows {expected}"),
             ));
         }
+
         Ok(OplogSlice {
-            payload: opened.frame.payload().map_err(|e| self.broken(step.previous, e))?,
+            payload: opened
+                .frame
+                .payload()
+                .map_err(|error| self.broken(step.previous, error))?,
             checksum: hex::encode(opened.frame.checksum()),
             frame: opened.frame.bytes().clone(),
             header: opened.header,
@@ -363,13 +366,20 @@ impl OplogReader {
                     read => return read,
                 };
                 let after = self.skips.continues_after(self.position);
-                let link = self.checksum.as_deref().filter(|_| after == self.position);
+                // After skipped slices, the checksum of the predecessor is unknown.
+                let link = if after == self.position {
+                    self.checksum.as_deref()
+                } else {
+                    None
+                };
                 let (slice, detour) = self.store.detour(after, link).await.ok_or(error)?;
                 self.detour = Some(detour);
                 slice
             }
         };
-        (self.position, self.started) = (slice.header.last, slice.header.last);
+
+        self.position = slice.header.last;
+        self.started = slice.header.last;
         self.checksum = Some(slice.checksum.clone());
         Ok(Some(slice))
     }
@@ -382,12 +392,14 @@ impl OplogReader {
                 Ok(slice) => return Ok(slice),
                 Err(error) => error,
             };
+
             // Whatever happens next, reading starts again from the position reached.
             self.planned.clear();
             self.ahead = FuturesOrdered::new();
             self.sizes.clear();
             self.arrived.clear();
             self.started = self.position;
+
             let StoreError::NotFound(key) = error else {
                 return Err(error);
             };
@@ -398,8 +410,9 @@ impl OplogReader {
             missing = Some(key);
             self.store.refresh().await?;
         }
+
         Err(StoreError::unavailable(
-            &self.store.folder,
+            &self.store.directory,
             "the oplog's slices are being merged too often; try again",
         ))
     }
@@ -412,19 +425,20 @@ impl OplogReader {
             self.run_bytes = RUN_BYTES.end.min(2 * self.run_bytes);
             self.requests = AHEAD_REQUESTS.end.min(self.requests + 1);
         }
+
         let Some((step, bytes)) = self.arrived.pop_front().transpose()? else {
             return Ok(None);
         };
         let slice = self.store.decode(&step, bytes)?;
+
         let follows_last = self.skips.continues_after(self.position) == self.position;
         if follows_last
-            && self
-                .checksum
-                .as_ref()
-                .is_some_and(|before| *before != slice.header.previous_slice)
+            && let Some(checksum) = &self.checksum
+            && *checksum != slice.header.previous_slice
         {
             return Err(self.store.broken(self.position, "its successor follows another slice"));
         }
+
         self.position = slice.header.last;
         self.checksum = Some(slice.checksum.clone());
         Ok(Some(slice))
@@ -444,6 +458,7 @@ impl OplogReader {
                     Err(error) => return Err(error),
                 }
             }
+
             let run = self.next_run();
             let Some(last) = run.last() else { break };
             self.started = last.last;
@@ -455,7 +470,8 @@ impl OplogReader {
 
     /// Takes the planned slices that one request reads.
     fn next_run(&mut self) -> Vec<Step> {
-        let (mut run, mut bytes) = (Vec::<Step>::new(), 0);
+        let mut run = Vec::<Step>::new();
+        let mut bytes = 0;
         while let Some(next) = self.planned.front() {
             bytes += next.size;
             let joins = |last: &Step| {

@@ -63,6 +63,7 @@ pub fn write(frames: &[(Optime, Bytes)], key_index: &[u8], last: Optime) -> Byte
         out.put_slice(frame);
     }
     out.put_slice(key_index);
+
     let index = out.len();
     for (previous, frame) in frames {
         out.put_u32_le(frame.len() as u32);
@@ -75,6 +76,7 @@ pub fn write(frames: &[(Optime, Bytes)], key_index: &[u8], last: Optime) -> Byte
     } else {
         &CLOSING_WITH_KEYS
     });
+
     let checksum = blake3::hash(&out[index..]);
     out.put_slice(checksum.as_bytes());
     out.freeze()
@@ -86,7 +88,8 @@ fn put_position(out: &mut BytesMut, at: Optime) {
 }
 
 fn position(bytes: &[u8]) -> Option<Optime> {
-    let (ts, term) = (bytes.first_chunk::<8>()?, bytes.get(8..)?.first_chunk::<8>()?);
+    let ts = bytes.first_chunk::<8>()?;
+    let term = bytes.get(8..)?.first_chunk::<8>()?;
     Some(Optime::new(Ts(u64::from_le_bytes(*ts)), i64::from_le_bytes(*term)))
 }
 
@@ -101,6 +104,7 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentError> {
     if blake3::hash(&end[..sealed]).as_bytes() != &end[sealed..] {
         return Err(SegmentError("the checksum of its index does not match"));
     }
+
     let mut parts: Vec<Part> = Vec::new();
     let mut offset = 0;
     for entry in end[..tail].chunks(ENTRY) {
@@ -120,6 +124,7 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentError> {
         });
         offset += u64::from(len);
     }
+
     let count = end[tail + 16..]
         .first_chunk::<4>()
         .map_or(0, |b| u32::from_le_bytes(*b));

@@ -1,7 +1,7 @@
 //! Finds the slices that a replay of a few keys can leave out.
 //!
 //! A segment answers from its key index. A slice that is not merged yet is read once, and the hashes of its keys stay in
-//! memory until it is merged. Whatever cannot be judged is not left out, so a damaged index costs only time.
+//! memory until it is merged. A slice whose keys are unknown is not left out, so a damaged index costs only time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -52,13 +52,38 @@ impl UnmergedKeys {
 }
 
 /// Successive entries, and whether they may touch a key.
-struct Verdict {
+struct Span {
     previous: Optime,
     last: Optime,
     bytes: u64,
     is_needed: bool,
     /// Where they are, if they are one slice of a segment.
     part: Option<Part>,
+}
+
+/// What a search for keys has found in one segment or unmerged slice.
+enum SearchResult {
+    Spans(Vec<Span>),
+    /// A segment without a usable key index. All its bytes have to be read.
+    Unindexed {
+        bytes: u64,
+    },
+}
+
+impl Selection {
+    /// Adds the next span as needed or skipped, unless it lies outside of the replay from `after` to `until`.
+    fn add(&mut self, span: &Span, after: Optime, until: Ts) {
+        if span.last <= after || span.previous.ts >= until {
+            return;
+        }
+
+        if span.is_needed || span.last.ts >= until {
+            self.bytes += span.bytes;
+            self.skips.needed.extend(span.part);
+        } else {
+            self.skips.push(span.previous, span.last);
+        }
+    }
 }
 
 impl OplogStore {
@@ -71,90 +96,112 @@ impl OplogStore {
         keys: &[&[u8]],
         keys_of: KeysOf,
     ) -> Result<Selection, StoreError> {
-        let hashes: &Vec<KeyHash> = &keys.iter().map(|key| KeyHash::of(key)).collect();
-        let places: Vec<SliceLocation> = self.read_index(|index| {
-            let next = |at: Optime| index.locate(at).filter(|_| at.ts < until);
-            std::iter::successors(next(after), |place| next(place.last())).collect()
-        })?;
-        let judge = |place: SliceLocation| async move {
-            match place {
-                SliceLocation::Segment(segment) => {
-                    let verdicts = self.judge_segment(&segment, hashes, until).await;
-                    verdicts.ok_or(segment.size)
-                }
-                SliceLocation::Slice {
-                    previous,
-                    last,
-                    size: bytes,
-                } => {
-                    let is_needed = self.slice_touches(previous, hashes, keys_of).await != Some(false);
-                    Ok(vec![Verdict {
-                        previous,
-                        last,
-                        bytes,
-                        is_needed,
-                        part: None,
-                    }])
-                }
-            }
-        };
-        let mut judged = stream::iter(places).map(judge).buffered(limits::OPLOG_READS_AT_ONCE);
+        let hashes: Vec<KeyHash> = keys.iter().map(|key| KeyHash::of(key)).collect();
+        let locations = self.locations_between(after, until)?;
+        let search = |location: SliceLocation| self.search_location(location, &hashes, until, keys_of);
+        let mut results = stream::iter(locations)
+            .map(search)
+            .buffered(limits::OPLOG_READS_AT_ONCE);
+
         let mut selection = Selection::default();
-        while let Some(verdicts) = judged.next().await {
-            if let Err(bytes) = verdicts {
-                selection.unindexed += 1;
-                selection.bytes += bytes;
-            }
-            let within = |one: &Verdict| one.last > after && one.previous.ts < until;
-            for one in verdicts.into_iter().flatten().filter(within) {
-                if one.is_needed || one.last.ts >= until {
-                    selection.bytes += one.bytes;
-                    selection.skips.needed.extend(one.part);
-                } else {
-                    selection.skips.push(one.previous, one.last)
+        while let Some(result) = results.next().await {
+            match result {
+                SearchResult::Spans(spans) => {
+                    for span in spans {
+                        selection.add(&span, after, until);
+                    }
+                }
+                SearchResult::Unindexed { bytes } => {
+                    selection.unindexed += 1;
+                    selection.bytes += bytes;
                 }
             }
         }
         Ok(selection)
     }
 
+    /// The segments and unmerged slices that have the entries from `after` to `until`, in order.
+    fn locations_between(&self, after: Optime, until: Ts) -> Result<Vec<SliceLocation>, StoreError> {
+        self.read_index(|index| {
+            let mut locations = Vec::new();
+            let mut at = after;
+            while at.ts < until
+                && let Some(location) = index.locate(at)
+            {
+                at = location.last();
+                locations.push(location);
+            }
+            locations
+        })
+    }
+
+    async fn search_location(
+        self: &Arc<Self>,
+        location: SliceLocation,
+        hashes: &[KeyHash],
+        until: Ts,
+        keys_of: KeysOf,
+    ) -> SearchResult {
+        match location {
+            SliceLocation::Segment(segment) => match self.spans_of_segment(&segment, hashes, until).await {
+                Some(spans) => SearchResult::Spans(spans),
+                None => SearchResult::Unindexed { bytes: segment.size },
+            },
+            SliceLocation::Slice { previous, last, size } => {
+                let is_needed = self.slice_touches(previous, hashes, keys_of).await.unwrap_or(true);
+                SearchResult::Spans(vec![Span {
+                    previous,
+                    last,
+                    bytes: size,
+                    is_needed,
+                    part: None,
+                }])
+            }
+        }
+    }
+
     /// `None` if the segment has no key index that can be read.
-    async fn judge_segment(&self, segment: &SegmentRef, hashes: &[KeyHash], until: Ts) -> Option<Vec<Verdict>> {
+    async fn spans_of_segment(&self, segment: &SegmentRef, hashes: &[KeyHash], until: Ts) -> Option<Vec<Span>> {
         let found = self.search_index(segment, hashes).await?;
         if found.is_empty() && segment.end.after.ts < until {
-            let (previous, last) = (segment.previous, segment.end.after);
-            return Some(vec![Verdict {
-                previous,
-                last,
+            // The whole segment is skipped, so the list of its slices need not be read.
+            return Some(vec![Span {
+                previous: segment.previous,
+                last: segment.end.after,
                 bytes: segment.size,
                 is_needed: false,
                 part: None,
             }]);
         }
+
         let parts = self.segment_parts(segment).await.ok()?;
-        let verdicts = parts.iter().enumerate().map(|(number, part)| Verdict {
+        let spans = parts.iter().enumerate().map(|(number, part)| Span {
             previous: part.previous,
             last: part.last,
             bytes: part.len.into(),
             is_needed: found.contains(&(number as u16)),
             part: Some(*part),
         });
-        Some(verdicts.collect())
+        Some(spans.collect())
     }
 
+    /// The numbers of the slices of a segment that may touch one of the keys, modulo 2¹⁶.
     async fn search_index(&self, segment: &SegmentRef, hashes: &[KeyHash]) -> Option<BTreeSet<u16>> {
         let index = segment.keys?;
         let directory = self
-            .read_of_index(segment, 0..key_index::directory_len(index.pages))
+            .read_index_bytes(segment, 0..key_index::directory_len(index.pages))
             .await?;
-        let (directory, len) = (&directory, segment.size.checked_sub(index.offset)?);
+        let directory = &directory;
+        let len = segment.size.checked_sub(index.offset)?;
+
         let search = |hash: KeyHash| async move {
             let page = hash.page(index.pages);
             let bytes = self
-                .read_of_index(segment, key_index::locate(directory, page, len)?)
+                .read_index_bytes(segment, key_index::locate(directory, page, len)?)
                 .await?;
             key_index::search(&bytes, page, hash)
         };
+
         // A lookup has two keys: that of its document, and that of the entries that every replay needs.
         let mut pages = stream::iter(hashes.to_vec()).map(search).buffered(2);
         let mut found = BTreeSet::new();
@@ -164,8 +211,9 @@ impl OplogStore {
         Some(found)
     }
 
-    async fn read_of_index(&self, segment: &SegmentRef, range: Range<u64>) -> Option<Bytes> {
-        let (key, offset) = (self.segment_key(segment), segment.keys?.offset);
+    async fn read_index_bytes(&self, segment: &SegmentRef, range: Range<u64>) -> Option<Bytes> {
+        let key = self.segment_key(segment);
+        let offset = segment.keys?.offset;
         self.objects
             .get_range(&key, offset + range.start..offset + range.end)
             .await
@@ -178,6 +226,7 @@ impl OplogStore {
         if let Some(hashes) = self.unmerged_keys.lock().slices.get(&previous) {
             return Some(touches(hashes));
         }
+
         let step = self.plan(previous, &Skips::default()).await.ok()?.into_iter().next()?;
         let hashes = KeyHash::of_slice(&self.clone().fetch(step).await.ok()?.payload, keys_of);
         let is_touched = touches(&hashes);

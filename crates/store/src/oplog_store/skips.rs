@@ -24,12 +24,12 @@ impl Skips {
 
     /// The needed slices from the one with the entry after `at`, up to `end`; none if that one is not known.
     pub(super) fn needed_between(&self, at: Optime, end: Optime) -> &[Part] {
-        let [from, to] = [at, end].map(|at| self.needed.partition_point(|part| part.last <= at));
-        let parts = self
-            .needed
-            .get(from..to)
-            .filter(|parts| parts.first().is_some_and(|first| first.previous <= at));
-        parts.unwrap_or_default()
+        let from = self.needed.partition_point(|part| part.last <= at);
+        let to = self.needed.partition_point(|part| part.last <= end);
+        match self.needed.get(from..to) {
+            Some(parts @ [first, ..]) if first.previous <= at => parts,
+            _ => &[],
+        }
     }
 
     /// The position after which a reader continues that has read up to `at`.

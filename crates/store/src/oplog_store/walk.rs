@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use headwater_model::{Optime, Ts};
 
-use super::index::SliceLocation;
+use super::index::{SegmentRef, SliceLocation};
 use super::read::Step;
 use super::skips::Skips;
 use super::{OplogStore, keys};
@@ -46,7 +46,9 @@ pub enum Walked {
 pub struct Walk {
     store: Arc<OplogStore>,
     position: Optime,
+    /// The checksum that the next slice must link to; `None` where it is unknown, as after a gap or damage.
     checksum: Option<String>,
+    /// The next slices to read.
     planned: VecDeque<Step>,
 }
 
@@ -55,11 +57,14 @@ impl OplogStore {
     /// tip.
     pub fn walk(self: &Arc<Self>, from: Option<Optime>) -> Result<Walk, StoreError> {
         let start = self.read_index(|index| index.manifest.start.clone())?;
-        let from = from.filter(|from| *from > start.after);
+        let (position, checksum) = match from {
+            Some(from) if from > start.after => (from, None),
+            _ => (start.after, Some(start.slice)),
+        };
         Ok(Walk {
             store: self.clone(),
-            position: from.unwrap_or(start.after),
-            checksum: from.is_none().then_some(start.slice),
+            position,
+            checksum,
             planned: VecDeque::new(),
         })
     }
@@ -102,44 +107,57 @@ impl OplogStore {
     pub async fn check_structure(&self) -> Result<(u64, Vec<Walked>), StoreError> {
         self.refresh().await?;
         let (manifest, tip) = self.read_index(|index| (index.manifest.clone(), index.tip.after))?;
-        let mut faults = self.read_index(|index| index.broken.clone())?;
+        let mut broken = self.read_index(|index| index.broken.clone())?;
+
         let mut at = manifest.start.after;
         for segment in &manifest.segments {
             let key = self.segment_key(segment);
-            let fault = match self.segment_end(&key, segment).await {
-                Ok(parts) if segment.previous != at && !(segment.follows_gap && at < segment.previous) => {
-                    Some(format!("it begins after {}, not after {at}", segment.previous)).filter(|_| !parts.is_empty())
-                }
-                Ok(parts) => {
-                    let ends = (
-                        parts.first().map(|part| part.previous),
-                        parts.last().map(|part| part.last),
-                    );
-                    (ends != (Some(segment.previous), Some(segment.end.after)))
-                        .then(|| "its index does not match the manifest".to_owned())
-                }
-                Err(StoreError::Damaged { detail, .. }) => Some(detail),
-                Err(StoreError::NotFound(_)) => Some("it is missing".to_owned()),
-                Err(other) => return Err(other),
-            };
-            faults.extend(fault.map(|detail| Walked::Broken {
-                key,
-                after: segment.previous,
-                until: segment.end.after,
-                detail,
-            }));
+            if let Some(detail) = self.check_segment(&key, segment, at).await? {
+                broken.push(Walked::Broken {
+                    key,
+                    after: segment.previous,
+                    until: segment.end.after,
+                    detail,
+                });
+            }
             at = segment.end.after;
         }
+
         let slices = self.read_index(|index| index.slices.len() as u64)?;
         if slices == 0 && at != tip {
-            faults.push(Walked::Broken {
-                key: keys::manifest(&self.folder, manifest.number),
+            broken.push(Walked::Broken {
+                key: keys::manifest(&self.directory, manifest.number),
                 after: at,
                 until: tip,
                 detail: format!("the oplog should reach {tip}, but nothing is stored after {at}"),
             });
         }
-        Ok((manifest.segments.len() as u64 + slices, faults))
+        Ok((manifest.segments.len() as u64 + slices, broken))
+    }
+
+    /// What is wrong with the index or the position of a segment, if anything. `at` is where the oplog before it ends.
+    async fn check_segment(&self, key: &str, segment: &SegmentRef, at: Optime) -> Result<Option<String>, StoreError> {
+        let parts = match self.segment_end(key, segment).await {
+            Ok(parts) => parts,
+            Err(StoreError::Damaged { detail, .. }) => return Ok(Some(detail)),
+            Err(StoreError::NotFound(_)) => return Ok(Some("it is missing".to_owned())),
+            Err(other) => return Err(other),
+        };
+
+        let is_after_gap = segment.follows_gap && at < segment.previous;
+        if segment.previous != at && !is_after_gap {
+            if parts.is_empty() {
+                return Ok(None);
+            }
+            return Ok(Some(format!("it begins after {}, not after {at}", segment.previous)));
+        }
+
+        let start = parts.first().map(|part| part.previous);
+        let end = parts.last().map(|part| part.last);
+        if start != Some(segment.previous) || end != Some(segment.end.after) {
+            return Ok(Some("its index does not match the manifest".to_owned()));
+        }
+        Ok(None)
     }
 }
 
@@ -151,17 +169,20 @@ impl Walk {
 
     /// The next slice; `None` at the tip.
     pub async fn next(&mut self) -> Result<Option<Walked>, StoreError> {
+        // An object that is not found may just have been merged. It counts as missing only if it is not found again after a
+        // refresh.
         let mut missing = None;
         for _ in 0..ATTEMPTS {
             if self.planned.is_empty() {
                 if let Some(end) = self.store.end_of_gap(self.position) {
-                    (self.position, self.checksum) = (end, None);
+                    self.position = end;
+                    self.checksum = None;
                 }
                 match self.store.plan(self.position, &Skips::default()).await {
                     Ok(steps) => self.planned.extend(steps),
-                    Err(StoreError::Damaged { key, detail }) => return self.broken_place(key, detail),
+                    Err(StoreError::Damaged { key, detail }) => return self.skip_broken_segment(key, detail),
                     Err(StoreError::NotFound(key)) if missing.as_ref() == Some(&key) => {
-                        return self.broken_place(key, "it is missing".to_owned());
+                        return self.skip_broken_segment(key, "it is missing".to_owned());
                     }
                     Err(StoreError::NotFound(key)) => {
                         missing = Some(key);
@@ -173,16 +194,18 @@ impl Walk {
                         if self.store.range().is_some_and(|(start, _)| start > self.position) =>
                     {
                         let start = self.store.read_index(|index| index.manifest.start.clone())?;
-                        (self.position, self.checksum) = (start.after, Some(start.slice));
+                        self.position = start.after;
+                        self.checksum = Some(start.slice);
                         continue;
                     }
                     Err(other) => return Err(other),
                 }
             }
+
             let Some(step) = self.planned.front().cloned() else {
                 return Ok(None);
             };
-            match self.take(&step).await {
+            match self.check_slice(&step).await {
                 Err(StoreError::NotFound(key)) if missing.as_ref() != Some(&key) => {
                     // It was probably merged since it was planned, and is in a segment now.
                     missing = Some(key);
@@ -190,31 +213,31 @@ impl Walk {
                     self.store.refresh().await?;
                 }
                 Err(StoreError::NotFound(key)) => {
-                    return Ok(Some(self.broken(key, step.last, "it is missing".to_owned())));
+                    return Ok(Some(self.skip_broken(key, step.last, "it is missing".to_owned())));
                 }
                 Err(StoreError::Damaged { detail, .. }) => {
-                    let key = step.key(&self.store.folder);
-                    return Ok(Some(self.broken(key, step.last, detail)));
+                    let key = step.key(&self.store.directory);
+                    return Ok(Some(self.skip_broken(key, step.last, detail)));
                 }
                 other => return other.map(Some),
             }
         }
+
         Err(StoreError::unavailable(
-            &self.store.folder,
+            &self.store.directory,
             "the oplog's slices are being merged too often; check again",
         ))
     }
 
-    async fn take(&mut self, step: &Step) -> Result<Walked, StoreError> {
+    async fn check_slice(&mut self, step: &Step) -> Result<Walked, StoreError> {
         let slice = self.store.clone().fetch(step.clone()).await?;
-        let key = step.key(&self.store.folder);
-        if self
-            .checksum
-            .as_ref()
-            .is_some_and(|before| *before != slice.header.previous_slice)
+        let key = step.key(&self.store.directory);
+        if let Some(checksum) = &self.checksum
+            && *checksum != slice.header.previous_slice
         {
             return Err(StoreError::damaged(&key, "it does not follow the slice before it"));
         }
+
         self.planned.pop_front();
         self.position = slice.header.last;
         self.checksum = Some(slice.checksum);
@@ -226,7 +249,8 @@ impl Walk {
         })
     }
 
-    fn broken(&mut self, key: String, until: Optime, detail: String) -> Walked {
+    /// Moves past damaged entries, and reports them.
+    fn skip_broken(&mut self, key: String, until: Optime, detail: String) -> Walked {
         self.planned.pop_front();
         let after = std::mem::replace(&mut self.position, until);
         self.checksum = None;
@@ -239,10 +263,10 @@ impl Walk {
     }
 
     /// Reports that the index of a segment cannot be read, and so none of its slices.
-    fn broken_place(&mut self, key: String, detail: String) -> Result<Option<Walked>, StoreError> {
+    fn skip_broken_segment(&mut self, key: String, detail: String) -> Result<Option<Walked>, StoreError> {
         let position = self.position;
-        let place = self.store.read_index(|index| index.locate(position))?;
-        let until = place.map_or(position, |place| place.last());
-        Ok(Some(self.broken(key, until, detail)))
+        let location = self.store.read_index(|index| index.locate(position))?;
+        let until = location.map_or(position, |location| location.last());
+        Ok(Some(self.skip_broken(key, until, detail)))
     }
 }

@@ -80,6 +80,7 @@ pub fn write<'a>(blocks: impl Iterator<Item = (BlockId, &'a Bytes)> + Clone) -> 
     let rest: usize = blocks.clone().map(|(_, stored)| stored.len() + ENTRY).sum();
     let mut out = aligned::buffer(OPENING.len() + rest + TAIL);
     out.put_slice(&OPENING);
+
     let mut entries = Vec::new();
     for (id, stored) in blocks {
         let raw = stored.first_chunk::<4>().map_or(0, |b| u32::from_le_bytes(*b));
@@ -91,6 +92,7 @@ pub fn write<'a>(blocks: impl Iterator<Item = (BlockId, &'a Bytes)> + Clone) -> 
         });
         out.put_slice(stored);
     }
+
     let index = out.len();
     for entry in &entries {
         out.put_slice(&entry.id.0);
@@ -98,6 +100,7 @@ pub fn write<'a>(blocks: impl Iterator<Item = (BlockId, &'a Bytes)> + Clone) -> 
         out.put_u32_le(entry.stored);
         out.put_u32_le(entry.raw);
     }
+
     out.put_u32_le(entries.len() as u32);
     out.put_slice(&CLOSING);
     let checksum = checksum(&out[index..]);
@@ -137,24 +140,28 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackError> {
     if closing != CLOSING {
         return Err(PackError::Version(u16::from_le_bytes([closing[6], closing[7]])));
     }
+
     let count = u32_at(end, tail).ok_or(short.clone())? as usize;
-    let needs = (count * ENTRY + TAIL) as u64;
-    if needs + OPENING.len() as u64 > size {
+    let needed_bytes = (count * ENTRY + TAIL) as u64;
+    if needed_bytes + OPENING.len() as u64 > size {
         return Err(short);
     }
-    if needs > end.len() as u64 {
-        return Ok(PackIndex::Needs(needs));
+    if needed_bytes > end.len() as u64 {
+        return Ok(PackIndex::Needs(needed_bytes));
     }
-    let index = end.len() - needs as usize;
+
+    let index = end.len() - needed_bytes as usize;
     let sealed = end.len() - CHECKSUM;
     if checksum(&end[index..sealed]) != end[sealed..] {
         return Err(PackError::Checksum);
     }
+
     let entries = end[index..tail]
         .chunks_exact(ENTRY)
         .map(read_entry)
         .collect::<Option<Vec<_>>>();
     let entries = entries.ok_or(PackError::NotAPack("its index cannot be read"))?;
+
     let mut at = OPENING.len() as u64;
     for entry in &entries {
         if entry.range().start != at {
@@ -162,7 +169,7 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackError> {
         }
         at = entry.range().end;
     }
-    if at + needs != size {
+    if at + needed_bytes != size {
         return Err(PackError::NotAPack("its length does not match its index"));
     }
     Ok(PackIndex::Index(entries))
@@ -194,6 +201,7 @@ pub fn verify_each(naming: &BlockNaming, pack: &Bytes) -> Result<(Vec<Entry>, Ve
     let PackIndex::Index(entries) = read_end(pack.len() as u64, pack)? else {
         return Err(PackError::NotAPack("too short"));
     };
+
     let is_bad = |entry: &&Entry| {
         let range = entry.range();
         let stored = pack.slice(range.start as usize..range.end as usize);
@@ -257,7 +265,7 @@ mod tests {
             damaged[bit / 8] ^= 1 << (bit % 8);
             let in_zstd = entries
                 .iter()
-                .any(|e| e.stored < e.raw && e.range().contains(&(bit as u64 / 8)));
+                .any(|entry| entry.stored < entry.raw && entry.range().contains(&(bit as u64 / 8)));
             match verify(&BlockNaming::default(), &damaged.into()) {
                 Ok(same) => assert!(in_zstd && same == entries, "bit {bit}"),
                 Err(fault) => assert_ne!(fault.to_string(), "", "bit {bit}"),

@@ -73,14 +73,16 @@ pub struct GroomPlan {
 pub fn plan(weights: &[PackWeight], thresholds: Thresholds) -> GroomPlan {
     let living_bytes = weights.iter().map(|pack| pack.living_bytes).sum();
     let dead_bytes: u64 = weights.iter().map(|pack| pack.dead_bytes).sum();
+
     let size = |pack: &PackWeight| pack.living_bytes + pack.dead_bytes;
-    let small = |pack: &PackWeight| size(pack) < thresholds.small_bytes;
-    let many_small = weights.iter().filter(|pack| small(pack)).count() >= SMALL_AT_LEAST;
-    let worth = |pack: &&PackWeight| {
+    let is_small = |pack: &PackWeight| size(pack) < thresholds.small_bytes;
+    let many_small = weights.iter().filter(|pack| is_small(pack)).count() >= SMALL_AT_LEAST;
+    let is_worth_rewriting = |pack: &&PackWeight| {
         let mostly_dead = pack.living_blocks == 0 || pack.living_bytes * 100 < size(pack) * thresholds.living_percent;
-        mostly_dead && dead_bytes >= thresholds.dead_min_bytes || many_small && small(pack)
+        (mostly_dead && dead_bytes >= thresholds.dead_min_bytes) || (many_small && is_small(pack))
     };
-    let mut packs: Vec<PackWeight> = weights.iter().filter(worth).cloned().collect();
+
+    let mut packs: Vec<PackWeight> = weights.iter().filter(is_worth_rewriting).cloned().collect();
     packs.sort_by_key(|pack| (pack.living_bytes, pack.number));
     GroomPlan {
         copied_bytes: packs.iter().map(|pack| pack.living_bytes).sum(),
@@ -156,7 +158,7 @@ impl PackStore {
     pub async fn remove_condemned(&self, keys: &[String]) -> Result<Vec<String>, StoreError> {
         let mut gone = Vec::new();
         for key in keys {
-            if !key.starts_with(&self.inner.folder) {
+            if !key.starts_with(&self.inner.directory) {
                 return Err(StoreError::refused(key, "it is not a pack of this replica set"));
             }
             let number = self.inner.state().number_of(key);
@@ -209,7 +211,7 @@ impl LiveBlockScan {
     }
 
     fn unknown(&self, id: BlockId) -> StoreError {
-        StoreError::NotFound(format!("{}block {id}", self.store.inner.folder))
+        StoreError::NotFound(format!("{}block {id}", self.store.inner.directory))
     }
 
     /// How much of each pack is alive by the marks so far. Packs with lost blocks are left out: they are kept, because
@@ -217,11 +219,12 @@ impl LiveBlockScan {
     pub async fn weigh(&self) -> Result<Vec<PackWeight>, StoreError> {
         let listed = self.store.packs().await?;
         let sizes: BTreeMap<String, u64> = listed.into_iter().map(|object| (object.key, object.size)).collect();
+
         let state = self.store.inner.state();
         let living = state.living();
-        let torn = state.packs_with_lost_blocks();
-        let whole = (0..).zip(living).filter(|(number, _)| !torn.contains(number));
-        let weights = whole.filter_map(|(number, (living_bytes, living_blocks))| {
+        let damaged = state.packs_with_lost_blocks();
+        let intact = (0..).zip(living).filter(|(number, _)| !damaged.contains(number));
+        let weights = intact.filter_map(|(number, (living_bytes, living_blocks))| {
             let key = state.packs.get(number as usize)?.clone();
             let size = *sizes.get(&key)?;
             Some(PackWeight {
@@ -243,6 +246,7 @@ impl LiveBlockScan {
         for (id, at) in inner.state().condemn(&numbers(packs)) {
             living.entry(at.pack).or_default().push((id, at));
         }
+
         let mut copied = 0;
         let mut moved = Vec::new();
         for pack in packs {
@@ -252,12 +256,12 @@ impl LiveBlockScan {
             let bytes = inner.objects.get(&pack.key).await?;
             for (id, at) in living {
                 let range = at.offset as usize..(at.offset as usize).saturating_add(at.stored as usize);
-                let stored = (range.end <= bytes.len()).then(|| Bytes::copy_from_slice(&bytes[range]));
-                let stored =
-                    stored.ok_or_else(|| StoreError::damaged(&pack.key, "it is shorter than its index says"))?;
-                format::unpack_block(&inner.naming, id, &stored).map_err(|fault| {
-                    inner.state().meet(id, pack.key.clone());
-                    StoreError::damaged(&pack.key, fault)
+                let Some(stored) = bytes.get(range).map(Bytes::copy_from_slice) else {
+                    return Err(StoreError::damaged(&pack.key, "it is shorter than its index says"));
+                };
+                format::unpack_block(&inner.naming, id, &stored).map_err(|error| {
+                    inner.state().record_read_error(id, pack.key.clone());
+                    StoreError::damaged(&pack.key, error)
                 })?;
                 copied += stored.len() as u64;
                 moved.push((id, stored));
@@ -269,6 +273,7 @@ impl LiveBlockScan {
             inner.state().close_moved(moved);
             self.store.flush_moved().await?;
         }
+
         // A repair that has failed may have left the blocks of a pack among those of the head, and in memory only.
         let is_drained = packs.iter().any(|pack| inner.state().drained.contains(&pack.key));
         let is_emptied = inner.state().are_empty_now(&numbers(packs));
@@ -294,6 +299,7 @@ impl LiveBlockScan {
             let key = packs.first().map_or("", |pack| &pack.key);
             return Err(StoreError::refused(key, "it still has live blocks"));
         }
+
         let mut gone = Vec::new();
         for pack in packs {
             gone.extend(self.store.delete(&pack.key).await?);

@@ -120,6 +120,7 @@ impl State {
         let Some(live_blocks) = &self.live_blocks else {
             return Vec::new();
         };
+
         let mut living = vec![(0, 0); live_blocks.packs as usize];
         for row in 0..self.table.rows() {
             if let Some((_, at)) = self.table.at(row)
@@ -144,8 +145,9 @@ impl State {
         let Some(live_blocks) = live_blocks else {
             return Vec::new();
         };
-        let fits = |pack: &&u32| **pack < live_blocks.packs;
-        let packs: BTreeSet<u32> = packs.iter().filter(fits).copied().collect();
+
+        let predates_scan = |pack: &&u32| **pack < live_blocks.packs;
+        let packs: BTreeSet<u32> = packs.iter().filter(predates_scan).copied().collect();
         let mut living = Vec::new();
         for row in 0..table.rows() {
             match table.at(row) {

@@ -21,20 +21,24 @@ const LISTINGS: usize = 4;
 /// Lists the packs and adds those not known yet. If a groom deletes one meanwhile, its living blocks are in a pack that only
 /// the next listing has.
 pub async fn load(inner: &Arc<Inner>, extent: Extent) -> Result<(), StoreError> {
-    let (mut gone, mut is_whole) = (BTreeSet::new(), true);
+    let mut gone = BTreeSet::new();
+    let mut is_whole = true;
     for _ in 0..LISTINGS {
-        let (listed, gone_before) = (inner.listing.list(extent).await?, gone.len());
+        let listed = inner.listing.list(extent).await?;
+        let gone_before = gone.len();
         is_whole = listed.saved_before.is_none();
         if let Some((epoch, sequence)) = listed.saved_before.as_deref().and_then(packs::parse_stem)
             && Some(epoch) == inner.epoch
         {
             inner.state().sequence_taken(sequence);
         }
+
         load_listed(inner, listed.objects, &mut gone).await?;
         if gone.len() == gone_before {
             break;
         }
     }
+
     inner.state().listed(is_whole);
     Ok(())
 }
@@ -47,7 +51,7 @@ async fn load_listed(
 ) -> Result<(), StoreError> {
     let mut fresh = Vec::new();
     for pack in listed {
-        let Some((epoch, sequence)) = packs::parse(&inner.folder, &pack.key) else {
+        let Some((epoch, sequence)) = packs::parse(&inner.directory, &pack.key) else {
             continue;
         };
         if let Some(ours) = inner.epoch {
@@ -66,6 +70,7 @@ async fn load_listed(
             fresh.push(pack);
         }
     }
+
     let mut ends = stream::iter(fresh)
         .map(|pack| read_index(inner, pack))
         .buffered(READS_AT_ONCE);
@@ -81,10 +86,15 @@ async fn load_listed(
 }
 
 /// The index of a pack; `None` if it is damaged. One damaged pack must not prevent the others from being read.
+/// The index is empty if the pack is gone.
 pub(super) async fn read_index(inner: &Inner, pack: ObjectMeta) -> Result<(String, Option<Vec<Entry>>), StoreError> {
-    let mut take = END_GUESS.min(pack.size);
+    let mut end_bytes = END_GUESS.min(pack.size);
     loop {
-        let end = match inner.objects.get_range(&pack.key, pack.size - take..pack.size).await {
+        let end = match inner
+            .objects
+            .get_range(&pack.key, pack.size - end_bytes..pack.size)
+            .await
+        {
             Ok(end) => end,
             Err(StoreError::Damaged { key, detail }) => return Ok(damaged(key, &detail)),
             // A groom deleted it since the listing; its living blocks are durable elsewhere.
@@ -93,14 +103,14 @@ pub(super) async fn read_index(inner: &Inner, pack: ObjectMeta) -> Result<(Strin
         };
         match format::read_end(pack.size, &end) {
             Ok(PackIndex::Index(entries)) => return Ok((pack.key, Some(entries))),
-            Ok(PackIndex::Needs(bytes)) if bytes > take => take = bytes,
+            Ok(PackIndex::Needs(bytes)) if bytes > end_bytes => end_bytes = bytes,
             Ok(PackIndex::Needs(_)) => return Ok(damaged(pack.key, &"its end is missing")),
-            Err(fault) => return Ok(damaged(pack.key, &fault)),
+            Err(error) => return Ok(damaged(pack.key, &error)),
         }
     }
 }
 
-fn damaged(key: String, fault: &dyn std::fmt::Display) -> (String, Option<Vec<Entry>>) {
-    tracing::error!(%key, %fault, "a pack is damaged; its blocks count as absent");
+fn damaged(key: String, error: &dyn std::fmt::Display) -> (String, Option<Vec<Entry>>) {
+    tracing::error!(%key, fault = %error, "a pack is damaged; its blocks count as absent");
     (key, None)
 }

@@ -22,13 +22,14 @@ struct Extent {
 }
 
 /// Joins the blocks that are adjacent in a pack, whatever their order. Pending and unknown blocks are left out.
-fn extents(places: impl Iterator<Item = Option<BlockState>>) -> Vec<Extent> {
-    let packed = places.enumerate().filter_map(|(position, place)| match place? {
+fn extents(states: impl Iterator<Item = Option<BlockState>>) -> Vec<Extent> {
+    let packed = states.enumerate().filter_map(|(position, state)| match state? {
         BlockState::Packed { key, range } => Some((key, range.start, range.end, position)),
         BlockState::Pending(_) => None,
     });
     let mut packed: Vec<_> = packed.collect();
     packed.sort();
+
     let mut extents: Vec<Extent> = Vec::new();
     for (key, start, end, position) in packed {
         let block = (position, (end - start) as usize);
@@ -53,11 +54,13 @@ pub async fn read(inner: Arc<Inner>, host: Host, ids: Vec<BlockId>) -> Vec<Optio
         let state = inner.state();
         extents(ids.iter().map(|id| state.find(id)))
     };
+
     let objects = &inner.objects;
     let reads = stream::iter(extents).map(|Extent { key, range, blocks }| async move {
         (blocks, objects.get_range(&key, range).await.unwrap_or_default())
     });
     let stored: Vec<_> = reads.buffered(limits::READ_AHEAD_REQUESTS_AT_ONCE).collect().await;
+
     let unpack = move || {
         let mut raws = vec![None; ids.len()];
         for (blocks, mut bytes) in stored {

@@ -49,27 +49,28 @@ impl PackStore {
         for id in self.blocks_in(pack) {
             if self.stored_at(id, pack).await?.is_some() {
                 plan.in_place.insert(id);
-            } else if self
-                .inner
-                .cache()
-                .get(&id)
-                .is_some_and(|raw| self.inner.naming.fits(&id, &raw))
-            {
+            } else if self.is_cached_intact(id) {
                 plan.in_memory.insert(id);
             } else {
                 plan.lost.insert(id);
             }
         }
+
         if !plan.lost.is_empty() {
             self.find_duplicates(&mut plan, self.packs().await?).await?;
         }
         Ok(plan)
     }
 
+    fn is_cached_intact(&self, id: BlockId) -> bool {
+        let cached = self.inner.cache().get(&id);
+        cached.is_some_and(|raw| self.inner.naming.fits(&id, &raw))
+    }
+
     /// A block's stored bytes in this pack, if they are intact.
     async fn stored_at(&self, id: BlockId, pack: &str) -> Result<Option<Bytes>, StoreError> {
-        let place = self.inner.state().find(&id);
-        match place {
+        let block_state = self.inner.state().find(&id);
+        match block_state {
             // An earlier attempt, or a groom, has already read it into memory.
             Some(BlockState::Pending(stored)) => Ok(Some(stored)),
             Some(BlockState::Packed { key, range }) if key == pack => self.intact(id, &key, range).await,
@@ -99,6 +100,7 @@ impl PackStore {
         let mut others = self.packs().await?;
         others.retain(|other| self.inner.state().may_have_copies(&other.key));
         self.find_duplicates(&mut plan, others).await?;
+
         let Some((key, range)) = plan.elsewhere.remove(&id) else {
             return Ok(None);
         };
@@ -137,17 +139,15 @@ impl PackStore {
             ));
         };
         fence.check().await?;
+
         let mut lost = plan.lost.clone();
-        let copies = plan
-            .elsewhere
-            .iter()
-            .map(|(id, (key, range))| (*id, key.clone(), range.clone()));
-        for (id, key, range) in copies {
-            match self.intact(id, &key, range).await? {
-                Some(stored) => self.put_again(id, stored),
-                None => _ = lost.insert(id),
+        for (id, (key, range)) in &plan.elsewhere {
+            match self.intact(*id, key, range.clone()).await? {
+                Some(stored) => self.put_again(*id, stored),
+                None => _ = lost.insert(*id),
             }
         }
+
         for id in &plan.in_memory {
             let raw = self.inner.cache().get(id);
             match raw.filter(|raw| self.inner.naming.fits(id, raw)) {
@@ -155,6 +155,7 @@ impl PackStore {
                 None => _ = lost.insert(*id),
             }
         }
+
         // Intact blocks of the damaged pack are copied only if the pack can be deleted.
         if lost.is_empty() {
             for id in &plan.in_place {
@@ -164,6 +165,7 @@ impl PackStore {
                 }
             }
         }
+
         self.flush().await?;
         if !lost.is_empty() {
             self.inner.state().lost.extend(lost.iter().copied());

@@ -129,7 +129,7 @@ impl State {
 
     /// Records that the packs of a listing are loaded, and whether that was one of the whole directory.
     pub(super) fn listed(&mut self, is_whole: bool) {
-        self.deleted_since_saved = (!is_whole).then(BTreeSet::new);
+        self.deleted_since_saved = if is_whole { None } else { Some(BTreeSet::new()) };
     }
 
     /// Whether the store may have packs that no listing has shown.
@@ -145,8 +145,8 @@ impl State {
 
     /// The number of a known pack.
     pub(super) fn number_of(&self, key: &str) -> Option<u32> {
-        let place = self.packs.iter().position(|pack| pack == key)?;
-        u32::try_from(place).ok()
+        let position = self.packs.iter().position(|pack| pack == key)?;
+        u32::try_from(position).ok()
     }
 
     /// Adds a block to the open pack. Returns the number of the pack if it is closed now.
@@ -154,6 +154,7 @@ impl State {
         if self.contains(&id) {
             return None;
         }
+
         self.open_bytes += stored.len();
         self.open.push(id);
         self.pending.insert(id, stored);
@@ -238,7 +239,7 @@ impl State {
 
     /// The blocks were copied into the bytes of their pack. Refer to those from now on, so that no block is in memory
     /// twice while the pack is being written.
-    pub fn gathered(&mut self, pack: &Bytes, entries: &[Entry]) {
+    pub fn share_pack_bytes(&mut self, pack: &Bytes, entries: &[Entry]) {
         for entry in entries {
             if let Some(stored) = self.pending.get_mut(&entry.id) {
                 *stored = pack.slice(entry.offset as usize..(entry.offset + entry.stored) as usize);
@@ -260,6 +261,7 @@ impl State {
         if self.closed.remove(&number).is_none() {
             return;
         }
+
         self.load_written(key, entries);
         for entry in entries {
             self.pending.remove(&entry.id);
@@ -288,6 +290,7 @@ impl State {
         if !self.known.insert(key.clone()) {
             return;
         }
+
         let pack = self.packs.len() as u32;
         self.packs.push(key);
         self.sizes.push(super::format::pack_len(entries));
@@ -304,7 +307,7 @@ impl State {
                 // Stored again by a groom, by a repair, or by a writer that still had a lost block. The new copy was
                 // verified, while the old one will be deleted or is damaged.
                 self.supersede(&entry.id);
-                self.table.place(row, location);
+                self.table.relocate(row, location);
             }
         }
     }
@@ -339,8 +342,8 @@ impl State {
 
     /// The numbers of the packs that should contain the lost blocks.
     pub(super) fn packs_with_lost_blocks(&self) -> BTreeSet<u32> {
-        let places = self.lost.iter().filter_map(|id| self.table.get(id));
-        places.map(|at| at.pack).collect()
+        let locations = self.lost.iter().filter_map(|id| self.table.get(id));
+        locations.map(|at| at.pack).collect()
     }
 
     /// Known packs with their lengths.
@@ -360,7 +363,7 @@ impl State {
     }
 
     /// Remembers a damaged block that a read came across.
-    pub(super) fn meet(&mut self, id: BlockId, pack: String) {
+    pub(super) fn record_read_error(&mut self, id: BlockId, pack: String) {
         if self.read_errors.len() < READ_ERRORS_KEPT && self.read_errors.iter().all(|(known, _)| *known != id) {
             self.read_errors.push((id, pack));
             self.read_failed.send_replace(());

@@ -1,7 +1,7 @@
 //! The location of every block, for millions of blocks, in at most 64 bytes each.
 //!
-//! Rows are stored in the order of insertion, in chunks that never move once they are full; an open-addressed hash table of row numbers
-//! finds them. A row takes 44 bytes, and the hash table at most 12 per row at a load between 0.35 and 0.7.
+//! Rows are stored in the order of insertion, in chunks that never move once they are full; an open-addressed hash table of
+//! row numbers finds them. A row takes 44 bytes, and the hash table at most 12 per row at a load between 0.35 and 0.7.
 
 use headwater_model::BlockId;
 
@@ -95,11 +95,11 @@ impl Table {
 
     /// Forgets where the block of a row is stored: it counts as absent until it is inserted again.
     pub fn unlink(&mut self, number: u32) {
-        self.place(number, UNLINKED_LOCATION);
+        self.relocate(number, UNLINKED_LOCATION);
     }
 
     /// Changes the location of the block of a row.
-    pub fn place(&mut self, number: u32, location: Location) {
+    pub fn relocate(&mut self, number: u32, location: Location) {
         if let Some(chunk) = self.chunks.get_mut(number as usize / CHUNK) {
             chunk[number as usize % CHUNK].location = location;
         }
@@ -110,15 +110,17 @@ impl Table {
         if (self.len + 1) * 10 > self.slots.len() * 7 {
             self.grow();
         }
+
         let slot = self.slot(&id);
         if self.slots[slot] != EMPTY {
             let number = self.slots[slot];
             let unlinked = self.row(number).location.pack == UNLINKED;
             if unlinked {
-                self.place(number, location);
+                self.relocate(number, location);
             }
             return unlinked;
         }
+
         self.slots[slot] = self.len as u32;
         if self.len.is_multiple_of(CHUNK) {
             // The first chunk grows, since most of a thousand replica sets have few blocks.

@@ -13,10 +13,14 @@ impl PackStore {
     /// Reads and verifies blocks of `source`, and makes them durable here unless they are. Returns those that are missing or
     /// damaged there.
     pub async fn take_from(&self, source: &PackStore, ids: &[BlockId]) -> Result<BTreeSet<BlockId>, StoreError> {
-        let (mut lost, mut pack, mut pack_bytes) = (BTreeSet::new(), Vec::new(), 0);
+        let mut lost = BTreeSet::new();
+        let mut pack = Vec::new();
+        let mut pack_bytes = 0;
         source.load_new_packs().await?;
+
         for ids in ids.chunks(limits::COPY_BLOCKS_AT_ONCE) {
-            let (mut ahead, mut raws) = (source.read_ahead(ids.to_vec()).await.into_iter(), Vec::new());
+            let mut ahead = source.read_ahead(ids.to_vec()).await.into_iter();
+            let mut raws = Vec::new();
             for &id in ids {
                 let read = match ahead.next().flatten() {
                     Some(raw) => Ok(raw),
@@ -29,6 +33,7 @@ impl PackStore {
                     read => raws.push((id, read?)),
                 }
             }
+
             let compress = |(id, raw): (BlockId, Bytes)| (id, headwater_block::stored::pack(&raw));
             let stored: Vec<_> = self
                 .host
@@ -43,6 +48,7 @@ impl PackStore {
                 }
             }
         }
+
         self.put_packed(pack).await?;
         Ok(lost)
     }

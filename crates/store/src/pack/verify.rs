@@ -21,7 +21,7 @@ const ARCHIVE_SAMPLE: usize = 16;
 const ARCHIVED_FROM_BYTES: u64 = 128 << 10;
 
 /// The blocks of a store as they are stored.
-pub struct Unsound {
+pub struct StoredBlocks {
     store: Arc<PackStore>,
     /// Packs that are missing or have another length, with what is wrong.
     unsound: BTreeMap<String, String>,
@@ -49,24 +49,30 @@ impl PackVerdict {
 
 impl PackStore {
     /// Access to the stored blocks, by a listing made now.
-    pub async fn read_stored(self: &Arc<Self>) -> Result<Unsound, StoreError> {
+    pub async fn read_stored(self: &Arc<Self>) -> Result<StoredBlocks, StoreError> {
         self.load_all_packs().await?;
         // Collect the known packs before listing: a pack that is written in between is then not reported.
         let known = self.inner.state().packs_with_sizes();
-        let listed: BTreeMap<String, u64> = self.packs().await?.into_iter().map(|p| (p.key, p.size)).collect();
+        let listed: BTreeMap<String, u64> = self
+            .packs()
+            .await?
+            .into_iter()
+            .map(|pack| (pack.key, pack.size))
+            .collect();
+
         let mut unsound = BTreeMap::new();
         for (key, size) in known {
-            let wrong = match listed.get(&key) {
+            let problem = match listed.get(&key) {
                 Some(found) if *found == size => continue,
                 Some(found) => format!("it has {found} bytes, but its index says {size}"),
                 None => "it is missing".to_owned(),
             };
             // A groom may have removed it since.
             if self.inner.state().knows(&key) {
-                unsound.insert(key, wrong);
+                unsound.insert(key, problem);
             }
         }
-        Ok(Unsound {
+        Ok(StoredBlocks {
             store: self.clone(),
             unsound,
         })
@@ -74,25 +80,24 @@ impl PackStore {
 
     /// All packs as listed now, sorted by key.
     pub async fn packs(&self) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.inner.objects.list(&self.inner.folder).await
+        self.inner.objects.list(&self.inner.directory).await
     }
 
-    /// The packs that a lifecycle rule has moved to an archive class. Only a read shows that in every service, so one byte is read
-    /// of a sample, and of all packs if that finds one. Rules take the oldest objects first, and may spare small ones.
+    /// The packs that a lifecycle rule has moved to an archive class. Only a read shows that in every service, so one byte
+    /// is read of a sample, and of all packs if that finds one. Rules take the oldest objects first, and may spare small ones.
     pub async fn archived_packs(&self) -> Result<Vec<String>, StoreError> {
-        if !self.inner.objects.bills_requests(&self.inner.folder) {
+        if !self.inner.objects.bills_requests(&self.inner.directory) {
             return Ok(Vec::new());
         }
+
         let all = self.packs().await?;
         let oldest_large = all.iter().find(|pack| pack.size >= ARCHIVED_FROM_BYTES);
         let spread = all.iter().step_by(all.len().div_ceil(ARCHIVE_SAMPLE).max(1));
-        match self
-            .archived_among(spread.chain(oldest_large).cloned().collect())
-            .await?[..]
-        {
-            [] => Ok(Vec::new()),
-            _ => self.archived_among(all).await,
+        let sample = spread.chain(oldest_large).cloned().collect();
+        if self.archived_among(sample).await?.is_empty() {
+            return Ok(Vec::new());
         }
+        self.archived_among(all).await
     }
 
     async fn archived_among(&self, packs: Vec<ObjectMeta>) -> Result<Vec<String>, StoreError> {
@@ -124,6 +129,7 @@ impl PackStore {
             }
             Err(other) => return Err(other),
         };
+
         let naming = self.inner.naming.clone();
         Ok(Some(self.host.blocking(move || verdict(&naming, &pack)).await))
     }
@@ -158,8 +164,11 @@ fn verdict(naming: &BlockNaming, pack: &Bytes) -> PackVerdict {
         ..PackVerdict::default()
     };
     match format::verify_each(naming, pack) {
-        Ok((entries, bad)) => (verdict.blocks, verdict.bad) = (entries.len() as u64, bad),
-        Err(fault) => verdict.fault = Some(fault.to_string()),
+        Ok((entries, bad)) => {
+            verdict.blocks = entries.len() as u64;
+            verdict.bad = bad;
+        }
+        Err(error) => verdict.fault = Some(error.to_string()),
     }
     verdict
 }
@@ -169,9 +178,9 @@ fn verdict(naming: &BlockNaming, pack: &Bytes) -> PackVerdict {
 pub(super) async fn read(inner: &Inner, id: BlockId) -> Result<Bytes, StoreError> {
     let mut gone = None;
     loop {
-        let place = inner.state().find(&id);
-        let (key, stored) = match place {
-            None => return Err(StoreError::NotFound(format!("{}block {id}", inner.folder))),
+        let block_state = inner.state().find(&id);
+        let (key, stored) = match block_state {
+            None => return Err(StoreError::NotFound(format!("{}block {id}", inner.directory))),
             // Copied: a slice would keep the whole pack in memory as long as the block.
             Some(state::BlockState::Pending(stored)) => ("a pending block".to_owned(), Bytes::copy_from_slice(&stored)),
             Some(state::BlockState::Packed { key, range }) => match inner.objects.get_range(&key, range).await {
@@ -180,21 +189,22 @@ pub(super) async fn read(inner: &Inner, id: BlockId) -> Result<Bytes, StoreError
                     continue;
                 }
                 Err(error @ (StoreError::NotFound(_) | StoreError::Damaged { .. })) => {
-                    inner.state().meet(id, key);
+                    inner.state().record_read_error(id, key);
                     return Err(error);
                 }
                 stored => (key, stored?),
             },
         };
+
         let raw = format::unpack_block(&inner.naming, id, &stored);
-        return raw.map_err(|fault: PackError| {
-            inner.state().meet(id, key.clone());
-            StoreError::damaged(&key, fault)
+        return raw.map_err(|error: PackError| {
+            inner.state().record_read_error(id, key.clone());
+            StoreError::damaged(&key, error)
         });
     }
 }
 
-impl Unsound {
+impl StoredBlocks {
     /// Packs that are missing or have another length, with what is wrong.
     pub fn unsound(&self) -> &BTreeMap<String, String> {
         &self.unsound
@@ -202,9 +212,12 @@ impl Unsound {
 }
 
 #[async_trait]
-impl Blocks for Unsound {
+impl Blocks for StoredBlocks {
     async fn put(&self, _: Bytes) -> Result<BlockId, StoreError> {
-        Err(StoreError::refused(&self.store.inner.folder, "a check must not write"))
+        Err(StoreError::refused(
+            &self.store.inner.directory,
+            "a check must not write",
+        ))
     }
 
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {

@@ -25,9 +25,11 @@ pub async fn write(inner: &Inner, number: u64) -> Result<(), StoreError> {
         return Ok(());
     };
     inner.check_fence().await?;
+
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
     drop(blocks);
-    inner.state().gathered(&pack, &entries);
+    inner.state().share_pack_bytes(&pack, &entries);
+
     let usage = if inner.state().is_of_groom(number) {
         Use::Moved
     } else {
@@ -43,6 +45,7 @@ pub async fn write_alone(inner: &Inner, blocks: Vec<(BlockId, Bytes)>) -> Result
     inner.check_fence().await?;
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));
     drop(blocks);
+
     let next = || inner.state().take_sequence();
     let key = store(inner, &pack, Use::Later, next(), next).await?;
     inner.state().load_written(key, &entries);
@@ -58,7 +61,7 @@ async fn store(
     next: impl Fn() -> u64,
 ) -> Result<String, StoreError> {
     loop {
-        let key = packs::key(&inner.folder, inner.epoch.unwrap_or(Epoch(0)), sequence);
+        let key = packs::key(&inner.directory, inner.epoch.unwrap_or(Epoch(0)), sequence);
         let put = match usage {
             Use::Soon => inner.objects.put_new(&key, pack.clone()).await?,
             Use::Later => {
@@ -83,10 +86,10 @@ async fn store(
 
 /// Whether the existing object is this very pack: an earlier attempt wrote it, although its answer was an error.
 async fn is_ours(objects: &dyn Objects, key: &str, pack: &Bytes) -> Result<bool, StoreError> {
-    let mark = format::fingerprint(pack);
+    let fingerprint = format::fingerprint(pack);
     let end = pack.len() as u64;
-    match objects.get_range(key, end - mark.len() as u64..end).await {
-        Ok(found) => Ok(found == mark),
+    match objects.get_range(key, end - fingerprint.len() as u64..end).await {
+        Ok(found) => Ok(found == fingerprint),
         Err(StoreError::Damaged { .. }) => Ok(false),
         Err(other) => Err(other),
     }

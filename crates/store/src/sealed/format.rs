@@ -36,8 +36,8 @@ pub const SALT: usize = 24;
 const KEY_ID: usize = 8;
 const TAG: usize = 16;
 /// Bytes of a chunk besides its content.
-const AROUND: usize = KEY_ID + SALT + TAG;
-const SEALED_CHUNK: u64 = (CHUNK + AROUND) as u64;
+const CHUNK_OVERHEAD: usize = KEY_ID + SALT + TAG;
+const SEALED_CHUNK: u64 = (CHUNK + CHUNK_OVERHEAD) as u64;
 
 /// A sealed object that cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,14 +58,15 @@ pub enum SealError {
 
 /// The sealed length of an object of `plain` bytes.
 pub fn sealed_len(plain: u64) -> u64 {
-    OPENING.len() as u64 + plain + chunks(plain) * AROUND as u64
+    OPENING.len() as u64 + plain + chunks(plain) * CHUNK_OVERHEAD as u64
 }
 
 /// The length of the content of a sealed object of this length; `None` if no sealed object has it.
 pub fn plain_len(sealed: u64) -> Option<u64> {
     let body = sealed.checked_sub(OPENING.len() as u64)?;
-    let (whole, rest) = (body / SEALED_CHUNK, body % SEALED_CHUNK);
-    match rest.checked_sub(AROUND as u64) {
+    let whole = body / SEALED_CHUNK;
+    let rest = body % SEALED_CHUNK;
+    match rest.checked_sub(CHUNK_OVERHEAD as u64) {
         None if rest == 0 && whole > 0 => Some(whole * CHUNK as u64),
         Some(last) if last > 0 || whole == 0 => Some(whole * CHUNK as u64 + last),
         _ => None,
@@ -82,6 +83,7 @@ pub fn seal(key: &DataKey, name: &str, salt: &[u8; SALT], plain: &[u8]) -> Resul
     let last = chunks(plain.len() as u64) - 1;
     let mut out = BytesMut::with_capacity(sealed_len(plain.len() as u64) as usize);
     out.extend_from_slice(&OPENING);
+
     for number in 0..=last {
         let from = number as usize * CHUNK;
         out.extend_from_slice(&key.id().0);
@@ -103,6 +105,7 @@ pub fn open(key: &DataKey, name: &str, sealed: &[u8]) -> Result<Bytes, SealError
     if opening != OPENING {
         return Err(SealError::Version(u16::from_le_bytes([opening[6], opening[7]])));
     }
+
     let plain = plain_len(sealed.len() as u64).ok_or(SealError::Broken)?;
     let span = Span::of(0..plain, plain);
     span.open(key, name, &sealed[OPENING.len()..])
@@ -146,11 +149,12 @@ impl Span {
         if found != key.id() {
             return Err(SealError::OtherKey(found));
         }
+
         let cipher = cipher(key, name, salt)?;
         let head = &sealed[..KEY_ID + SALT];
         let mut out = BytesMut::with_capacity(sealed.len());
         for (number, chunk) in (self.first..).zip(sealed.chunks(SEALED_CHUNK as usize)) {
-            if chunk.len() < AROUND || !chunk.starts_with(head) {
+            if chunk.len() < CHUNK_OVERHEAD || !chunk.starts_with(head) {
                 return Err(SealError::Broken);
             }
             let at = out.len();
@@ -160,6 +164,7 @@ impl Span {
             let len = opened.map_err(|_| SealError::Broken)?.len();
             out.truncate(at + len);
         }
+
         if self.part.end > out.len() || self.part.start > self.part.end {
             return Err(SealError::Broken);
         }
@@ -264,7 +269,8 @@ mod tests {
         let plain = content(2 * CHUNK);
         let sealed = seal(&key(1), NAME, &[3; SALT], &plain).unwrap();
         let again = seal(&key(1), NAME, &[4; SALT], &plain).unwrap();
-        let (opening, size) = (OPENING.len(), SEALED_CHUNK as usize);
+        let opening = OPENING.len();
+        let size = SEALED_CHUNK as usize;
         let chunk = |of: &Bytes, n: usize| of.slice(opening + n * size..opening + (n + 1) * size);
         let joined = |a: &[u8], b: &[u8]| [&OPENING[..], a, b].concat();
         for mixed in [

@@ -15,11 +15,10 @@ pub fn parse(text: &str) -> Result<Vec<MasterKey>, String> {
         if line.is_empty() {
             continue;
         }
+
         let mut fields = line.split_whitespace().map(written::value);
-        let (id, secret) = (
-            fields.next().unwrap_or_default(),
-            fields.next().and_then(Secret::from_hex),
-        );
+        let id = fields.next().unwrap_or_default();
+        let secret = fields.next().and_then(Secret::from_hex);
         let (Ok(id), Some(secret), None) = (MasterKeyId::new(id), secret, fields.next()) else {
             return Err(format!(
                 "line {number} is not a name and 64 hexadecimal digits; `headwater key new` prints such a line"
@@ -30,6 +29,7 @@ pub fn parse(text: &str) -> Result<Vec<MasterKey>, String> {
         }
         keys.push(MasterKey::new(id, secret));
     }
+
     if keys.is_empty() {
         Err("it contains no key; `headwater key new` prints one".to_owned())
     } else {
@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn a_file_of_keys_is_read_in_order_and_what_is_wrong_is_said_without_the_key() {
-        let (a, b) = ("0a".repeat(32), "0b".repeat(32));
+        let a = "0a".repeat(32);
+        let b = "0b".repeat(32);
         let keys = parse(&format!("# ours\n\n  new {a}\nold\t{b}\n")).unwrap();
         let ids: Vec<_> = keys.iter().map(|key| key.id.as_str()).collect();
         assert_eq!(ids, ["new", "old"]);

@@ -58,7 +58,7 @@ struct Inner {
     masters: Box<dyn MasterKeys>,
     opened: Mutex<BTreeMap<KeyName, Arc<DataKey>>>,
     /// Data keys that could not be opened, with the time and the error. Locked while a master key is requested.
-    refused: tokio::sync::Mutex<BTreeMap<KeyName, (Instant, StoreError)>>,
+    failures: tokio::sync::Mutex<BTreeMap<KeyName, (Instant, StoreError)>>,
 }
 
 /// The opened data keys. A data key that was opened once stays open while the process runs. Cheap to clone.
@@ -90,13 +90,13 @@ impl Keyring {
         Keyring(Arc::new(Inner {
             masters: Box::new(masters),
             opened: Mutex::default(),
-            refused: tokio::sync::Mutex::default(),
+            failures: tokio::sync::Mutex::default(),
         }))
     }
 
     async fn master(&self, deployment: &DeploymentName, id: &MasterKeyId) -> Result<MasterKey, StoreError> {
         let master = self.0.masters.key(id).await;
-        master.map_err(|fault| locked(deployment, format!("master key {id} is needed: {fault}")))
+        master.map_err(|error| locked(deployment, format!("master key {id} is needed: {error}")))
     }
 
     async fn current(&self, deployment: &DeploymentName) -> Result<MasterKey, StoreError> {
@@ -105,7 +105,7 @@ impl Keyring {
             .masters
             .current()
             .await
-            .map_err(|fault| locked(deployment, fault))?;
+            .map_err(|error| locked(deployment, error))?;
         self.master(deployment, &id).await
     }
 
@@ -113,41 +113,44 @@ impl Keyring {
     pub async fn create(&self, deployment: &DeploymentName, entropy: &dyn Entropy) -> Result<WrappedKey, StoreError> {
         let master = self.current(deployment).await?;
         let key = DataKey::random(entropy);
-        wrapping::wrap(&master, deployment, &key, 1, entropy).map_err(|fault| locked(deployment, fault))
+        wrapping::wrap(&master, deployment, &key, 1, entropy).map_err(|error| locked(deployment, error))
     }
 
     /// The data key of a deployment. [`StoreError::Locked`] if its master key is missing or is a different one.
     pub async fn open(&self, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<Arc<DataKey>, StoreError> {
-        let place = (deployment.clone(), wrapped.key);
-        let known = || self.0.opened.lock().get(&place).cloned();
+        let name = (deployment.clone(), wrapped.key);
+        let known = || self.0.opened.lock().get(&name).cloned();
         if let Some(key) = known() {
             return Ok(key);
         }
-        let mut refused = self.0.refused.lock().await;
+
+        let mut failures = self.0.failures.lock().await;
+        // Another caller may have opened the key while this one waited for the lock.
         if let Some(key) = known() {
             return Ok(key);
         }
-        if let Some((when, why)) = refused.get(&place)
+        if let Some((when, error)) = failures.get(&name)
             && when.elapsed() < ASK_AGAIN_AFTER
         {
-            return Err(why.clone());
+            return Err(error.clone());
         }
+
         match self.unwrap(deployment, wrapped).await {
             Ok(key) => {
                 let key = Arc::new(key);
-                self.0.opened.lock().insert(place, key.clone());
+                self.0.opened.lock().insert(name, key.clone());
                 Ok(key)
             }
-            Err(why) => {
-                refused.insert(place, (Instant::now(), why.clone()));
-                Err(why)
+            Err(error) => {
+                failures.insert(name, (Instant::now(), error.clone()));
+                Err(error)
             }
         }
     }
 
     async fn unwrap(&self, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<DataKey, StoreError> {
         let master = self.master(deployment, &wrapped.master).await?;
-        wrapping::unwrap(&master, deployment, wrapped).map_err(|fault| locked(deployment, fault))
+        wrapping::unwrap(&master, deployment, wrapped).map_err(|error| locked(deployment, error))
     }
 
     /// The same data key, wrapped by the current master key; `None` if it is wrapped by that one already.
@@ -161,10 +164,11 @@ impl Keyring {
         if master.id == wrapped.master {
             return Ok(None);
         }
+
         let key = self.open(deployment, wrapped).await?;
         let revision = wrapped.revision + 1;
         let rewrapped = wrapping::wrap(&master, deployment, &key, revision, entropy);
-        rewrapped.map(Some).map_err(|fault| locked(deployment, fault))
+        rewrapped.map(Some).map_err(|error| locked(deployment, error))
     }
 }
 
@@ -181,7 +185,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_data_key_outlives_the_master_key_it_was_made_under() {
-        let (host, shop) = (Host::real().unwrap(), DeploymentName::new("shop").unwrap());
+        let host = Host::real().unwrap();
+        let shop = DeploymentName::new("shop").unwrap();
         let entropy = host.entropy.as_ref();
         let first = keys(&[("a", 1)]).create(&shop, entropy).await.unwrap();
         let both = keys(&[("b", 2), ("a", 1)]);

@@ -49,7 +49,7 @@ impl SealedObjects {
     fn seal(&self, name: &str, plain: &[u8]) -> Result<Bytes, StoreError> {
         let mut salt = [0; SALT];
         self.entropy.fill(&mut salt);
-        format::seal(&self.key, name, &salt, plain).map_err(|fault| StoreError::refused(name, fault))
+        format::seal(&self.key, name, &salt, plain).map_err(|error| StoreError::refused(name, error))
     }
 
     fn remember(&self, name: &str, sealed: u64) {
@@ -63,7 +63,7 @@ impl SealedObjects {
         lengths.insert(hash(name), sealed);
     }
 
-    fn created(&self, name: &str, sealed: usize, put: Put) -> Put {
+    fn remember_if_created(&self, name: &str, sealed: usize, put: Put) -> Put {
         if put == Put::Created {
             self.remember(name, sealed as u64);
         }
@@ -90,10 +90,11 @@ impl SealedObjects {
             );
             return Err(StoreError::damaged(name, detail));
         }
+
         let span = Span::of(range, plain);
         let bytes = self.objects.get_range(name, span.at.clone()).await?;
         span.open(&self.key, name, &bytes)
-            .map_err(|fault| StoreError::damaged(name, fault))
+            .map_err(|error| StoreError::damaged(name, error))
     }
 }
 
@@ -101,16 +102,16 @@ impl SealedObjects {
 impl Objects for SealedObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
         let sealed = self.seal(key, &bytes)?;
-        Ok(self.created(key, sealed.len(), self.objects.put_new(key, sealed).await?))
+        let len = sealed.len();
+        let put = self.objects.put_new(key, sealed).await?;
+        Ok(self.remember_if_created(key, len, put))
     }
 
     async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
         let sealed = self.seal(key, &bytes)?;
-        Ok(self.created(
-            key,
-            sealed.len(),
-            self.objects.put_new_uncached(key, sealed, room).await?,
-        ))
+        let len = sealed.len();
+        let put = self.objects.put_new_uncached(key, sealed, room).await?;
+        Ok(self.remember_if_created(key, len, put))
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
@@ -124,7 +125,7 @@ impl Objects for SealedObjects {
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
         let sealed = self.objects.get(key).await?;
-        format::open(&self.key, key, &sealed).map_err(|fault| StoreError::damaged(key, fault))
+        format::open(&self.key, key, &sealed).map_err(|error| StoreError::damaged(key, error))
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
@@ -139,6 +140,7 @@ impl Objects for SealedObjects {
                 answer => return answer,
             }
         }
+
         let sealed = self.length(key).await?;
         self.part(key, range, sealed).await
     }

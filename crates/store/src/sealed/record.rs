@@ -29,18 +29,24 @@ pub async fn store_wrapped(
     deployment: &DeploymentName,
     wrapped: &WrappedKey,
 ) -> Result<(), StoreError> {
-    let own = data_keys::key(deployment, wrapped);
+    let key = data_keys::key(deployment, wrapped);
     let record = Record {
         deployment: deployment.clone(),
         wrapped: wrapped.clone(),
     };
     let sealed = json_record::seal(KIND, &record)?;
+
     let present = objects.list(&data_keys::revisions(deployment, wrapped.key)).await?;
-    if !present.iter().any(|object| object.key == own) && objects.put_new(&own, sealed.clone()).await? == Put::Created {
+    let is_listed = present.iter().any(|object| object.key == key);
+    if !is_listed && objects.put_new(&key, sealed.clone()).await? == Put::Created {
         tracing::debug!(%deployment, "wrote the wrapped data key to the store");
-    } else if json_record::open::<Record>(KIND, &own, &objects.get(&own).await?).ok() != Some(record) {
+        return Ok(());
+    }
+
+    let stored = objects.get(&key).await?;
+    if json_record::open::<Record>(KIND, &key, &stored).ok() != Some(record) {
         // The stored record differs. The control state decides which key is right.
-        objects.put(&own, sealed).await?;
+        objects.put(&key, sealed).await?;
     }
     Ok(())
 }
@@ -65,9 +71,9 @@ pub async fn remove_earlier(
     deployment: &DeploymentName,
     wrapped: &WrappedKey,
 ) -> Result<(), StoreError> {
-    let own = data_keys::key(deployment, wrapped);
+    let key = data_keys::key(deployment, wrapped);
     let present = objects.list(&data_keys::revisions(deployment, wrapped.key)).await?;
-    for lower in present.iter().filter(|object| object.key < own) {
+    for lower in present.iter().filter(|object| object.key < key) {
         objects.delete(&lower.key).await?;
     }
     Ok(())
@@ -78,7 +84,7 @@ pub async fn remove_earlier(
 /// read.
 pub async fn read(objects: &dyn Objects, deployment: &DeploymentName) -> Result<Vec<WrappedKey>, StoreError> {
     let mut found: BTreeMap<DataKeyId, WrappedKey> = BTreeMap::new();
-    let mut fault = None;
+    let mut last_error = None;
     for object in objects.list(&data_keys::directory(deployment)).await? {
         match json_record::open::<Record>(KIND, &object.key, &objects.get(&object.key).await?) {
             Ok(record)
@@ -86,12 +92,13 @@ pub async fn read(objects: &dyn Objects, deployment: &DeploymentName) -> Result<
             {
                 found.insert(record.wrapped.key, record.wrapped);
             }
-            Ok(_) => fault = Some(StoreError::damaged(&object.key, "it has another data key")),
-            Err(damaged) => fault = Some(damaged),
+            Ok(_) => last_error = Some(StoreError::damaged(&object.key, "it has another data key")),
+            Err(damaged) => last_error = Some(damaged),
         }
     }
-    match fault {
-        Some(fault) if found.is_empty() => Err(fault),
+
+    match last_error {
+        Some(error) if found.is_empty() => Err(error),
         _ => Ok(found.into_values().collect()),
     }
 }
@@ -122,7 +129,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_newest_wrapping_is_found_and_the_one_before_is_gone() {
-        let (objects, shop) = (MemoryObjects::new(), DeploymentName::new("shop").unwrap());
+        let objects = MemoryObjects::new();
+        let shop = DeploymentName::new("shop").unwrap();
         assert_eq!(read(&objects, &shop).await.unwrap(), []);
         for revision in [1, 1, 2] {
             store_wrapped(&objects, &shop, &wrapped(revision)).await.unwrap();

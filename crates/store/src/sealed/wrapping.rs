@@ -55,11 +55,12 @@ fn wrap_with(
 /// Unwraps a data key.
 pub fn unwrap(master: &MasterKey, deployment: &DeploymentName, wrapped: &WrappedKey) -> Result<DataKey, WrapError> {
     let sealed = hex::decode(&wrapped.sealed).map_err(|_| WrapError::Damaged)?;
-    let root = format::open(&master.wrapping(), &name(deployment), &sealed).map_err(|fault| match fault {
+    let root = format::open(&master.wrapping(), &name(deployment), &sealed).map_err(|error| match error {
         SealError::OtherKey(_) => WrapError::OtherMaster(master.id.to_string()),
         _ => WrapError::Damaged,
     })?;
     let root = <[u8; 32]>::try_from(&root[..]).map_err(|_| WrapError::Damaged)?;
+
     let key = DataKey::new(Secret::new(root));
     if key.id() == wrapped.key {
         Ok(key)

@@ -24,40 +24,44 @@ pub struct PastCopy {
     from: Arc<dyn Objects>,
     to: Arc<dyn Objects>,
     /// The claim on the new store until it is complete.
-    begun: String,
+    interim_claim: String,
 }
 
 impl PastCopy {
     /// Opens the stores, and checks that the new one is empty or has a part of this same copy.
-    pub async fn inspect(host: &Host, places: &StoreUris, target: &StoreUri) -> Outcome<PastCopy> {
-        let Some(at) = places.blocks.as_of() else {
-            let message = format!("the URI of {} has no time: add asOf=TIME to it", places.blocks);
+    pub async fn inspect(host: &Host, uris: &StoreUris, target: &StoreUri) -> Outcome<PastCopy> {
+        let Some(at) = uris.blocks.as_of() else {
+            let message = format!("the URI of {} has no time: add asOf=TIME to it", uris.blocks);
             return Err(MoveError::Rejected(RequestErrorKind::Invalid, message, Some(FIND_TIME)));
         };
-        let from = open(places, Access::Read, host).await?;
-        from.require_not_moved(places).await?;
+
+        let from = open(uris, Access::Read, host).await?;
+        from.require_not_moved(uris).await?;
         let Some(claim) = ownership::owner(from.objects.as_ref()).await? else {
-            let message = format!("no cluster kept its backups in {} at {at}", places.blocks);
+            let message = format!("no cluster kept its backups in {} at {at}", uris.blocks);
             return Err(MoveError::Rejected(
                 RequestErrorKind::NotFound,
                 message,
                 Some(FIND_TIME),
             ));
         };
-        let begun = format!("{} (being copied here as of {at})", ownership::cluster_of(&claim));
+
+        let interim_claim = format!("{} (being copied here as of {at})", ownership::cluster_of(&claim));
         let to = open(&StoreUris::one(target.clone()), Access::Write, host)
             .await?
             .objects;
-        if ownership::owner(to.as_ref()).await?.as_ref() != Some(&begun) && !is_unused(&to.list("").await?) {
+        let is_resumed = ownership::owner(to.as_ref()).await?.as_ref() == Some(&interim_claim);
+        if !is_resumed && !is_unused(&to.list("").await?) {
             return Err(conflict(
                 format!("{target} is not empty"),
                 Some("choose an empty store"),
             ));
         }
+
         Ok(PastCopy {
             from: from.objects,
             to,
-            begun,
+            interim_claim,
         })
     }
 
@@ -68,13 +72,16 @@ impl PastCopy {
 
     /// Copies it.
     pub async fn carry_out(&self, plan: &CopyPlan) -> Outcome {
-        let (to, done) = (self.to.as_ref(), AtomicU64::new(0));
-        ownership::write_owner(to, &self.begun).await?;
+        let to = self.to.as_ref();
+        let done = AtomicU64::new(0);
+        ownership::write_owner(to, &self.interim_claim).await?;
         with_progress(plan.carry_out(self.from.as_ref(), to, &done), &done, plan.bytes()).await?;
+
         // A lifecycle rule may have removed a version since the listing.
         if let Some(key) = self.plan().await?.first_change() {
             return Err(StoreError::NotFound(key.to_owned()).into());
         }
-        Ok(ownership::take_over(to, &format!("copy-of-{}", ownership::cluster_of(&self.begun))).await?)
+        let final_claim = format!("copy-of-{}", ownership::cluster_of(&self.interim_claim));
+        Ok(ownership::take_over(to, &final_claim).await?)
     }
 }

@@ -21,7 +21,7 @@ fn uri(name: &str) -> StoreUri {
 }
 
 /// Takes `blocks`, or `blocks oplog`, or `blocks oplog sync`.
-fn places(names: &str) -> StoreUris {
+fn uris(names: &str) -> StoreUris {
     let mut names = names.split(' ').map(uri);
     StoreUris {
         blocks: names.next().unwrap(),
@@ -47,21 +47,22 @@ impl World {
         self.0.lock().unwrap().entry(uri.to_string()).or_default().clone()
     }
 
-    fn side(&self, places: &StoreUris) -> MoveEndpoint {
+    fn side(&self, uris: &StoreUris) -> MoveEndpoint {
         let open = |uri: &StoreUri| Arc::new(self.store(uri)) as Arc<dyn Objects>;
-        let mut stores = vec![(places.blocks.clone(), open(&places.blocks))];
-        let apart = |uri: &Option<StoreUri>| uri.clone().filter(|uri| *uri != places.blocks);
-        let (oplog, sync) = (apart(&places.oplog), apart(&places.sync));
+        let mut stores = vec![(uris.blocks.clone(), open(&uris.blocks))];
+        let apart = |uri: &Option<StoreUri>| uri.clone().filter(|uri| *uri != uris.blocks);
+        let oplog = apart(&uris.oplog);
+        let sync = apart(&uris.sync);
         for uri in [&oplog, &sync].into_iter().flatten() {
             stores.push((uri.clone(), open(uri)));
         }
         let objects = Arc::new(SplitObjects {
-            blocks: open(&places.blocks),
+            blocks: open(&uris.blocks),
             oplog: oplog.as_ref().map(open),
             sync: sync.as_ref().map(open),
         });
         MoveEndpoint {
-            places: places.clone(),
+            uris: uris.clone(),
             opened: OpenedStores {
                 objects,
                 stores,
@@ -116,7 +117,8 @@ impl World {
 }
 
 async fn goes_on_wherever_it_was_interrupted(from: &str, to: &str) {
-    let (from, to) = (places(from), places(to));
+    let from = uris(from);
+    let to = uris(to);
     for fault in [Fault::Before as fn(StoreError) -> Fault, Fault::After] {
         for number in 0.. {
             let world = World::with(&from).await;
@@ -171,14 +173,15 @@ async fn parts_that_come_together_again_go_on_wherever_it_was_interrupted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_move_that_came_to_its_end_is_not_gone_on_with_under_other_names() {
-    let (old, new) = (places("old"), places("new"));
+    let old = uris("old");
+    let new = uris("new");
     let world = World::with(&old).await;
     world.make(&old, &new).await.unwrap();
     let newer = "rs/d/s/oplog/1/p";
     let put = world.store(&new.blocks).put(newer, Bytes::from_static(b"p")).await;
     put.unwrap();
     for to in ["new", "third", "third new new", "new third"] {
-        let failure = world.make(&old, &places(to)).await;
+        let failure = world.make(&old, &uris(to)).await;
         assert!(failure.is_err(), "to {to}");
     }
     assert!(world.store(&new.blocks).contents().contains_key(newer));
@@ -187,12 +190,12 @@ async fn a_move_that_came_to_its_end_is_not_gone_on_with_under_other_names() {
 
 #[tokio::test(start_paused = true)]
 async fn another_address_of_a_store_in_use_is_not_offered_for_removal() {
-    let world = World::with(&places("old")).await;
+    let world = World::with(&uris("old")).await;
     let store = world.store(&uri("old"));
     world.0.lock().unwrap().insert(uri("link").to_string(), store);
 
-    let from = world.side(&places("old link syncs"));
-    let to = world.side(&places("old new new"));
+    let from = world.side(&uris("old link syncs"));
+    let to = world.side(&uris("old new new"));
     let moving = Move::between(from, to).await.unwrap();
     moving.copy_beside().await.unwrap();
     moving.finish().await.unwrap();
@@ -201,17 +204,17 @@ async fn another_address_of_a_store_in_use_is_not_offered_for_removal() {
 
 #[tokio::test]
 async fn buckets_of_one_name_at_two_services_are_both_inspected() {
-    let world = World::with(&places("old")).await;
+    let world = World::with(&uris("old")).await;
     ownership::write_owner(&world.store(&uri("taken")), "other")
         .await
         .unwrap();
-    let mut to = world.side(&places("taken empty"));
+    let mut to = world.side(&uris("taken empty"));
     for ((address, _), service) in to.opened.stores.iter_mut().zip(["one", "two"]) {
         *address = format!("s3://backups?endpoint=https://{service}.example")
             .parse()
             .unwrap();
     }
 
-    let rejected = Move::between(world.side(&places("old")), to).await.err().unwrap();
+    let rejected = Move::between(world.side(&uris("old")), to).await.err().unwrap();
     assert!(rejected.to_string().contains("belongs to cluster other"), "{rejected}");
 }

@@ -37,7 +37,7 @@ impl SyncStore {
     async fn load_once(&self) -> Result<State, StoreError> {
         let mut state = State::default();
         let mut sizes: BTreeMap<(CollectionUuid, u32), Vec<u64>> = BTreeMap::new();
-        let listed = self.objects.list(&self.folder).await?;
+        let listed = self.objects.list(&self.directory).await?;
         // Check this before reading anything: the objects of a removed sync may disappear before they are read.
         if listed.iter().any(|object| object.key == self.key(keys::REMOVED)) {
             tracing::trace!(target: "mark", "sync: opened while it was removed");
@@ -46,8 +46,9 @@ impl SyncStore {
                 ..State::default()
             });
         }
+
         for object in listed {
-            match object.key.strip_prefix(&self.folder).unwrap_or_default() {
+            match object.key.strip_prefix(&self.directory).unwrap_or_default() {
                 keys::BEGIN => state.begun = Some(self.load_begin(&object.key).await?),
                 keys::END => {
                     state.ended = Some(json_record::open(
@@ -57,32 +58,33 @@ impl SyncStore {
                     )?)
                 }
                 name => {
-                    let Some(place) = keys::parse_slice(name) else {
+                    let Some((collection, part, number)) = keys::parse_slice(name) else {
                         continue;
                     };
-                    let part = sizes.entry((place.0, place.1)).or_default();
-                    if place.2 as usize != part.len() {
-                        let missing = self.slice_key(place.0, place.1, part.len() as u32);
+                    let part_sizes = sizes.entry((collection, part)).or_default();
+                    if number as usize != part_sizes.len() {
+                        let missing = self.slice_key(collection, part, part_sizes.len() as u32);
                         return Err(lost(&missing, "it is missing"));
                     }
-                    part.push(object.size);
+                    part_sizes.push(object.size);
                 }
             }
         }
+
         let parts = stream::iter(sizes)
-            .map(|(at, sizes)| self.load_part(at, sizes))
+            .map(|((collection, part), sizes)| self.load_part(collection, part, sizes))
             .buffered(READS_AT_ONCE);
         state.parts = parts.try_collect().await?;
-        self.one_plan_each(&state.parts)?;
+        self.require_one_plan_per_collection(&state.parts)?;
         Ok(state)
     }
 
-    fn one_plan_each(&self, parts: &BTreeMap<(CollectionUuid, u32), Part>) -> Result<(), StoreError> {
-        for ((collection, part), held) in parts {
+    fn require_one_plan_per_collection(&self, parts: &BTreeMap<(CollectionUuid, u32), Part>) -> Result<(), StoreError> {
+        for ((collection, part), stored) in parts {
             let first = self.slice_key(*collection, 0, 0);
             match parts.get(&(*collection, 0)) {
                 None => return Err(lost(&first, "it is missing")),
-                Some(first) if first.plan == held.plan => {}
+                Some(first) if first.plan == stored.plan => {}
                 Some(_) => return Err(lost(&first, format!("part {part} belongs to another plan"))),
             }
         }
@@ -91,23 +93,24 @@ impl SyncStore {
 
     pub(super) async fn load_begin(&self, key: &str) -> Result<Begun, StoreError> {
         let frame = Frame::open(FrameKind::SyncBegin, self.objects.get(key).await?);
-        let frame = frame.map_err(|e| lost(key, e))?;
+        let frame = frame.map_err(|error| lost(key, error))?;
         self.read_begin(&frame).map_err(|detail| lost(key, detail))
     }
 
     pub(super) fn read_begin(&self, frame: &Frame) -> Result<Begun, String> {
-        let header: SyncBeginHeader = frame.header().map_err(|e| e.to_string())?;
+        let header: SyncBeginHeader = frame.header().map_err(|error| error.to_string())?;
         if (header.replica_set.set(), header.incarnation) != (self.replica_set.set(), self.incarnation) {
             return Err(format!(
                 "it belongs to {}, incarnation {}",
                 header.replica_set, header.incarnation
             ));
         }
-        let payload = frame.payload().map_err(|e| e.to_string())?;
+
+        let payload = frame.payload().map_err(|error| error.to_string())?;
         let mut collections: Vec<CollectionMeta> = Vec::new();
         for document in documents(&payload) {
-            let document = document.map_err(|e| e.to_string())?;
-            collections.push(bson::deserialize_from_slice(document).map_err(|e| e.to_string())?);
+            let document = document.map_err(|error| error.to_string())?;
+            collections.push(bson::deserialize_from_slice(document).map_err(|error| error.to_string())?);
         }
         Ok(Begun {
             header,
@@ -118,7 +121,8 @@ impl SyncStore {
 
     async fn load_part(
         &self,
-        (collection, part): (CollectionUuid, u32),
+        collection: CollectionUuid,
+        part: u32,
         sizes: Vec<u64>,
     ) -> Result<((CollectionUuid, u32), Part), StoreError> {
         let key = self.slice_key(collection, part, sizes.len() as u32 - 1);
@@ -144,8 +148,8 @@ impl SyncStore {
         } else {
             FrameKind::SyncSlice
         };
-        let frame = Frame::open(kind, bytes).map_err(|e| StoreError::damaged(key, e))?;
-        let header: SyncSliceHeader = frame.header().map_err(|e| StoreError::damaged(key, e))?;
+        let frame = Frame::open(kind, bytes).map_err(|error| StoreError::damaged(key, error))?;
+        let header: SyncSliceHeader = frame.header().map_err(|error| StoreError::damaged(key, error))?;
         if (header.replica_set.set(), header.incarnation) != (self.replica_set.set(), self.incarnation) {
             return Err(StoreError::damaged(key, "it belongs to another sync"));
         }

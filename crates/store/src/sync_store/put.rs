@@ -15,8 +15,8 @@ impl SyncStore {
     /// have validated the documents, and made the blocks of leaves durable.
     pub async fn put(&self, frame: Frame) -> Result<(), SliceError> {
         let header = self.check(&frame)?;
-        let place = (header.collection, header.part);
-        let (next, done) = match self.state().parts.get(&place) {
+        let part_id = (header.collection, header.part);
+        let (next, done) = match self.state().parts.get(&part_id) {
             Some(part) => (part.sizes.len() as u32, part.done),
             None => (0, false),
         };
@@ -24,12 +24,14 @@ impl SyncStore {
         if header.number > next || (header.number == next && done) {
             return Err(SliceError::OutOfOrder { next });
         }
-        let known = self.state().parts.contains_key(&(header.collection, 0));
-        if !known && place.1 > 0 {
+
+        let has_first_part = self.state().parts.contains_key(&(header.collection, 0));
+        if !has_first_part && header.part > 0 {
             // A former owner may have accepted it after this process read the store.
             self.reload().await?;
         }
-        self.refuse_another_plan(&header)?;
+        self.reject_another_plan(&header)?;
+
         if header.number == next {
             if self.state().ended.is_some() {
                 let detail = "the scan has ended; open the stream again".to_owned();
@@ -40,9 +42,11 @@ impl SyncStore {
                 return Ok(());
             }
         }
+
+        // A slice with this number is stored already. Only the very same slice may be acknowledged.
         let (found, found_header) = self.verify_slice(&key, self.objects.get(&key).await?)?;
         self.advance(&found_header, found.bytes().len() as u64);
-        self.refuse_another_plan(&header)?;
+        self.reject_another_plan(&header)?;
         if found.checksum() == frame.checksum() {
             Ok(())
         } else {
@@ -54,7 +58,7 @@ impl SyncStore {
 
     fn check(&self, frame: &Frame) -> Result<SyncSliceHeader, SliceError> {
         let invalid = |detail: String| SliceError::Invalid { detail };
-        let header: SyncSliceHeader = frame.header().map_err(|e| invalid(e.to_string()))?;
+        let header: SyncSliceHeader = frame.header().map_err(|error| invalid(error.to_string()))?;
         if header.replica_set.set() != self.replica_set.set() {
             return Err(invalid(format!(
                 "it belongs to {}, not to {}",
@@ -64,13 +68,15 @@ impl SyncStore {
         if header.incarnation != self.incarnation {
             return Err(self.stale(header.incarnation));
         }
-        self.refuse_if_removed()?;
+        self.reject_if_removed()?;
+
         let state = self.state();
         let Some(begun) = &state.begun else {
             return Err(SliceError::Stale {
                 detail: "the initial sync has not begun; open the stream again".to_owned(),
             });
         };
+
         let is_small =
             (header.collection, header.part) == (SMALL_COLLECTIONS, 0) && FrameKind::SyncLeafList.begins(frame.bytes());
         if !is_small
@@ -84,8 +90,11 @@ impl SyncStore {
                 header.collection
             )));
         }
+
         if header.part >= PARTS_MAX || header.number == u32::MAX || (header.count == 0 && !header.last && !is_small) {
-            let (part, number, count) = (header.part, header.number, header.count);
+            let part = header.part;
+            let number = header.number;
+            let count = header.count;
             return Err(invalid(format!(
                 "part {part}, slice {number} or {count} documents is out of range"
             )));
@@ -94,7 +103,7 @@ impl SyncStore {
     }
 
     /// The plan in the collection's first slice binds all others; only that slice itself may come without it.
-    fn refuse_another_plan(&self, header: &SyncSliceHeader) -> Result<(), SliceError> {
+    fn reject_another_plan(&self, header: &SyncSliceHeader) -> Result<(), SliceError> {
         let state = self.state();
         let detail = match state.parts.get(&(header.collection, 0)) {
             Some(first) if first.plan == header.plan => return Ok(()),
@@ -113,6 +122,7 @@ impl SyncStore {
         if state.removed {
             return;
         }
+
         let part = state
             .parts
             .entry((header.collection, header.part))

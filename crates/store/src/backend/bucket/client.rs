@@ -62,21 +62,23 @@ impl Connector {
         blocking: Arc<dyn Blocking>,
     ) -> Result<Connector, String> {
         let read = |file: &Path| {
-            let fault = |e: &dyn std::fmt::Display| format!("caFile {}: {e}", file.display());
-            let pem = read_pem(file).map_err(|e| fault(&e))?;
-            Certificate::from_pem_bundle(&pem).map_err(|e| fault(&e))?;
+            let failed = |error: &dyn std::fmt::Display| format!("caFile {}: {error}", file.display());
+            let pem = read_pem(file).map_err(|error| failed(&error))?;
+            Certificate::from_pem_bundle(&pem).map_err(|error| failed(&error))?;
             Ok::<_, String>(pem)
         };
         let trusted = match ca_file {
             None if is_plain(endpoint) => Watched::fixed(None),
             _ => Authorities::watch(ca_file, blocking, read)?,
         };
-        let direct = around_proxy(super::environment::variable);
+
+        let direct = hosts_without_proxy(super::environment::variable);
         let through = |url: &str| match Proxy::all(url) {
             Ok(proxy) => Ok(proxy.no_proxy(NoProxy::from_string(&direct))),
             // The error's own text could contain the password.
             Err(_) => Err("the proxy's address is invalid: write proxy=http://host:port".to_owned()),
         };
+
         Ok(Connector {
             trusted,
             is_plain: is_plain(endpoint),
@@ -84,7 +86,7 @@ impl Connector {
         })
     }
 
-    /// The options that the crate has to know, too.
+    /// The options that `object_store` has to know, too.
     pub fn options(&self) -> ClientOptions {
         ClientOptions::new()
             .with_allow_http(self.is_plain)
@@ -92,7 +94,7 @@ impl Connector {
     }
 
     fn builder(&self, options: &ClientOptions, trusted: Vec<Certificate>) -> ClientBuilder {
-        // The crate reaches the metadata service over plain HTTP, whatever the bucket's service uses.
+        // `object_store` reaches the metadata service over plain HTTP, whatever the bucket's service uses.
         let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp);
         let builder = ClientBuilder::new()
             .user_agent("headwater")
@@ -105,6 +107,7 @@ impl Connector {
             .no_brotli()
             .no_zstd()
             .no_deflate();
+
         let builder = if self.is_plain {
             builder.tls_certs_only(trusted)
         } else {
@@ -119,16 +122,19 @@ impl Connector {
 }
 
 /// The hosts that are reached directly although there is a proxy.
-fn around_proxy(variable: impl Fn(&str) -> Option<String>) -> String {
-    let named = METADATA_VARIABLES.into_iter().filter_map(variable).filter_map(|place| {
-        let rest = place.split_once("://").map_or(place.as_str(), |(_, rest)| rest);
-        let authority = rest.split(['/', '?']).next()?;
-        let host = match authority.strip_prefix('[') {
-            Some(address) => address.split(']').next()?,
-            None => authority.split(':').next()?,
-        };
-        (!host.is_empty()).then(|| host.to_owned())
-    });
+fn hosts_without_proxy(variable: impl Fn(&str) -> Option<String>) -> String {
+    let named = METADATA_VARIABLES
+        .into_iter()
+        .filter_map(variable)
+        .filter_map(|endpoint| {
+            let rest = endpoint.split_once("://").map_or(endpoint.as_str(), |(_, rest)| rest);
+            let authority = rest.split(['/', '?']).next()?;
+            let host = match authority.strip_prefix('[') {
+                Some(address) => address.split(']').next()?,
+                None => authority.split(':').next()?,
+            };
+            (!host.is_empty()).then(|| host.to_owned())
+        });
     [METADATA.to_owned()]
         .into_iter()
         .chain(named)
@@ -143,44 +149,47 @@ fn deadline(bytes: usize) -> Duration {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let (connector, options) = (self.clone(), options.clone());
+        let connector = self.clone();
+        let options = options.clone();
         let clients = self.trusted.map(move |pem| {
             let trusted = Certificate::from_pem_bundle(pem.as_deref().unwrap_or_default())?;
             let builder = || connector.builder(&options, trusted.clone());
-            Ok::<_, reqwest::Error>(Patient {
+            Ok::<_, reqwest::Error>(TimedClients {
                 // A response may take any time while its bytes keep coming.
                 reading: HttpClient::new(builder().read_timeout(SILENCE).build()?),
                 writing: HttpClient::new(builder().timeout(deadline(BODY_MAX_BYTES)).build()?),
             })
         });
+
         let clients = clients.map_err(|error| object_store::Error::Generic {
             store: "HTTP client",
             source: Box::new(error),
         })?;
-        Ok(HttpClient::new(Retrying(HttpClient::new(Renewed(clients)))))
+        Ok(HttpClient::new(Retrying(HttpClient::new(WatchedClients(clients)))))
     }
 }
 
 /// The clients for the present certificate authorities.
 #[derive(Debug)]
-struct Renewed(Watched<Patient>);
+struct WatchedClients(Watched<TimedClients>);
 
 #[async_trait]
-impl HttpService for Renewed {
+impl HttpService for WatchedClients {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         self.0.current().await.call(request).await
     }
 }
 
+/// One client for requests without a body and one for those with a body, since their time limits differ.
 #[derive(Debug)]
-struct Patient {
+struct TimedClients {
     reading: HttpClient,
     /// Its own time limit is that of the largest body.
     writing: HttpClient,
 }
 
 #[async_trait]
-impl HttpService for Patient {
+impl HttpService for TimedClients {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let bytes = request.body().content_length();
         if bytes == 0 {
@@ -192,7 +201,7 @@ impl HttpService for Patient {
 }
 
 /// Whether the service's certificate was rejected.
-pub fn is_of_certificate(error: &(dyn Error + 'static)) -> bool {
+pub fn is_certificate_error(error: &(dyn Error + 'static)) -> bool {
     innermost(error).to_string().contains("invalid peer certificate")
 }
 
@@ -210,9 +219,9 @@ mod tests {
 
     #[test]
     fn the_machine_itself_is_never_asked_through_a_proxy() {
-        let none = around_proxy(|_| None);
+        let none = hosts_without_proxy(|_| None);
         assert_eq!(none, METADATA);
-        let set = around_proxy(|name| match name {
+        let set = hosts_without_proxy(|name| match name {
             "AWS_METADATA_ENDPOINT" => Some("http://127.0.0.2:80/x".to_owned()),
             "AWS_CONTAINER_CREDENTIALS_FULL_URI" => Some("http://[fd00:ec2::23]/v1".to_owned()),
             "GCE_METADATA_HOST" => Some("metadata:8080".to_owned()),
@@ -235,7 +244,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_large_body_has_more_time_than_a_small_one() {
         let silent = || HttpClient::new(Silent);
-        let client = Patient {
+        let client = TimedClients {
             reading: silent(),
             writing: silent(),
         };

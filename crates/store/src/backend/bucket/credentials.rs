@@ -33,8 +33,8 @@ impl<T: std::fmt::Debug + Send + Sync + 'static> CredentialProvider for FromFile
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
 /// The key for S3; `None` if the crate has to find one itself.
-pub fn amazon(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Provider<AwsCredential>>, String> {
-    if let Some((key_id, secret_key)) = place.key.clone() {
+pub fn amazon(uri: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Provider<AwsCredential>>, String> {
+    if let Some((key_id, secret_key)) = uri.key.clone() {
         // A session token in the environment belongs to the key in the environment, not to this one.
         let token = None;
         return Ok(Some(Arc::new(StaticCredentialProvider::new(AwsCredential {
@@ -43,25 +43,28 @@ pub fn amazon(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Pro
             token,
         }))));
     }
-    let is_configured = place.credentials_file.is_some() || place.profile.is_some();
+
+    let is_configured = uri.credentials_file.is_some() || uri.profile.is_some();
     if !is_configured && variable("AWS_ACCESS_KEY_ID").is_some() {
         return Ok(None);
     }
+
     let usual = || {
         let set = variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from);
         set.or_else(|| Some(PathBuf::from(variable("HOME")?).join(".aws/credentials")))
     };
-    let Some(file) = place.credentials_file.clone().or_else(usual) else {
+    let Some(file) = uri.credentials_file.clone().or_else(usual) else {
         return Ok(None);
     };
-    let profile = place.profile.clone().or_else(|| variable("AWS_PROFILE"));
+    let profile = uri.profile.clone().or_else(|| variable("AWS_PROFILE"));
     let profile = profile.unwrap_or_else(|| "default".to_owned());
+
     match watch(&file, blocking, move |text| section(text, &profile)) {
         Ok(opened) => Ok(Some(Arc::new(FromFile(opened)))),
-        Err(fault) if is_configured => Err(format!("credentials file {}: {fault}", file.display())),
-        Err(fault) => {
+        Err(error) if is_configured => Err(format!("credentials file {}: {error}", file.display())),
+        Err(error) => {
             if file.is_file() {
-                tracing::info!(file = %file.display(), fault, "no usable key in this file; using the machine's own credentials");
+                tracing::info!(file = %file.display(), fault = error, "no usable key in this file; using the machine's own credentials");
             }
             Ok(None)
         }
@@ -71,23 +74,28 @@ pub fn amazon(place: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Pro
 /// The key in a section of a credentials file.
 fn section(text: &str, profile: &str) -> Result<AwsCredential, String> {
     // Settings that other programs support in this file and Headwater does not.
-    const ELSEWHERE: [&str; 4] = ["credential_process", "source_profile", "sso_session", "sso_start_url"];
-    let mut within = false;
-    let (mut id, mut secret, mut token, mut elsewhere) = (None, None, None, None);
+    const UNSUPPORTED: [&str; 4] = ["credential_process", "source_profile", "sso_session", "sso_start_url"];
+
+    let mut in_profile = false;
+    let mut id = None;
+    let mut secret = None;
+    let mut token = None;
+    let mut unsupported = None;
     for line in text.lines().map(str::trim) {
         if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-            within = name.trim() == profile;
-        } else if let Some((name, value)) = line.split_once('=').filter(|_| within) {
+            in_profile = name.trim() == profile;
+        } else if in_profile && let Some((name, value)) = line.split_once('=') {
             let value = Some(value.trim().to_owned());
             match name.trim() {
                 "aws_access_key_id" => id = value,
                 "aws_secret_access_key" => secret = value,
                 "aws_session_token" => token = value,
-                name => elsewhere = elsewhere.or(ELSEWHERE.into_iter().find(|known| *known == name)),
+                name => unsupported = unsupported.or(UNSUPPORTED.into_iter().find(|known| *known == name)),
             }
         }
     }
-    match (id, secret, elsewhere) {
+
+    match (id, secret, unsupported) {
         (Some(key_id), Some(secret_key), _) => Ok(AwsCredential {
             key_id,
             secret_key,
@@ -112,10 +120,8 @@ pub fn azure(file: &Path, blocking: Arc<dyn Blocking>) -> Result<Provider<AzureC
         let key = key.map_err(|_| "its first line is not the key of a storage account, which is Base64".to_owned())?;
         Ok(AzureCredential::AccessKey(key))
     });
-    opened.map_or_else(
-        |fault| Err(format!("keyFile {}: {fault}", file.display())),
-        |opened| Ok(Arc::new(FromFile(opened)) as _),
-    )
+    let watched = opened.map_err(|error| format!("keyFile {}: {error}", file.display()))?;
+    Ok(Arc::new(FromFile(watched)))
 }
 
 /// Google's tokens, which are requested with the key in a file.
@@ -137,27 +143,30 @@ pub fn google(
     file: &Path,
     blocking: Arc<dyn Blocking>,
 ) -> Result<GoogleCloudStorageBuilder, String> {
-    let (named, path) = (builder.clone(), file.to_string_lossy().into_owned());
+    let template = builder.clone();
+    let path = file.to_string_lossy().into_owned();
     let with_file = move |text: &str| {
         if text.contains("\"private_key\"") {
-            named.clone().with_service_account_path(&path)
+            template.clone().with_service_account_path(&path)
         } else {
-            named.clone().with_application_credentials(&path)
+            template.clone().with_application_credentials(&path)
         }
     };
-    let with_it = with_file.clone();
+
+    let with_changed_file = with_file.clone();
     let opened = watch(file, blocking, move |text| {
         if text.contains("\"external_account") {
             let cure = "workload identity federation (external_account) is not supported: use the key of a service account, or \
                         the identity of a machine at Google";
             return Err(cure.to_owned());
         }
-        let built = with_it(text).build().map_err(|e| e.to_string())?;
+        let built = with_changed_file(text).build().map_err(|error| error.to_string())?;
         Ok(built.credentials().clone())
     });
-    let failed = |fault: String| format!("credentialsFile {}: {fault}", file.display());
+    let failed = |error: String| format!("credentialsFile {}: {error}", file.display());
     let opened = opened.map_err(failed)?;
-    let text = read_text(file).map_err(|e| failed(e.to_string()))?;
+
+    let text = read_text(file).map_err(|error| failed(error.to_string()))?;
     // The file may also contain the address of the service.
     Ok(with_file(&text).with_credentials(Arc::new(GoogleFile(opened))))
 }
@@ -183,8 +192,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_no_key_is_refused_without_being_shown() {
-        let folder = tempfile::tempdir().unwrap();
-        let (file, blocking) = (folder.path().join("key"), Host::real().unwrap().blocking);
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("key");
+        let blocking = Host::real().unwrap().blocking;
         std::fs::write(&file, "hunter2!\n").unwrap();
         let refused = azure(&file, blocking.clone()).unwrap_err();
         assert!(refused.contains("Base64") && !refused.contains("hunter2"), "{refused}");

@@ -2,8 +2,8 @@
 
 use object_store::Error;
 
-use super::client::{innermost, is_of_certificate};
-use super::retries::is_of_quota;
+use super::client::{innermost, is_certificate_error};
+use super::retries::is_quota_error;
 use crate::objects::StoreError;
 
 /// The most characters of a service's error message that are passed on.
@@ -16,10 +16,10 @@ pub fn is_rejection(error: &Error) -> bool {
         || ["(code: 403)", "(code: 409)", "Immutable"]
             .iter()
             .any(|sign| message.contains(sign));
-    is_forbidden && !is_of_quota(&message)
+    is_forbidden && !is_quota_error(&message)
 }
 
-/// The error for an object that exists, and that the service does not let go.
+/// The error for an object that exists, and that the service will neither delete nor replace.
 pub fn rejection(key: &str, error: &Error) -> StoreError {
     let reason = shortened(&error.to_string());
     StoreError::Immutable {
@@ -39,6 +39,7 @@ pub fn failure(key: &str, error: &Error) -> StoreError {
         let detail = format!("permission denied for the store's credentials: {}", shortened(&message));
         StoreError::unavailable(key, detail)
     };
+
     match error {
         Error::NotFound { .. } if message.contains("NoSuchBucket") || message.contains("ContainerNotFound") => {
             StoreError::unavailable(key, "the bucket does not exist: create it, or correct the store's URI")
@@ -47,14 +48,14 @@ pub fn failure(key: &str, error: &Error) -> StoreError {
         _ if message.contains("InvalidObjectState") || message.contains("BlobArchived") => {
             StoreError::Archived(key.to_owned())
         }
-        _ if is_of_quota(&message) => StoreError::Full(key.to_owned()),
+        _ if is_quota_error(&message) => StoreError::Full(key.to_owned()),
         _ if message.contains("RequestTimeTooSkewed") => {
             StoreError::unavailable(key, "this machine's clock is off by more than 15 minutes: set it")
         }
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => denied(),
         // The library gives the error of a listing no kind.
         _ if message.contains("403 Forbidden") || message.contains("401 Unauthorized") => denied(),
-        _ if is_of_certificate(error) => {
+        _ if is_certificate_error(error) => {
             let cure = "add caFile=PATH with the CA certificate to the store's URI, and use the host name in it";
             StoreError::unavailable(key, format!("{}: {cure}", innermost(error)))
         }
@@ -71,6 +72,7 @@ pub fn shortened(message: &str) -> String {
         let (_, rest) = message.split_once(&format!("<{name}>"))?;
         rest.split_once(&format!("</{name}>")).map(|(text, _)| text)
     };
+
     let reason = match (between("Code"), between("Message")) {
         (Some(code), Some(message)) => format!("{code}: {message}"),
         (Some(code), None) => code.to_owned(),

@@ -63,14 +63,14 @@ impl S3Bucket {
             Err(StoreError::NotFound(_)) => None,
             found => found.map_err(needing("s3:GetBucketObjectLockConfiguration"))?.rule,
         };
-        let rule = rule.map(
-            |Rule {
-                 default_retention: rule,
-             }| LockRule {
-                mode: rule.mode.to_lowercase(),
-                days: u32::from(rule.days) + 365 * u32::from(rule.years),
-            },
-        );
+        let rule = rule.map(|rule| {
+            let retention = rule.default_retention;
+            LockRule {
+                mode: retention.mode.to_lowercase(),
+                days: u32::from(retention.days) + 365 * u32::from(retention.years),
+            }
+        });
+
         let detail = "the bucket does not lock new objects: enable object lock with a default retention there";
         rule.filter(|rule| rule.days > 0)
             .ok_or_else(|| StoreError::refused(&self.shown, detail))
@@ -91,11 +91,13 @@ impl S3Bucket {
 
     async fn retain(&self, version: &Version, wanted: &Retention) -> Result<(), StoreError> {
         let query = [("retention", ""), ("versionId", version.version_id.as_str())];
-        let (key, until) = (&version.key, wanted.retain_until_date);
+        let key = &version.key;
+        let until = wanted.retain_until_date;
         let rejection = match self.put_retention(key, query, &wanted.mode, until).await {
             Err(rejection @ StoreError::Refused { .. }) => rejection,
             outcome => return outcome,
         };
+
         // The version may be locked by an earlier rule, for longer or in the other mode.
         match self.document::<Retention>(Some(key), &query).await {
             Ok(held) if held.retain_until_date >= until => Ok(()),
@@ -115,11 +117,12 @@ impl S3Bucket {
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{mode}</Mode>\
              <RetainUntilDate>{until}</RetainUntilDate></Retention>"
         );
-        let checksum =
-            HeaderValue::try_from(STANDARD.encode(Md5::digest(&body))).map_err(|e| StoreError::refused(key, e))?;
+        let checksum = HeaderValue::try_from(STANDARD.encode(Md5::digest(&body)))
+            .map_err(|error| StoreError::refused(key, error))?;
         let options = SignedUrlOptions::new()
             .with_query(query)
             .with_signed_header(HeaderName::from_static("content-md5"), checksum);
+
         match self.send(Method::PUT, Some(key), &options, &body).await {
             // The version has expired since the listing. A scrub reports it if a backup needs it.
             Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
@@ -150,6 +153,7 @@ impl Extension {
                 self.listed.extend(earlier.take_while(|version| version.size.is_some()));
             }
         }
+
         let requests: Vec<_> = self
             .listed
             .iter()

@@ -31,24 +31,25 @@ impl Truncated {
 )]
 pub struct CutOff;
 
-/// The request that follows `asked`; `None` if its page was the last.
-pub fn next(asked: PaginatedListOptions, page: &PaginatedListResult) -> Result<Option<PaginatedListOptions>, CutOff> {
+/// The request that follows `request`; `None` if its page was the last.
+pub fn next(request: PaginatedListOptions, page: &PaginatedListResult) -> Result<Option<PaginatedListOptions>, CutOff> {
     let page_token = page.page_token.clone().filter(|token| !token.is_empty());
     if page_token.is_none() && page.result.extensions.get::<Truncated>().is_none() {
         return Ok(None);
     }
-    if page_token.is_some() && page_token != asked.page_token {
-        return Ok(Some(PaginatedListOptions { page_token, ..asked }));
+    if page_token.is_some() && page_token != request.page_token {
+        return Ok(Some(PaginatedListOptions { page_token, ..request }));
     }
 
+    // The page is truncated, and has no new token: continue after its last name.
     let offset = Some(last_name(&page.result)?);
-    if offset <= asked.offset {
+    if offset <= request.offset {
         return Err(CutOff);
     }
     Ok(Some(PaginatedListOptions {
         offset,
         page_token: None,
-        ..asked
+        ..request
     }))
 }
 

@@ -13,14 +13,14 @@ use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, Htt
 use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 
-use super::client::is_of_certificate;
+use super::client::is_certificate_error;
 use super::pages::Truncated;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// A service that is back is used again within this time.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// The codes that may pass although their status does not say so, from the error lists of S3, KMS, Google and Azure.
+/// The codes that are transient although their status does not say so, from the error lists of S3, KMS, Google and Azure.
 const TRANSIENT_CODES: [&str; 14] = [
     "ConditionalRequestConflict",
     "IncompleteBody",
@@ -39,7 +39,7 @@ const TRANSIENT_CODES: [&str; 14] = [
 ];
 
 /// Whether an answer says that there is no space. Ceph and Backblaze say so with 403, MinIO with 400 or 507.
-pub fn is_of_quota(answer: &str) -> bool {
+pub fn is_quota_error(answer: &str) -> bool {
     const SIGNS: [&str; 6] = [
         "QuotaExceeded",
         "StorageFull",
@@ -54,14 +54,15 @@ pub fn is_of_quota(answer: &str) -> bool {
 /// Whether the same request may get another answer than this error.
 pub fn is_transient(status: StatusCode, body: &str) -> bool {
     let has_code = |code: &&str| body.contains(&format!("<Code>{code}</Code>"));
-    let is_of_server = status.is_server_error() && !matches!(status.as_u16(), 501 | 505 | 507);
-    !is_of_quota(body) && (is_of_server || matches!(status.as_u16(), 408 | 429) || TRANSIENT_CODES.iter().any(has_code))
+    let is_server_error = status.is_server_error() && !matches!(status.as_u16(), 501 | 505 | 507);
+    !is_quota_error(body)
+        && (is_server_error || matches!(status.as_u16(), 408 | 429) || TRANSIENT_CODES.iter().any(has_code))
 }
 
 /// Whether a request without a complete answer would fail in the same way again.
-fn is_lasting(error: &HttpError) -> bool {
+fn is_permanent(error: &HttpError) -> bool {
     let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<reqwest::Error>());
-    is_of_certificate(error) || cause.is_some_and(|cause| cause.is_builder() || cause.is_redirect())
+    is_certificate_error(error) || cause.is_some_and(|cause| cause.is_builder() || cause.is_redirect())
 }
 
 /// Repeats the requests of a client.
@@ -78,6 +79,7 @@ impl Retrying {
             let (head, body) = self.0.execute(request).await?.into_parts();
             Ok::<(_, Bytes), HttpError>((head, body.bytes().await?))
         };
+
         match answered.await {
             Ok((mut head, body)) => {
                 if let Some(mark) = Truncated::of(uri.query().unwrap_or_default(), &body) {
@@ -85,12 +87,12 @@ impl Retrying {
                 }
 
                 let may_be_error = may_hide_error || !head.status.is_success();
-                let may_pass = may_be_error && is_transient(head.status, &String::from_utf8_lossy(&body));
-                (Ok(HttpResponse::from_parts(head, body.into())), may_pass)
+                let is_retryable = may_be_error && is_transient(head.status, &String::from_utf8_lossy(&body));
+                (Ok(HttpResponse::from_parts(head, body.into())), is_retryable)
             }
             Err(error) => {
-                let may_pass = !is_lasting(&error);
-                (Err(error), may_pass)
+                let is_retryable = !is_permanent(&error);
+                (Err(error), is_retryable)
             }
         }
     }
@@ -99,13 +101,19 @@ impl Retrying {
 #[async_trait]
 impl HttpService for Retrying {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (began, mut first_failure) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut first_failure = None;
         let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
-            let (outcome, may_pass) = self.attempt(request.clone()).await;
-            if !may_pass || first_failure.get_or_insert_with(Instant::now).elapsed().as_secs() >= STORE_RETRY_SECONDS {
+            let (outcome, is_retryable) = self.attempt(request.clone()).await;
+            if !is_retryable {
                 return outcome;
             }
+            let failing_since = *first_failure.get_or_insert_with(Instant::now);
+            if failing_since.elapsed().as_secs() >= STORE_RETRY_SECONDS {
+                return outcome;
+            }
+
             let status = outcome.ok().map(|answer| answer.status().as_u16());
             tracing::debug!(method = %request.method(), status, "repeating a request to a bucket");
             // The nanoseconds differ between requests that have failed together.

@@ -48,7 +48,7 @@ impl S3Bucket {
         let options = SignedUrlOptions::new().with_query(query.iter().copied());
         let body = self.send(Method::GET, key, &options, "").await?;
         quick_xml::de::from_reader(&body[..])
-            .map_err(|e| StoreError::unavailable(&self.shown, format!("its response is invalid: {e}")))
+            .map_err(|error| StoreError::unavailable(&self.shown, format!("its response is invalid: {error}")))
     }
 
     /// Sends one request. [`StoreError::Refused`] if the service rejects it. No error has the URL, which is a credential.
@@ -65,7 +65,8 @@ impl S3Bucket {
             .store
             .signed_url_opts(method.clone(), &path, SIGNATURE_LASTS, options)
             .await;
-        let url = url.map_err(|e| failure(name, &e))?;
+        let url = url.map_err(|error| failure(name, &error))?;
+
         let mut request = HttpRequest::new(body.to_owned().into());
         *request.method_mut() = method;
         *request.uri_mut() = url
@@ -73,6 +74,7 @@ impl S3Bucket {
             .parse()
             .map_err(|_| StoreError::refused(name, "its address is invalid"))?;
         request.headers_mut().clone_from(&options.signed_headers);
+
         let lost = |error: HttpError| StoreError::unavailable(name, innermost(&error));
         let response = self.http.execute(request).await.map_err(lost)?;
         let status = response.status();
@@ -80,6 +82,7 @@ impl S3Bucket {
         if status.is_success() {
             return Ok(answer);
         }
+
         let answer = String::from_utf8_lossy(&answer);
         let reason = shortened(&format!("{status} {answer}"));
         Err(match status.as_u16() {
@@ -90,12 +93,13 @@ impl S3Bucket {
     }
 }
 
-/// Adds the right that a request needs to its rejection.
-pub(super) fn needing(right: &str) -> impl Fn(StoreError) -> StoreError {
+/// Adds the permission that a request needs to its rejection.
+pub(super) fn needing(permission: &str) -> impl Fn(StoreError) -> StoreError {
     move |error| match error {
-        StoreError::Refused { key, detail } => {
-            StoreError::refused(&key, format!("{detail} (the request needs the permission {right})"))
-        }
+        StoreError::Refused { key, detail } => StoreError::refused(
+            &key,
+            format!("{detail} (the request needs the permission {permission})"),
+        ),
         other => other,
     }
 }

@@ -62,16 +62,17 @@ struct Marker {
 impl Page {
     /// Adds the versions below `prefix`, without the keys that no store has. Returns the start of the next page.
     fn add_to(self, histories: &mut Histories, prefix: &str) -> Option<Marker> {
-        let (mut next, mut continues) = (Marker::default(), false);
+        let mut next = Marker::default();
+        let mut continues = false;
         let mut add = |version: Version| {
             if let Some(key) = decoded(&version.key)
                 .strip_prefix(prefix)
                 .filter(|key| check_key(key).is_ok())
             {
                 let history = histories.entry(key.to_owned()).or_default();
-                let place = history.partition_point(|known| known.last_modified >= version.last_modified);
+                let index = history.partition_point(|known| known.last_modified >= version.last_modified);
                 history.insert(
-                    place,
+                    index,
                     Version {
                         key: key.to_owned(),
                         ..version
@@ -79,11 +80,12 @@ impl Page {
                 );
             }
         };
+
         for element in self.elements {
             match element {
                 Element::Version(version) => add(version),
                 Element::DeleteMarker(marker) => add(Version { size: None, ..marker }),
-                Element::IsTruncated(is) => continues = is,
+                Element::IsTruncated(is_truncated) => continues = is_truncated,
                 Element::NextKeyMarker(key) => next.key = decoded(&key),
                 Element::NextVersionIdMarker(version) => next.version = version,
                 Element::Other => {}
@@ -106,7 +108,13 @@ fn current(history: &[Version], at: Timestamp) -> Option<&Version> {
 
 /// The directory and the rank of an object of a queue that had been deleted by `at`.
 fn deleted_from_queue(history: &[Version], at: Timestamp) -> Option<(&str, u32)> {
-    rank_in_queue(&current(history, at).filter(|version| version.size.is_none())?.key)
+    let version = current(history, at)?;
+    let is_delete_marker = version.size.is_none();
+    if is_delete_marker {
+        rank_in_queue(&version.key)
+    } else {
+        None
+    }
 }
 
 /// Lists versions page by page.
@@ -134,30 +142,33 @@ impl VersionListing {
                 "its listing of versions does not advance",
             ));
         }
-        let mut pending = next.as_ref().and_then(|_| histories.pop_last());
-        if let Some((directory, rank)) = pending
-            .as_ref()
-            .and_then(|(_, history)| deleted_from_queue(history, self.at))
+
+        // The last key may have more versions on the next page, so it is held back.
+        let mut pending = if next.is_some() { histories.pop_last() } else { None };
+        if let Some((_, history)) = &pending
+            && let Some((directory, rank)) = deleted_from_queue(history, self.at)
         {
             let last = self.last_deleted(directory, rank).await?;
             if last > rank {
-                (next, pending) = (Some(self.marker(directory, last)), None);
+                next = Some(self.marker(directory, last));
+                pending = None;
             }
         }
-        (self.next, self.pending) = (next, pending.into_iter().collect());
+
+        self.next = next;
+        self.pending = pending.into_iter().collect();
         Ok(Some(histories))
     }
 
+    /// Searches for the highest rank in a queue that had been deleted by `at`, starting from one that had been.
     async fn last_deleted(&self, directory: &str, mut deleted: u32) -> Result<u32, StoreError> {
         let mut beyond = u32::MAX;
         while beyond - deleted > 1 {
-            let (middle, mut found) = (deleted.midpoint(beyond), Histories::new());
+            let middle = deleted.midpoint(beyond);
+            let mut found = Histories::new();
             self.page(&self.marker(directory, middle), PROBE, &mut found).await?;
-            match found
-                .values()
-                .next()
-                .and_then(|history| deleted_from_queue(history, self.at))
-            {
+            let first_history = found.values().next();
+            match first_history.and_then(|history| deleted_from_queue(history, self.at)) {
                 Some((within, rank)) if within == directory && rank >= middle => deleted = middle,
                 _ => beyond = middle,
             }
@@ -172,17 +183,18 @@ impl VersionListing {
         }
     }
 
-    async fn page(&self, from: &Marker, most: u32, into: &mut Histories) -> Result<Option<Marker>, StoreError> {
-        let most = most.to_string();
+    async fn page(&self, from: &Marker, max_keys: u32, into: &mut Histories) -> Result<Option<Marker>, StoreError> {
+        let max_keys = max_keys.to_string();
         let mut query = vec![
             ("encoding-type", "url"),
-            ("max-keys", most.as_str()),
+            ("max-keys", max_keys.as_str()),
             ("prefix", self.prefix.as_str()),
             ("key-marker", from.key.as_str()),
             ("version-id-marker", from.version.as_str()),
         ];
         query.retain(|(_, value)| !value.is_empty());
         query.push(("versions", ""));
+
         let page: Page = self
             .bucket
             .document(None, &query)
@@ -228,7 +240,8 @@ impl S3Bucket {
     /// The version and the length of each object that existed at a time.
     pub(super) async fn objects_at(&self, at: Timestamp) -> Result<BTreeMap<String, (String, u64)>, StoreError> {
         self.require_versions().await?;
-        let (mut listing, mut objects) = (self.versions("", at), BTreeMap::new());
+        let mut listing = self.versions("", at);
+        let mut objects = BTreeMap::new();
         while let Some(histories) = listing.next_page().await? {
             objects.extend(histories.into_iter().filter_map(|(key, history)| {
                 let version = current(&history, at)?;

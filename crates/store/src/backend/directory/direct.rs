@@ -45,12 +45,12 @@ mod tests {
         noise.resize(2 * LEAST_BYTES, 0);
         blake3::Hasher::new().finalize_xof().fill(&mut noise);
         assert!(aligned::is_aligned(&noise));
-        for folder in [std::env::temp_dir(), "/dev/shm".into()] {
+        for directory in [std::env::temp_dir(), "/dev/shm".into()] {
             for len in [0, 1, LEAST_BYTES - 1, LEAST_BYTES, LEAST_BYTES + ALIGNMENT + 1] {
                 for bytes in [&noise[..len], &noise[1..=len]] {
-                    let mut file = tempfile::NamedTempFile::new_in(&folder).unwrap();
+                    let mut file = tempfile::NamedTempFile::new_in(&directory).unwrap();
                     write_all(file.as_file_mut(), bytes).unwrap();
-                    assert!(std::fs::read(file.path()).unwrap() == bytes, "{len} in {folder:?}");
+                    assert!(std::fs::read(file.path()).unwrap() == bytes, "{len} in {directory:?}");
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The blocking half of the directory backend.
 //!
 //! Write order: bytes into a temporary file → fsync of the file → link or rename to its final name → fsync of the
-//! folder → `Ok`. So the name never shows part of an object, and an acknowledged write survives a power failure. Of
+//! directory → `Ok`. So the name never shows part of an object, and an acknowledged write survives a power failure. Of
 //! several links to one name the file system lets one succeed.
 //!
 //! If an fsync fails, the kernel may have dropped the changes that it could not write; another fsync would return `Ok` and
@@ -35,10 +35,10 @@ pub struct Disk {
     root: PathBuf,
     /// `None` if opened to read.
     scratch: Option<Scratch>,
-    written: AtomicU64,
+    temporary_files: AtomicU64,
     /// The error of the first fsync that failed.
     sync_failed: OnceLock<String>,
-    /// Folders whose own directory entries are known to be durable.
+    /// Directories whose own directory entries are known to be durable.
     durable: Mutex<BTreeSet<PathBuf>>,
 }
 
@@ -75,14 +75,14 @@ pub fn read_error(key: &str, error: &io::Error) -> StoreError {
         }
         ErrorKind::UnexpectedEof => StoreError::damaged(key, "it is shorter than expected"),
         // EIO has no `ErrorKind` of its own. On reading it means that the medium has lost the bytes.
-        _ if is_of_medium(error) => StoreError::damaged(key, error),
+        _ if is_medium_error(error) => StoreError::damaged(key, error),
         _ => StoreError::unavailable(key, error),
     }
 }
 
 /// Whether it is an I/O error of the medium. Network file systems that are mounted with `soft` also return it when
 /// their server is away.
-pub fn is_of_medium(error: &io::Error) -> bool {
+pub fn is_medium_error(error: &io::Error) -> bool {
     error.raw_os_error() == Some(EIO)
 }
 
@@ -97,25 +97,27 @@ impl Disk {
         fs::create_dir_all(root).map_err(failed)?;
         let root = root.canonicalize().map_err(failed)?;
         if let Some(parent) = root.parent() {
-            match File::open(parent).and_then(|folder| folder.sync_all()) {
-                // autofs and some FUSE file systems cannot sync folders, and a parent folder with mode 0711 can be
+            match File::open(parent).and_then(|directory| directory.sync_all()) {
+                // autofs and some FUSE file systems cannot sync directories, and a parent directory with mode 0711 can be
                 // entered but not opened.
                 Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) => {}
                 synced => synced.map_err(failed)?,
             }
         }
+
         let scratch = Scratch::open(&root).map_err(failed)?;
         let disk = Disk::new(root, Some(scratch));
-        disk.settle_doubts()?;
+        disk.rewrite_objects_in_doubt()?;
         Ok(disk)
     }
 
     /// Writes the objects again that [`IN_DOUBT`] lists.
-    fn settle_doubts(&self) -> Result<(), StoreError> {
+    fn rewrite_objects_in_doubt(&self) -> Result<(), StoreError> {
         let listed = match self.get(IN_DOUBT) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             listed => listed.map_err(|error| read_error(IN_DOUBT, &error))?,
         };
+
         for key in String::from_utf8_lossy(&listed).lines() {
             // One that cannot be read is gone or damaged, and nobody takes it for stored.
             if let Some(bytes) = check_key(key).ok().and_then(|()| self.get(key).ok()) {
@@ -144,7 +146,7 @@ impl Disk {
     fn new(root: PathBuf, scratch: Option<Scratch>) -> Disk {
         Disk {
             scratch,
-            written: AtomicU64::new(0),
+            temporary_files: AtomicU64::new(0),
             sync_failed: OnceLock::new(),
             durable: Mutex::new(BTreeSet::from([root.clone()])),
             root,
@@ -154,7 +156,8 @@ impl Disk {
     /// See [`crate::objects::Objects::put_new`].
     pub fn put_new(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<Put, StoreError> {
         let target = self.root.join(key);
-        let folder = self.open_folder(key, &self.folder_of(key, &target)?)?;
+        let directory = self.open_directory(key, &self.directory_of(key, &target)?)?;
+
         let put = if self.is_object(key, &target)? {
             Put::Exists
         } else {
@@ -167,22 +170,24 @@ impl Disk {
                 Err(error) => return Err(link_error(key, &error)),
             }
         };
+
         // An existing object must be durable too before its existence is reported: its writer may not have synced the
-        // folder yet.
-        self.sync_opened(key, &folder).inspect_err(|_| self.record_doubt(key))?;
+        // directory yet.
+        self.sync_opened(key, &directory)
+            .inspect_err(|_| self.record_doubt(key))?;
         Ok(put)
     }
 
     /// See [`crate::objects::Objects::put`].
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let target = self.root.join(key);
-        let folder = self.open_folder(key, &self.folder_of(key, &target)?)?;
+        let directory = self.open_directory(key, &self.directory_of(key, &target)?)?;
         let temporary = self.write_temporary(key, bytes, File::write_all)?;
         if let Err(error) = fs::rename(&temporary, &target) {
             let _ = fs::remove_file(&temporary);
             return Err(write_error(key, &error));
         }
-        self.sync_opened(key, &folder)
+        self.sync_opened(key, &directory)
     }
 
     /// See [`crate::objects::Objects::delete`].
@@ -193,7 +198,9 @@ impl Disk {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
             Err(error) => return Err(write_error(key, &error)),
         }
-        target.parent().map_or(Ok(()), |folder| self.sync_folder(key, folder))
+        target
+            .parent()
+            .map_or(Ok(()), |directory| self.sync_directory(key, directory))
     }
 
     /// See [`crate::objects::Objects::get`].
@@ -207,6 +214,7 @@ impl Disk {
         if let Err(outside) = check_range(key, range, file.metadata()?.len()) {
             return Ok(Err(outside));
         }
+
         let mut bytes = vec![0; (range.end - range.start) as usize];
         file.seek(SeekFrom::Start(range.start))?;
         file.read_exact(&mut bytes)?;
@@ -229,31 +237,34 @@ impl Disk {
             StoreError::Damaged { key, detail } => StoreError::Unavailable { key, detail },
             other => other,
         };
-        let above = prefix.rfind('/').map_or("", |slash| &prefix[..slash]);
-        let mut folders = vec![above.to_owned()];
+
+        let parent = prefix.rfind('/').map_or("", |slash| &prefix[..slash]);
+        let mut directories = vec![parent.to_owned()];
         let mut objects = Vec::new();
-        while let Some(folder) = folders.pop() {
-            let entries = match fs::read_dir(self.root.join(&folder)) {
+        while let Some(directory) = directories.pop() {
+            let entries = match fs::read_dir(self.root.join(&directory)) {
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
                 entries => entries.map_err(failed)?,
             };
+
             for entry in entries {
                 let entry = entry.map_err(failed)?;
                 let Some(name) = entry.file_name().to_str().map(str::to_owned) else {
                     continue;
                 };
-                let key = if folder.is_empty() {
+                let key = if directory.is_empty() {
                     name
                 } else {
-                    format!("{folder}/{name}")
+                    format!("{directory}/{name}")
                 };
+
                 // Names that begin with a dot are no objects. Of the others, visit only those that can lead to the
                 // prefix.
                 if check_key(&key).is_err() || !(key.starts_with(prefix) || prefix.starts_with(&format!("{key}/"))) {
                     continue;
                 }
                 if entry.file_type().map_err(failed)?.is_dir() {
-                    folders.push(key);
+                    directories.push(key);
                     continue;
                 }
                 match entry.metadata() {
@@ -266,6 +277,7 @@ impl Disk {
                 }
             }
         }
+
         objects.retain(|object| object.key.starts_with(prefix));
         objects.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(objects)
@@ -282,21 +294,24 @@ impl Disk {
 
     fn write_temporary(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<PathBuf, StoreError> {
         let scratch = self.scratch.as_ref().ok_or_else(|| rejected(key))?;
-        match self.write_scratch(scratch, bytes, write) {
+        let written = match self.write_scratch(scratch, bytes, write) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 tracing::warn!("another program removed the store's directory for temporary files; creating it again");
                 scratch.renew().and_then(|()| self.write_scratch(scratch, bytes, write))
             }
             written => written,
-        }
-        .or_else(|error| self.require_no_failed_sync(key).and(Err(write_error(key, &error))))
+        };
+        written.or_else(|error| {
+            self.require_no_failed_sync(key)?;
+            Err(write_error(key, &error))
+        })
     }
 
     fn write_scratch(&self, scratch: &Scratch, bytes: &[u8], write: WriteAll) -> io::Result<PathBuf> {
-        let path = scratch.path(self.written.fetch_add(1, Ordering::Relaxed))?;
+        let path = scratch.path(self.temporary_files.fetch_add(1, Ordering::Relaxed))?;
         let written = File::create_new(&path).and_then(|mut file| {
             write(&mut file, bytes)?;
-            // A file system that allocates late reports here that it is full, which passes.
+            // A file system that allocates late reports here that it is full, which is transient.
             file.sync_all().inspect_err(|error| {
                 if !matches!(write_error("", error), StoreError::Full(_)) {
                     self.record_failed_sync(error);
@@ -309,41 +324,43 @@ impl Disk {
         written.map(|()| path)
     }
 
-    /// The folder of an object; it is created if needed, and its own directory entry is made durable.
-    fn folder_of(&self, key: &str, target: &Path) -> Result<PathBuf, StoreError> {
-        let folder = target.parent().unwrap_or(&self.root).to_owned();
-        self.make_durable(key, &folder)?;
-        Ok(folder)
+    /// The directory of an object; it is created if needed, and its own directory entry is made durable.
+    fn directory_of(&self, key: &str, target: &Path) -> Result<PathBuf, StoreError> {
+        let directory = target.parent().unwrap_or(&self.root).to_owned();
+        self.make_durable(key, &directory)?;
+        Ok(directory)
     }
 
-    fn make_durable(&self, key: &str, folder: &Path) -> Result<(), StoreError> {
-        if self.durable.lock().contains(folder) {
+    fn make_durable(&self, key: &str, directory: &Path) -> Result<(), StoreError> {
+        if self.durable.lock().contains(directory) {
             return Ok(());
         }
-        let above = folder.parent().unwrap_or(&self.root);
-        self.make_durable(key, above)?;
-        match fs::create_dir(folder) {
+
+        let parent = directory.parent().unwrap_or(&self.root);
+        self.make_durable(key, parent)?;
+        match fs::create_dir(directory) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             made => made.map_err(|error| write_error(key, &error))?,
         }
-        self.sync_folder(key, above)?;
-        self.durable.lock().insert(folder.to_owned());
+
+        self.sync_directory(key, parent)?;
+        self.durable.lock().insert(directory.to_owned());
         Ok(())
     }
 
-    fn sync_folder(&self, key: &str, folder: &Path) -> Result<(), StoreError> {
-        self.sync_opened(key, &self.open_folder(key, folder)?)
+    fn sync_directory(&self, key: &str, directory: &Path) -> Result<(), StoreError> {
+        self.sync_opened(key, &self.open_directory(key, directory)?)
     }
 
-    /// Opens a folder before anything in it is changed. If that fails, for want of file descriptors or permissions,
+    /// Opens a directory before anything in it is changed. If that fails, for want of file descriptors or permissions,
     /// nothing is lost; after a change it would be too late, since the change could not be made durable.
-    fn open_folder(&self, key: &str, folder: &Path) -> Result<File, StoreError> {
+    fn open_directory(&self, key: &str, directory: &Path) -> Result<File, StoreError> {
         self.require_no_failed_sync(key)?;
-        File::open(folder).map_err(|error| write_error(key, &error))
+        File::open(directory).map_err(|error| write_error(key, &error))
     }
 
-    fn sync_opened(&self, key: &str, folder: &File) -> Result<(), StoreError> {
-        if let Err(error) = folder.sync_all() {
+    fn sync_opened(&self, key: &str, directory: &File) -> Result<(), StoreError> {
+        if let Err(error) = directory.sync_all() {
             self.record_failed_sync(&error);
         }
         // The kernel reports a failed writeback once, so another write may have got the error for this one.

@@ -46,29 +46,32 @@ fn refused(shown: &str, detail: impl ToString) -> StoreError {
 
 /// Opens the database, and for writing creates its index; also returns its replica set.
 pub async fn connect(
-    place: &MongodbStore,
+    config: &MongodbStore,
     access: Access,
     host: &Host,
 ) -> Result<(Arc<dyn Objects>, BackingSet), StoreError> {
-    let shown = redact::uri(&place.connection);
-    let parsed = ConnectionString::parse(&place.connection).map_err(|message| refused(&shown, message))?;
-    let (file, blocking) = (place.password_file.clone(), host.blocking.clone());
+    let shown = redact::uri(&config.connection);
+    let parsed = ConnectionString::parse(&config.connection).map_err(|message| refused(&shown, message))?;
+
+    let file = config.password_file.clone();
+    let blocking = host.blocking.clone();
     let files = Vec::from_iter(file.iter().chain(parsed.files()).cloned());
     let read = move || {
         let Some(file) = &file else { return Ok(None) };
         let found = read_text(file)
-            .map_err(|e| e.to_string())
+            .map_err(|error| error.to_string())
             .and_then(|text| first_line(&text));
         found
             .map(Some)
-            .map_err(|fault| format!("passwordFile {}: {fault}", file.display()))
+            .map_err(|error| format!("passwordFile {}: {error}", file.display()))
     };
     let password = host.blocking(move || Watched::open(files, blocking, read)).await;
-    let password = password.map_err(|fault| refused(&shown, fault))?;
+    let password = password.map_err(|error| refused(&shown, error))?;
+
     let first = password.current().await;
-    let (objects, set) = prepared(place, first.as_deref(), access, host).await?;
+    let (objects, set) = connect_and_prepare(config, first.as_deref(), access, host).await?;
     let renewed = RenewedObjects {
-        place: place.clone(),
+        config: config.clone(),
         host: host.clone(),
         password,
         opened: Mutex::new((first, objects)),
@@ -78,42 +81,44 @@ pub async fn connect(
 
 /// A client of the replica set, and the members that the connection string names.
 pub(super) async fn client(
-    place: &MongodbStore,
+    config: &MongodbStore,
     password: Option<&str>,
     host: &Host,
 ) -> Result<(MongodbObjects, Vec<String>), StoreError> {
-    let shown = redact::uri(&place.connection);
-    let options = options(place, password, &shown).await?;
+    let shown = redact::uri(&config.connection);
+    let options = options(config, password, &shown).await?;
     let seeds = options.hosts.iter().map(ToString::to_string).collect();
     let create = |options| std::future::ready(headwater_mongo::client(options)).boxed();
     let Connection { client, pinned } = route::connect(&options, &create).await.map_err(|error| match error {
         ConnectError::Unusable(message) => refused(&shown, message),
         ConnectError::Unreachable(error) => failure::of(&shown, &error),
     })?;
+
     // A store on one member of several would fail at the next election.
     if let Some(pinned) = pinned.filter(|pinned| pinned.has_peers) {
         let detail = format!("{pinned}: make the members reachable by their own names, or add directConnection=true");
         return Err(StoreError::unavailable(&shown, detail));
     }
-    Ok((MongodbObjects::new(client, &place.database, host.clone()), seeds))
+    Ok((MongodbObjects::new(client, &config.database, host.clone()), seeds))
 }
 
-async fn prepared(
-    place: &MongodbStore,
+async fn connect_and_prepare(
+    config: &MongodbStore,
     password: Option<&str>,
     access: Access,
     host: &Host,
 ) -> Result<(MongodbObjects, BackingSet), StoreError> {
-    let shown = redact::uri(&place.connection);
-    let (opened, seeds) = client(place, password, host).await?;
+    let shown = redact::uri(&config.connection);
+    let (opened, seeds) = client(config, password, host).await?;
     let hello = failure::retried(|| opened.database.run_command(doc! { "hello": 1 })).await;
-    let mut set =
-        backing_set(&hello.map_err(|e| failure::of(&shown, &e))?).map_err(|detail| refused(&shown, detail))?;
+    let hello = hello.map_err(|error| failure::of(&shown, &error))?;
+    let mut set = backing_set(&hello).map_err(|detail| refused(&shown, detail))?;
     // Also include the names by which this daemon reaches them.
     set.hosts.extend(seeds);
     if access == Access::Read {
         return Ok((opened, set));
     }
+
     set.id = set_id(&opened).await;
     let listing = IndexModel::builder()
         .keys(doc! { "_id": 1, "size": 1 })
@@ -121,11 +126,12 @@ async fn prepared(
         .build();
     failure::retried(|| opened.objects.create_index(listing.clone()))
         .await
-        .map_err(|e| failure::of(&shown, &e))?;
+        .map_err(|error| failure::of(&shown, &error))?;
+
     // Created now, because older servers create no collection within a transaction. The content of chunks is compressed
     // already.
-    let plain = doc! { "wiredTiger": { "configString": "block_compressor=none" } };
-    for (name, engine) in [("chunks", Some(plain)), ("pending", None)] {
+    let uncompressed = doc! { "wiredTiger": { "configString": "block_compressor=none" } };
+    for (name, engine) in [("chunks", Some(uncompressed)), ("pending", None)] {
         let create = || {
             let create = opened.database.create_collection(name);
             create.optional(engine.clone(), |create, engine| create.storage_engine(engine))
@@ -135,6 +141,7 @@ async fn prepared(
             _ => {}
         }
     }
+
     let sweeping = opened.clone();
     host.spawn(async move {
         if let Err(error) = sweeping.remove_leftovers().await {
@@ -148,20 +155,22 @@ async fn prepared(
     Ok((opened, set))
 }
 
-async fn options(place: &MongodbStore, password: Option<&str>, shown: &str) -> Result<ClientOptions, StoreError> {
-    let parsed = ConnectionString::parse(&place.connection).map_err(|message| refused(shown, message))?;
+async fn options(config: &MongodbStore, password: Option<&str>, shown: &str) -> Result<ClientOptions, StoreError> {
+    let parsed = ConnectionString::parse(&config.connection).map_err(|message| refused(shown, message))?;
     for remark in parsed.warnings() {
         tracing::info!("the store's connection string: {remark}");
     }
+
     let mut options = parsed
         .options()
         .await
-        .map_err(|e| refused(shown, message::plain(&e.kind.to_string())))?;
+        .map_err(|error| refused(shown, message::plain(&error.kind.to_string())))?;
     if let Some(password) = password {
         let credential = options.credential.as_mut();
         let credential = credential.ok_or_else(|| refused(shown, "passwordFile needs a user name before the @"))?;
         credential.password = Some(password.to_owned());
     }
+
     options.app_name = Some("headwater store".to_owned());
     options.write_concern = Some(
         WriteConcern::builder()

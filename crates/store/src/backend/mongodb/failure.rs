@@ -1,4 +1,4 @@
-//! Translates the driver's errors, and retries after those that pass.
+//! Translates the driver's errors, and retries after transient ones.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub fn is_taken(error: &Error) -> bool {
 
 /// Whether the operation may succeed in a moment: another primary is being elected, or a transaction conflicted with
 /// another.
-pub fn is_passing(error: &Error) -> bool {
+pub fn is_transient(error: &Error) -> bool {
     // Host unreachable or not found, network timeout, shutdown, several forms of "not primary", stepped down,
     // interrupted, majority commit point not known yet.
     const ELECTING: [i32; 14] = [
@@ -56,7 +56,7 @@ where
 {
     for pause in RETRY_PAUSES_MS {
         match command().await {
-            Err(error) if is_passing(&error) => {}
+            Err(error) if is_transient(&error) => {}
             ended => return ended,
         }
         tokio::time::sleep(Duration::from_millis(pause)).await;

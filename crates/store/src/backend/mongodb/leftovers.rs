@@ -23,8 +23,9 @@ impl MongodbObjects {
         let failed = |error: mongodb::error::Error| failure::of(KEY, &error);
         let entries = self.pending.find(doc! {}).await.map_err(failed)?;
         let entries: Vec<RawDocumentBuf> = entries.try_collect().await.map_err(failed)?;
+
         for entry in entries {
-            let Some(apart) = entry
+            let Some(blob) = entry
                 .get_binary("_id")
                 .ok()
                 .and_then(|id| id.bytes.try_into().ok().map(BlobId))
@@ -32,8 +33,8 @@ impl MongodbObjects {
                 continue;
             };
             let dropped = entry.get_bool("dropped").unwrap_or(false);
-            if dropped || apart.made_ms() < before_ms {
-                self.drop_chunks(KEY, apart).await?;
+            if dropped || blob.created_ms() < before_ms {
+                self.drop_chunks(KEY, blob).await?;
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ use crate::objects::{ObjectMeta, StoreError, check_range};
 /// How long the server waits until its newest entry is committed.
 const COMMIT_WAIT_MS: i64 = 20_000;
 /// How often a read starts again because its object was replaced meanwhile.
-const REPLACED: usize = 8;
+const ATTEMPTS: usize = 8;
 
 /// Just less than fits into one response of a server, 16 MiB.
 const CHUNKS_PER_READ: u32 = 60;
@@ -39,29 +39,30 @@ pub(super) fn binary(bytes: &[u8]) -> Binary {
 impl MongodbObjects {
     /// Reads a part of an object, or all of it.
     pub(super) async fn read(&self, key: &str, part: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let mut sees = match part {
+        let mut read_concern = match part {
             Some(_) => ReadConcern::Committed,
             None => ReadConcern::Everything,
         };
-        for _ in 0..REPLACED {
-            let found = match self.find(key, sees).await? {
-                None if sees == ReadConcern::Everything => return Err(StoreError::NotFound(key.to_owned())),
+        for _ in 0..ATTEMPTS {
+            let found = match self.find(key, read_concern).await? {
+                None if read_concern == ReadConcern::Everything => return Err(StoreError::NotFound(key.to_owned())),
                 None => {
-                    sees = ReadConcern::Everything;
+                    read_concern = ReadConcern::Everything;
                     continue;
                 }
                 Some(found) => found,
             };
+
             let range = part.clone().unwrap_or(0..found.size);
             check_range(key, &range, found.size)?;
             match found.bytes {
                 ObjectBytes::Inline(bytes) => return Ok(bytes.slice(range.start as usize..range.end as usize)),
-                ObjectBytes::Apart(apart) => {
-                    if let Some(bytes) = self.read_blob(key, apart, range, found.size).await? {
+                ObjectBytes::Chunked(blob) => {
+                    if let Some(bytes) = self.read_blob(key, blob, range, found.size).await? {
                         return Ok(bytes);
                     }
-                    self.must_be_replaced(key, apart).await?;
-                    sees = ReadConcern::Everything;
+                    self.must_be_replaced(key, blob).await?;
+                    read_concern = ReadConcern::Everything;
                 }
             }
         }
@@ -74,6 +75,7 @@ impl MongodbObjects {
             // Greater than every byte that a key may contain.
             range.insert("$lt", format!("{prefix}\u{7f}"));
         }
+
         let command = doc! {
             "find": "objects",
             "filter": { "_id": range },
@@ -83,6 +85,7 @@ impl MongodbObjects {
             "batchSize": 10_000,
         };
         let listed = self.command(prefix, command, ReadConcern::Everything).await?;
+
         let meta = |document: RawDocumentBuf| {
             let key = document.get_str("_id").ok()?.to_owned();
             let size = document.get_i64("size").ok()? as u64;
@@ -93,20 +96,22 @@ impl MongodbObjects {
     }
 
     /// The document of an object.
-    async fn find(&self, key: &str, sees: ReadConcern) -> Result<Option<ObjectHeader>, StoreError> {
+    async fn find(&self, key: &str, read_concern: ReadConcern) -> Result<Option<ObjectHeader>, StoreError> {
         let command = doc! { "find": "objects", "filter": { "_id": key }, "limit": 1, "singleBatch": true };
-        let Some(document) = self.command(key, command, sees).await?.pop() else {
+        let Some(document) = self.command(key, command, read_concern).await?.pop() else {
             return Ok(None);
         };
+
         let read = || {
             let size = document.get_i64("size").ok()? as u64;
             let bytes = match document.get_binary("chunks") {
-                Ok(name) => ObjectBytes::Apart(BlobId(name.bytes.try_into().ok()?)),
+                Ok(name) => ObjectBytes::Chunked(BlobId(name.bytes.try_into().ok()?)),
                 Err(_) => ObjectBytes::Inline(Bytes::copy_from_slice(document.get_binary("data").ok()?.bytes)),
             };
             Some(ObjectHeader { size, bytes })
         };
         let found = read().ok_or_else(|| StoreError::damaged(key, "its document does not have the expected fields"))?;
+
         match &found.bytes {
             ObjectBytes::Inline(bytes) if bytes.len() as u64 != found.size => {
                 Err(StoreError::damaged(key, "its recorded size differs from its length"))
@@ -119,13 +124,13 @@ impl MongodbObjects {
     pub(super) async fn current_blob(&self, key: &str) -> Result<Option<BlobId>, StoreError> {
         let found = self.find(key, ReadConcern::Everything).await?;
         Ok(found.and_then(|found| match found.bytes {
-            ObjectBytes::Apart(apart) => Some(apart),
+            ObjectBytes::Chunked(blob) => Some(blob),
             ObjectBytes::Inline(_) => None,
         }))
     }
 
     /// Whether the key exists, with all acknowledged writes taken into account.
-    pub(super) async fn is_there(&self, key: &str) -> Result<bool, StoreError> {
+    pub(super) async fn exists(&self, key: &str) -> Result<bool, StoreError> {
         let command = doc! {
             "find": "objects",
             "filter": { "_id": key },
@@ -140,36 +145,40 @@ impl MongodbObjects {
     async fn read_blob(
         &self,
         key: &str,
-        apart: BlobId,
+        blob: BlobId,
         range: Range<u64>,
         size: u64,
     ) -> Result<Option<Bytes>, StoreError> {
         if range.is_empty() {
             return Ok(Some(Bytes::new()));
         }
-        let chunk = CHUNK_BYTES as u64;
-        let (first, last) = ((range.start / chunk) as u32, ((range.end - 1) / chunk) as u32);
+
+        let chunk_bytes = CHUNK_BYTES as u64;
+        let first = (range.start / chunk_bytes) as u32;
+        let last = ((range.end - 1) / chunk_bytes) as u32;
         let parts = (first..=last).step_by(CHUNKS_PER_READ as usize).map(|part| {
             let until = last.min(part + CHUNKS_PER_READ - 1);
-            async move { Ok::<_, StoreError>((part, until, self.chunks(key, apart, part..=until).await?)) }
+            async move { Ok::<_, StoreError>((part, until, self.chunks(key, blob, part..=until).await?)) }
         });
         let mut parts = stream::iter(parts).buffered(READS_AT_ONCE);
+
         let mut bytes = BytesMut::with_capacity((range.end - range.start) as usize);
         while let Some((part, until, found)) = parts.try_next().await? {
             if found.len() as u64 != u64::from(until - part) + 1 {
                 return Ok(None);
             }
             for (number, document) in (part..).zip(&found) {
-                let begins = u64::from(number) * chunk;
-                let due = chunk.min(size - begins);
+                let chunk_start = u64::from(number) * chunk_bytes;
+                let expected_len = chunk_bytes.min(size - chunk_start);
                 let data = document.get_binary("d").map_or(&[][..], |d| d.bytes);
                 let id = document.get_binary("_id").map_or(&[][..], |id| id.bytes);
-                if data.len() as u64 != due || id != apart.chunk(number) {
+                if data.len() as u64 != expected_len || id != blob.chunk(number) {
                     let detail = format!("its chunk {number} was changed");
                     return Err(StoreError::damaged(key, detail));
                 }
-                let from = range.start.saturating_sub(begins) as usize;
-                let to = due.min(range.end - begins) as usize;
+
+                let from = range.start.saturating_sub(chunk_start) as usize;
+                let to = expected_len.min(range.end - chunk_start) as usize;
                 bytes.extend_from_slice(&data[from..to]);
             }
         }
@@ -179,10 +188,10 @@ impl MongodbObjects {
     async fn chunks(
         &self,
         key: &str,
-        apart: BlobId,
+        blob: BlobId,
         numbers: RangeInclusive<u32>,
     ) -> Result<Vec<RawDocumentBuf>, StoreError> {
-        let ids = doc! { "$gte": binary(&apart.chunk(*numbers.start())), "$lte": binary(&apart.chunk(*numbers.end())) };
+        let ids = doc! { "$gte": binary(&blob.chunk(*numbers.start())), "$lte": binary(&blob.chunk(*numbers.end())) };
         let command = doc! {
             "find": "chunks",
             "filter": { "_id": ids },
@@ -193,9 +202,9 @@ impl MongodbObjects {
     }
 
     /// After a chunk was missing: fails unless the object has been replaced or removed meanwhile.
-    async fn must_be_replaced(&self, key: &str, apart: BlobId) -> Result<(), StoreError> {
+    async fn must_be_replaced(&self, key: &str, blob: BlobId) -> Result<(), StoreError> {
         match self.current_blob(key).await? {
-            Some(still) if still == apart => Err(StoreError::damaged(key, "some of its chunks are missing")),
+            Some(current) if current == blob => Err(StoreError::damaged(key, "some of its chunks are missing")),
             _ => Ok(()),
         }
     }
@@ -205,19 +214,19 @@ impl MongodbObjects {
         &self,
         key: &str,
         command: Document,
-        sees: ReadConcern,
+        read_concern: ReadConcern,
     ) -> Result<Vec<RawDocumentBuf>, StoreError> {
-        let found = failure::retried(|| self.command_once(command.clone(), sees)).await;
+        let found = failure::retried(|| self.command_once(command.clone(), read_concern)).await;
         found.map_err(|error| failure::of(key, &error))
     }
 
     async fn command_once(
         &self,
         mut command: Document,
-        sees: ReadConcern,
+        read_concern: ReadConcern,
     ) -> mongodb::error::Result<Vec<RawDocumentBuf>> {
         let mut concern = doc! { "level": "majority" };
-        if sees == ReadConcern::Everything {
+        if read_concern == ReadConcern::Everything {
             let hello = self.database.run_command(doc! { "hello": 1 }).await?;
             if let Some(newest) = newest(&hello) {
                 concern.insert("afterClusterTime", newest);
@@ -225,6 +234,7 @@ impl MongodbObjects {
         }
         command.insert("readConcern", concern);
         command.insert("maxTimeMS", COMMIT_WAIT_MS);
+
         let cursor = self.database.run_cursor_command(command).await?;
         cursor.with_type::<RawDocumentBuf>().try_collect().await
     }

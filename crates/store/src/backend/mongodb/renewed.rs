@@ -17,7 +17,7 @@ use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 
 /// A store that connects again when one of its files changes.
 pub struct RenewedObjects {
-    pub(super) place: MongodbStore,
+    pub(super) config: MongodbStore,
     pub(super) host: Host,
     /// The content of the password file, if there is one. It is also renewed when only a certificate changes.
     pub(super) password: Watched<Option<String>>,
@@ -33,7 +33,8 @@ impl RenewedObjects {
         if Arc::ptr_eq(&known, &password) {
             return objects;
         }
-        match connect::client(&self.place, password.as_deref(), &self.host).await {
+
+        match connect::client(&self.config, password.as_deref(), &self.host).await {
             Ok((renewed, _)) => {
                 *opened() = (password, renewed.clone());
                 renewed

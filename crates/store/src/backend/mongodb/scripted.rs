@@ -37,7 +37,9 @@ async fn server(
 ) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (own, commands, answer): (_, _, Answer) = (address.clone(), commands.clone(), Arc::new(answer));
+    let own = address.clone();
+    let commands = commands.clone();
+    let answer: Answer = Arc::new(answer);
     let spawn = host.clone();
     host.spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -74,18 +76,21 @@ async fn converse(mut stream: TcpStream, own: String, commands: Commands, answer
         let number = |at: usize| i32::from_le_bytes(head[at..at + 4].try_into().unwrap());
         let mut body = vec![0; number(0) as usize - 16];
         stream.read_exact(&mut body).await.unwrap();
+
         let is_message = number(12) == OP_MSG;
         let command = if is_message { message(&body[4..]) } else { query(&body) };
         let (verb, what) = command.iter().next().unwrap();
         let name = [Some(verb.as_str()), what.as_str()].into_iter().flatten();
         let name = name.collect::<Vec<_>>().join(" ");
-        let said = answer(&name, &command);
+
+        let response = answer(&name, &command);
         commands.0.lock().unwrap().push((name.clone(), command));
-        let said = said.unwrap_or_else(|| match name.to_lowercase().as_str() {
+        let response = response.unwrap_or_else(|| match name.to_lowercase().as_str() {
             "hello" | "ismaster" => hello(&own),
             name if name.starts_with("find") => found(Vec::new()),
             _ => doc! { "ok": 1, "n": 1, "nModified": 1 },
         });
+
         let kind = if is_message { OP_MSG } else { OP_REPLY };
         // The bytes before the document. OP_MSG: flags and section kind; OP_REPLY: flags, cursor id, position and
         // number of documents.
@@ -93,7 +98,7 @@ async fn converse(mut stream: TcpStream, own: String, commands: Commands, answer
         if !is_message {
             before[16] = 1;
         }
-        let body = [before, bson::serialize_to_vec(&said).unwrap()].concat();
+        let body = [before, bson::serialize_to_vec(&response).unwrap()].concat();
         let mut reply = Vec::new();
         for number in [16 + body.len() as i32, 1, number(4), kind] {
             reply.extend(number.to_le_bytes());
@@ -119,12 +124,13 @@ fn message(mut sections: &[u8]) -> Document {
         } else {
             let end = 4 + rest[4..].iter().position(|byte| *byte == 0).unwrap();
             let name = String::from_utf8(rest[4..end].to_vec()).unwrap();
-            let (mut documents, mut at) = (Vec::new(), end + 1);
+            let mut documents = Vec::new();
+            let mut at = end + 1;
             while at < length {
-                let one = i32::from_le_bytes(rest[at..at + 4].try_into().unwrap()) as usize;
-                let document: Document = bson::deserialize_from_slice(&rest[at..at + one]).unwrap();
+                let document_len = i32::from_le_bytes(rest[at..at + 4].try_into().unwrap()) as usize;
+                let document: Document = bson::deserialize_from_slice(&rest[at..at + document_len]).unwrap();
                 documents.push(bson::Bson::Document(document));
-                at += one;
+                at += document_len;
             }
             command.insert(name, documents);
         }
@@ -170,7 +176,8 @@ async fn bytes_with_an_entry_go_before_their_entry() {
 /// A server that committed the first attempt of a transaction although its answer was lost: the writer finds its own
 /// object.
 async fn committed_unheard(commands: &Commands) -> MongodbObjects {
-    let (seen, tries) = (commands.clone(), Mutex::new(0));
+    let seen = commands.clone();
+    let tries = Mutex::new(0);
     scripted(commands, move |name, command| match name {
         "insert objects" => {
             *tries.lock().unwrap() += 1;
@@ -219,25 +226,27 @@ async fn a_writer_that_finds_its_own_bytes_in_the_place_of_the_old_ones_has_repl
 /// The mechanism PLAIN sends the password itself to the server.
 #[tokio::test]
 async fn a_password_that_is_changed_in_its_file_is_used_without_a_restart() {
-    let (host, commands) = (Host::real().unwrap(), Commands::default());
+    let host = Host::real().unwrap();
+    let commands = Commands::default();
     let address = server(&host, &commands, |name, _| {
         name.starts_with("saslStart")
             .then(|| doc! { "ok": 1, "done": true, "conversationId": 1, "payload": super::read::binary(&[]) })
     })
     .await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("password");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("password");
     std::fs::write(&file, "old\n").unwrap();
     let uri = format!(
         "mongodb://u:none@{address}/d?replicaSet=s&authMechanism=PLAIN&passwordFile={}",
         file.display()
     );
-    let Ok(headwater_model::StoreUri::Mongodb(place)) = uri.parse() else {
+    let Ok(headwater_model::StoreUri::Mongodb(config)) = uri.parse() else {
         panic!("{uri}")
     };
-    let (store, _) = super::connect(&place, crate::backend::open::Access::Write, &host)
+    let (store, _) = super::connect(&config, crate::backend::open::Access::Write, &host)
         .await
         .unwrap();
+
     let shown = || {
         let all = commands.0.lock().unwrap();
         let payloads = all.iter().filter_map(|(_, command)| match command.get("payload") {
@@ -247,6 +256,7 @@ async fn a_password_that_is_changed_in_its_file_is_used_without_a_restart() {
         payloads.collect::<Vec<_>>()
     };
     assert!(!shown().is_empty() && shown().iter().all(|payload| payload == "\0u\0old"));
+
     std::fs::write(&file, "new\n").unwrap();
     for _ in 0..100 {
         store.delete("k").await.unwrap();
