@@ -12,7 +12,7 @@ use pem::Pem;
 /// distribution. `None` if there is none, as in small containers.
 pub fn file() -> Option<PathBuf> {
     match std::env::var_os("SSL_CERT_DIR") {
-        Some(folders) if !folders.is_empty() => gathered().or_else(|| openssl_probe::probe().cert_file),
+        Some(directories) if !directories.is_empty() => gathered().or_else(|| openssl_probe::probe().cert_file),
         _ => openssl_probe::probe().cert_file,
     }
 }
@@ -21,9 +21,11 @@ pub fn file() -> Option<PathBuf> {
 fn gathered() -> Option<PathBuf> {
     // Earlier files stay open, since a client that is being created may be about to read one.
     static GATHERED: Mutex<Vec<(String, std::fs::File)>> = Mutex::new(Vec::new());
+
     let found = rustls_native_certs::load_native_certs();
     let pems = found.certs.iter().map(|cert| Pem::new("CERTIFICATE", cert.as_ref()));
     let text = pem::encode_many(&Vec::from_iter(pems));
+
     let mut gathered = GATHERED.lock().ok()?;
     if !text.is_empty() && gathered.last().is_none_or(|(known, _)| *known != text) {
         for error in found.errors {
@@ -33,7 +35,9 @@ fn gathered() -> Option<PathBuf> {
         file.write_all(text.as_bytes()).ok()?;
         gathered.push((text, file));
     }
-    let path = PathBuf::from(format!("/proc/self/fd/{}", gathered.last()?.1.as_raw_fd()));
+
+    let (_, file) = gathered.last()?;
+    let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
     // Only Linux has such paths.
     path.exists().then_some(path)
 }

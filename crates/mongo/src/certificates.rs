@@ -6,7 +6,7 @@ const NEW: &str = "openssl req -x509 -newkey rsa:2048 -nodes -days 3650";
 const NO_AUTHORITY: &str = "-addext basicConstraints=critical,CA:FALSE";
 
 /// For a server with a self-signed certificate: clients name `server.crt` in `tlsCAFile`.
-pub fn own(host: &str) -> String {
+pub fn self_signed(host: &str) -> String {
     format!(
         "{NEW} {} -keyout server.key -out server.crt && cat server.crt server.key > server.pem",
         names(host)

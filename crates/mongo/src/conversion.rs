@@ -48,10 +48,11 @@ impl Conversion {
         let key_file = match options {
             None => Some("DBPATH/replica.key".to_owned()),
             Some(_) if text("security", "keyFile").is_some() => None,
-            Some(_) => (text("security", "authorization") == Some("enabled")).then(|| {
+            Some(_) if text("security", "authorization") == Some("enabled") => {
                 let dbpath = text("storage", "dbPath").unwrap_or(DEFAULT_DBPATH);
-                shell::quoted(&format!("{}/replica.key", dbpath.trim_end_matches('/')))
-            }),
+                Some(shell::quoted(&format!("{}/replica.key", dbpath.trim_end_matches('/'))))
+            }
+            Some(_) => None,
         };
 
         let own_set = text("replication", "replSetName").or(text("replication", "replSet"));
@@ -63,7 +64,7 @@ impl Conversion {
         }
     }
 
-    /// For a standalone server.
+    /// The steps for a standalone server.
     pub fn restart_and_initiate(&self) -> String {
         let set = shell::quoted(&self.set);
         let restart = match &self.key_file {
@@ -79,7 +80,7 @@ impl Conversion {
         )
     }
 
-    /// For a server whose set is not initiated.
+    /// The steps for a server whose set is not initiated.
     pub fn initiate(&self) -> String {
         let Conversion { set, member, .. } = self;
         self.in_mongosh(&format!(
@@ -87,7 +88,7 @@ impl Conversion {
         ))
     }
 
-    /// For the only member of a set, after its address has changed.
+    /// The steps for the only member of a set, after its address has changed.
     pub fn readdress(&self) -> String {
         let member = &self.member;
         self.in_mongosh(&format!(

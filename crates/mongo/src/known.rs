@@ -38,7 +38,7 @@ const KNOWN: [(&str, Kind); 53] = [
     ("connectTimeoutMS", MILLISECONDS),
     ("directConnection", Kind::Flag),
     ("enableOverloadRetargeting", Kind::Flag),
-    // The driver refuses shorter intervals.
+    // The driver rejects shorter intervals.
     ("heartbeatFrequencyMS", Kind::Number(500, i64::MAX)),
     ("journal", Kind::Flag),
     ("loadBalanced", Kind::Flag),
@@ -46,7 +46,7 @@ const KNOWN: [(&str, Kind); 53] = [
     ("maxAdaptiveRetries", COUNT),
     ("maxConnecting", AT_LEAST_ONE),
     ("maxIdleTimeMS", MILLISECONDS),
-    // For other drivers 0 means "no limit"; this one refuses it.
+    // For other drivers 0 means "no limit"; this one rejects it.
     ("maxPoolSize", AT_LEAST_ONE),
     ("maxStalenessSeconds", Kind::Reading),
     ("minPoolSize", COUNT),
@@ -107,13 +107,13 @@ const FORMER: [(&str, &str); 7] = [
 ];
 
 /// The present name of an option, in lower case.
-pub fn today(name: &str) -> String {
+pub fn current_name(name: &str) -> String {
     let name = name.to_lowercase();
     let former = FORMER.iter().find(|(former, _)| *former == name);
-    former.map_or(name, |(_, today)| (*today).to_owned())
+    former.map_or(name, |(_, current_name)| (*current_name).to_owned())
 }
 
-/// The documented spelling and the valid values of an option; `name` must come from [`today`].
+/// The documented spelling and the valid values of an option; `name` must come from [`current_name`].
 pub fn find(name: &str) -> Option<(&'static str, Kind)> {
     KNOWN.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name))
 }
@@ -126,13 +126,13 @@ impl Kind {
                 flag @ ("true" | "false") => Ok(flag.to_owned()),
                 _ => Err("it must be true or false".to_owned()),
             },
-            Kind::Number(least, most) => match value.parse::<i64>() {
-                Ok(number) if (least..=most).contains(&number) => Ok(number.to_string()),
-                _ if most == i64::MAX => Err(format!("it must be an integer of at least {least}")),
-                _ => Err(format!("it must be an integer from {least} to {most}")),
+            Kind::Number(min, max) => match value.parse::<i64>() {
+                Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
+                _ if max == i64::MAX => Err(format!("it must be an integer of at least {min}")),
+                _ => Err(format!("it must be an integer from {min} to {max}")),
             },
-            Kind::OneOf(valid) => match valid.iter().find(|one| one.eq_ignore_ascii_case(value)) {
-                Some(one) => Ok((*one).to_owned()),
+            Kind::OneOf(valid) => match valid.iter().find(|choice| choice.eq_ignore_ascii_case(value)) {
+                Some(choice) => Ok((*choice).to_owned()),
                 None => Err(format!("it must be one of {}", valid.join(", "))),
             },
             _ if value.is_empty() => Err("its value is missing".to_owned()),

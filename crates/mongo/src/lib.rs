@@ -1,8 +1,17 @@
 //! Connection strings and certificates of MongoDB servers, interpreted as MongoDB's own tools do it, and the driver's
-//! errors with a cure.
+//! errors with a fix.
 //!
-//! The driver refuses a whole string if it does not know an option. Here such an option is left out with a remark: see
+//! The driver rejects a whole string if it does not know an option. Here such an option is left out with a remark: see
 //! [`ConnectionString::warnings`].
+//!
+//! Begin with [`ConnectionString::parse`]; [`route::connect`] makes a client from its options.
+//!
+//! ```
+//! let parsed = headwater_mongo::ConnectionString::parse("mongodb://db1:27017/?replicaSet=rs0&colour=blue")?;
+//! assert_eq!(parsed.replica_set(), Some("rs0"));
+//! assert_eq!(parsed.warnings(), ["colour is ignored: MongoDB has no such option"]);
+//! # Ok::<(), String>(())
+//! ```
 
 mod authorities;
 mod certificates;
@@ -47,7 +56,7 @@ pub struct ConnectionString {
     replica_set: Option<String>,
     files: Vec<PathBuf>,
     database: Option<String>,
-    /// Whether a login uses it to find its user.
+    /// Whether a login uses `database` to find its user.
     database_is_of_login: bool,
     /// The DNS record that decides where a login finds its user.
     record: Option<login_source::Record>,
@@ -65,16 +74,19 @@ impl ConnectionString {
         let pieces = pieces::split(uri)?;
         let mut options = options::choose(&pieces)?;
         login::check(pieces.login.as_ref(), &mut options)?;
+
         let has_login = pieces.login.is_some() || options.values.contains_key("authmechanism");
         // Without `authSource`, a login uses the database in the path.
         let source = options.values.get("authsource");
         let database_is_of_login = has_login && source.is_none_or(|source| Some(source) == pieces.database.as_ref());
         let record = login_source::settle(&pieces, &mut options);
+
         let text = write(&pieces, &options);
         // The driver's own message could quote a secret from the string, so it is not passed on.
         if mongodb::options::ConnectionString::parse(&text).is_err() {
             return Err("check its hosts and options".to_owned());
         }
+
         Ok(ConnectionString {
             text,
             files: ["tlscafile", "tlscertificatekeyfile"]
@@ -133,7 +145,10 @@ impl ConnectionString {
 
     /// The database in the path, if no login needs it.
     pub fn stray_database(&self) -> Option<&str> {
-        self.database.as_deref().filter(|_| !self.database_is_of_login)
+        if self.database_is_of_login {
+            return None;
+        }
+        self.database.as_deref()
     }
 
     /// The options for the driver. For `mongodb+srv` it queries the DNS record; it makes no other connection.
@@ -160,6 +175,7 @@ impl ConnectionString {
 /// user's string. An error says which file in the connection string cannot be used, and how to correct it.
 pub fn client(mut options: ClientOptions) -> Result<Client, String> {
     oidc::prepare(&mut options, |name| std::env::var(name).ok())?;
+
     let (ca_file, key_file) = match &options.tls {
         Some(Tls::Enabled(tls)) => (tls.ca_file_path.clone(), tls.cert_key_file_path.clone()),
         _ => (None, None),
@@ -175,6 +191,7 @@ pub fn client(mut options: ClientOptions) -> Result<Client, String> {
             ));
         }
     }
+
     Client::with_options(options).map_err(|error| message::of_files(&error.kind.to_string(), key_file.as_deref()))
 }
 
@@ -195,6 +212,7 @@ fn write(pieces: &pieces::Pieces<'_>, options: &options::Options) -> String {
         .iter()
         .map(|(name, value)| format!("{name}={}", encoded(value)));
     let values: Vec<String> = values.collect();
+
     format!(
         "{scheme}://{login}{}/{database}?{}",
         pieces.hosts.join(","),

@@ -17,6 +17,7 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
     let mechanism = options.values.get("authmechanism").map(|name| name.to_uppercase());
     let is_aws = mechanism.as_deref() == Some("MONGODB-AWS");
     let is_oidc = mechanism.as_deref() == Some("MONGODB-OIDC");
+
     let property = options.values.get("authmechanismproperties");
     if is_oidc {
         crate::oidc::check(property.map_or("", String::as_str))?;
@@ -27,6 +28,7 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
             "authMechanismProperties is ignored: only MONGODB-OIDC has properties, and MONGODB-AWS one, {SESSION_TOKEN}TOKEN"
         ));
     }
+
     let source = options.values.get("authsource").map(String::as_str);
     match mechanism.as_deref() {
         None | Some("DEFAULT") if login.is_some() && user.is_empty() => {
@@ -84,8 +86,9 @@ pub fn check(login: Option<&Login>, options: &mut Options) -> Result<(), String>
         }
         Some(_) => return Err(format!("authMechanism is not known: {KNOWN}")),
     }
-    options
-        .values
-        .extend(mechanism.map(|name| ("authmechanism".to_owned(), name)));
+
+    if let Some(name) = mechanism {
+        options.values.insert("authmechanism".to_owned(), name);
+    }
     Ok(())
 }

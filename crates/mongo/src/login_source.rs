@@ -24,7 +24,7 @@ static RESOLVED: Mutex<BTreeMap<Record, String>> = Mutex::new(BTreeMap::new());
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record(String);
 
-/// Writes the source into the options if the mechanism decides it. Returns the record, if that has the last word.
+/// Writes the source into the options if the mechanism decides it. Returns the record, if that decides it instead.
 pub fn settle(pieces: &Pieces<'_>, options: &mut Options) -> Option<Record> {
     if options.values.contains_key("authsource") {
         return None;
@@ -57,7 +57,9 @@ impl Record {
     /// Records the source that the driver has resolved for a `mongodb+srv` string.
     pub fn remember(&self, source: Option<String>) {
         let mut resolved = RESOLVED.lock().unwrap_or_else(PoisonError::into_inner);
-        resolved.extend(source.map(|source| (self.clone(), source)));
+        if let Some(source) = source {
+            resolved.insert(self.clone(), source);
+        }
     }
 
     /// The source for a derived string; `None` if the record has never answered.

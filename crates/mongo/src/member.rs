@@ -17,7 +17,7 @@ pub fn member_uri(uri: &str, set: &str, hosts: &[String]) -> String {
     with_hosts(uri, &hosts.join(","), format!("replicaSet={set}"))
 }
 
-/// The same for a direct connection to one server.
+/// Like [`member_uri`], for a direct connection to one server.
 pub fn direct_uri(uri: &str, host: &str) -> String {
     with_hosts(uri, host, "directConnection=true".to_owned())
 }
@@ -29,25 +29,30 @@ fn with_hosts(uri: &str, hosts: &str, topology_option: String) -> String {
     let login = authority
         .rsplit_once('@')
         .map_or(String::new(), |(login, _)| format!("{login}@"));
+
     let name_of = |option: &str| option.split('=').next().unwrap_or_default().to_lowercase();
     let mut kept: Vec<String> = options
         .split('&')
         .filter(|option| !option.is_empty() && !OF_THE_CLUSTER.contains(&name_of(option).as_str()))
         .map(str::to_owned)
         .collect();
+
+    // A string with hosts must spell out what `mongodb+srv` implies: TLS, and the record that names the login's database.
+    let is_srv = scheme.ends_with("+srv");
     let has_tls = kept
         .iter()
         .any(|option| matches!(name_of(option).as_str(), "tls" | "ssl"));
-    if scheme.ends_with("+srv") && !has_tls {
+    if is_srv && !has_tls {
         kept.push("tls=true".to_owned());
     }
-    if let Some(name) = authority.strip_prefix(&login).filter(|_| scheme.ends_with("+srv")) {
+    if is_srv && let Some(name) = authority.strip_prefix(&login) {
         let service = options.split('&').rfind(|option| name_of(option) == "srvservicename");
         let service = service
             .and_then(|option| option.split('=').nth(1))
             .unwrap_or(DEFAULT_SERVICE);
         kept.push(format!("{OPTION}={service}:{name}"));
     }
+
     kept.push(topology_option);
     format!("mongodb://{login}{hosts}/{db}?{}", kept.join("&"))
 }

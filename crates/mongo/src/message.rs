@@ -1,5 +1,5 @@
 //! Explains the driver's errors about TLS, and how to correct them. The driver passes on the messages of its TLS
-//! library, which name neither the machine nor a cure.
+//! library, which name neither the machine nor a fix.
 
 use std::path::Path;
 
@@ -51,39 +51,42 @@ const SIGNS: [(&str, Meaning); 18] = [
     ("unexpected eof", Meaning::WantsTls),
 ];
 
-/// The driver's error as users should read it. If TLS failed, it names the machine, the certificate and the cure.
-pub fn plain(said: &str) -> String {
-    let said = driver_error::plain(said);
-    let faults: Vec<&str> = said
+/// The driver's error as users should read it. If TLS failed, it names the machine, the certificate and the fix.
+pub fn plain(message: &str) -> String {
+    let message = driver_error::plain(message);
+    let failed_servers: Vec<&str> = message
         .split("{ Address: ")
         .skip(1)
         .filter(|server| server.contains(", Error: "))
         .collect();
-    let found: Vec<String> = faults.iter().filter_map(|server| of_server(server)).collect();
-    match found.first() {
+    let explanations: Vec<String> = failed_servers.iter().filter_map(|server| of_server(server)).collect();
+
+    match explanations.first() {
         // All servers fail for the same reason, so one sentence is enough.
-        Some(first) if found.len() == faults.len() => first.clone(),
-        Some(first) => format!("{first}. {}", topology::plain(&said)),
+        Some(first) if explanations.len() == failed_servers.len() => first.clone(),
+        Some(first) => format!("{first}. {}", topology::plain(&message)),
         // If a connection ends after it has worked, that says nothing about TLS.
-        None => match meaning(&said).filter(|_| said.contains("invalid peer certificate")) {
-            Some(meaning) => format!("{}. {said}", sentence(meaning, "the server", "HOST")),
-            None => topology::plain(&said),
+        None => match meaning(&message) {
+            Some(meaning) if message.contains("invalid peer certificate") => {
+                format!("{}. {message}", sentence(meaning, "the server", "HOST"))
+            }
+            _ => topology::plain(&message),
         },
     }
 }
 
 /// Parses `address, Type: Unknown, Error: …`.
-fn of_server(said: &str) -> Option<String> {
-    let (address, rest) = said.split_once(", ")?;
+fn of_server(message: &str) -> Option<String> {
+    let (address, rest) = message.split_once(", ")?;
     let (_, error) = rest.split_once("Error: ")?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     Some(sentence(meaning(error)?, address, host))
 }
 
-fn meaning(said: &str) -> Option<Meaning> {
+fn meaning(message: &str) -> Option<Meaning> {
     SIGNS
         .iter()
-        .find(|(sign, _)| said.contains(sign))
+        .find(|(sign, _)| message.contains(sign))
         .map(|(_, meaning)| *meaning)
 }
 
@@ -92,7 +95,7 @@ fn sentence(meaning: Meaning, address: &str, host: &str) -> String {
         Meaning::Authority => format!(
             "the TLS certificate of {address} is a CA certificate (CA:TRUE), which a server must not use; create one \
              for the server, and set tlsCAFile to server.crt: {}",
-            certificates::own(host)
+            certificates::self_signed(host)
         ),
         Meaning::Version => format!(
             "the TLS certificate of {address} is X.509 version 1, which has no subjectAltName; create a version 3 \
@@ -131,32 +134,33 @@ fn sentence(meaning: Meaning, address: &str, host: &str) -> String {
 }
 
 /// The driver's error about files that a connection string names; `file` is that of `tlsCertificateKeyFile`.
-pub(crate) fn of_files(said: &str, file: Option<&Path>) -> String {
-    let said = driver_error::plain(said);
+pub(crate) fn of_files(message: &str, file: Option<&Path>) -> String {
+    let message = driver_error::plain(message);
     let Some(file) = file.map(Path::display) else {
-        return said;
+        return message;
     };
-    if said.contains("UnsupportedCertVersion") {
+
+    if message.contains("UnsupportedCertVersion") {
         return format!(
             "the client's certificate in {file} (tlsCertificateKeyFile) is X.509 version 1, which is not supported; \
              create a version 3 certificate: {}",
             certificates::client()
         );
     }
-    if said.contains("decrypt private key") {
+    if message.contains("decrypt private key") {
         return format!(
             "the key in {file} cannot be decrypted with tlsCertificateKeyFilePassword; write % as %25 and & as %26 in \
              it"
         );
     }
-    if said.contains("encrypted private key") {
+    if message.contains("encrypted private key") {
         return format!(
             "{file} (tlsCertificateKeyFile) has no AES-encrypted PKCS#8 key: omit tlsCertificateKeyFilePassword if \
              its key has no password, or convert the file: {}",
             certificates::encrypted(&file.to_string())
         );
     }
-    format!("{file} (tlsCertificateKeyFile): {said}")
+    format!("{file} (tlsCertificateKeyFile): {message}")
 }
 
 #[cfg(test)]

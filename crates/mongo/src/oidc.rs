@@ -57,6 +57,7 @@ pub fn prepare(options: &mut ClientOptions, variable: impl Fn(&str) -> Option<St
     let Some(credential) = credential.filter(|found| found.mechanism == Some(AuthMechanism::MongoDbOidc)) else {
         return Ok(());
     };
+
     let variable = |name: &str| Some(written::value(&variable(name)?).to_owned()).filter(|value| !value.is_empty());
     let allowed = format!("{USUAL_HOSTS},{}", variable(HOSTS).unwrap_or_default());
     if let Some(other) = options.hosts.iter().find(|host| !is_among(host, &allowed)) {
@@ -68,15 +69,17 @@ pub fn prepare(options: &mut ClientOptions, variable: impl Fn(&str) -> Option<St
     if options.socks5_proxy.is_some() {
         return Err("a proxy may not get this machine's OIDC token: remove proxyHost".to_owned());
     }
+
     let properties = credential.mechanism_properties.take().unwrap_or_default();
     let property = |name: &str| properties.get_str(name).unwrap_or_default();
     let client = credential.username.as_deref();
     let issuer = Issuer::of(property("ENVIRONMENT"), property("TOKEN_RESOURCE"), client, variable);
+
     credential.oidc_callback = Callback::machine(move |_| {
         let issuer = issuer.clone();
         async move {
-            let token = issuer.token().await.map_err(|fault| {
-                mongodb::error::Error::from(std::io::Error::other(format!("there is no OIDC token: {fault}")))
+            let token = issuer.token().await.map_err(|error| {
+                mongodb::error::Error::from(std::io::Error::other(format!("there is no OIDC token: {error}")))
             })?;
             Ok(IdpServerResponse::builder().access_token(token).build())
         }
@@ -139,28 +142,29 @@ impl Issuer {
     async fn token(&self) -> Result<String, String> {
         let text = match self {
             // Kubernetes keeps this small file in memory, so reading it is not worth a thread.
-            Issuer::File(file) => read_text(file).map_err(|e| {
+            Issuer::File(file) => read_text(file).map_err(|error| {
                 format!(
-                    "cannot read {}: {e}; mount the token of the service account",
+                    "cannot read {}: {error}; mount the token of the service account",
                     file.display()
                 )
             })?,
-            Issuer::Google(url) => ask(url, ("Metadata-Flavor", "Google")).await?,
+            Issuer::Google(url) => ask(url, "Metadata-Flavor", "Google").await?,
             Issuer::Azure(url) => {
-                let answer: serde_json::Value = ask(url, ("Metadata", "true")).await?.parse().unwrap_or_default();
+                let answer: serde_json::Value = ask(url, "Metadata", "true").await?.parse().unwrap_or_default();
                 answer["access_token"].as_str().unwrap_or_default().to_owned()
             }
         };
-        let token = Some(written::value(&text)).filter(|token| !token.is_empty());
-        token
-            .map(str::to_owned)
-            .ok_or_else(|| "the file or the answer that should hold it has none".to_owned())
+
+        match written::value(&text) {
+            "" => Err("the file or the answer that should hold it has none".to_owned()),
+            token => Ok(token.to_owned()),
+        }
     }
 }
 
-async fn ask(url: &str, (name, value): (&str, &str)) -> Result<String, String> {
+async fn ask(url: &str, header_name: &str, header_value: &str) -> Result<String, String> {
     use_ring();
-    let asked = async {
+    let request = async {
         let client = reqwest::Client::builder()
             .no_proxy()
             .tls_certs_only([])
@@ -168,14 +172,14 @@ async fn ask(url: &str, (name, value): (&str, &str)) -> Result<String, String> {
         let client = client.redirect(reqwest::redirect::Policy::none()).build()?;
         client
             .get(url)
-            .header(name, value)
+            .header(header_name, header_value)
             .send()
             .await?
             .error_for_status()?
             .text()
             .await
     };
-    asked.await.map_err(|error| {
+    request.await.map_err(|error| {
         format!(
             "the metadata service failed ({error}); check ENVIRONMENT, TOKEN_RESOURCE and the identity of this machine"
         )

@@ -1,5 +1,5 @@
 //! Selects the options of a connection string that the driver gets: those that it knows, with values that it accepts.
-//! It adds a remark for each option that is left out, and refuses contradictions.
+//! It adds a remark for each option that is left out, and rejects contradictions.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ const SECRET: [&str; 3] = [
 /// An invalid value of these options is an error. If they were left out, the connection could be unprotected, or go elsewhere.
 const STRICT: [&str; 4] = ["authsource", "proxyhost", "proxyport", "tls"];
 /// Options that exclude each other, whatever their values. In lower case.
-const APART: [(&str, &[&str]); 3] = [
+const EXCLUSIVE: [(&str, &[&str]); 3] = [
     (
         "tlsinsecure",
         &[
@@ -59,19 +59,23 @@ pub fn choose(pieces: &Pieces<'_>) -> Result<Options, String> {
     let mut given = Given::default();
     given.read(pieces.options, &mut options.remarks)?;
     options.record = given.record.take();
-    for (one, others) in APART {
-        let other = others.iter().find(|other| given.values.contains_key(**other));
-        if let Some(other) = other.filter(|_| given.values.contains_key(one)) {
+
+    for (name, others) in EXCLUSIVE {
+        if given.values.contains_key(name)
+            && let Some(other) = others.iter().find(|other| given.values.contains_key(**other))
+        {
             return Err(format!(
                 "{} and {} are mutually exclusive: use one of them",
-                written(one),
-                written(other)
+                documented_name(name),
+                documented_name(other)
             ));
         }
     }
+
     for (name, value) in &given.values {
-        options.take(name, value)?;
+        options.add(name, value)?;
     }
+
     let heartbeat = options
         .values
         .get("heartbeatfrequencyms")
@@ -84,9 +88,10 @@ pub fn choose(pieces: &Pieces<'_>) -> Result<Options, String> {
         heartbeat,
         &mut options.remarks,
     );
+
     options.check_hosts(pieces)?;
     options.check_proxy()?;
-    options.fit();
+    options.remove_ineffective();
     Ok(options)
 }
 
@@ -109,49 +114,53 @@ impl Given {
                 self.record = Some(value.to_owned());
                 continue;
             }
-            let today = known::today(name);
-            let shown = match (known::find(&today), secret) {
+
+            let current_name = known::current_name(name);
+            let shown = match (known::find(&current_name), secret) {
                 (Some((known, _)), _) => known.to_owned(),
                 (None, Some(secret)) => format!("what follows {secret} (write & as %26 in its value)"),
                 (None, None) if is_a_name(name) => name.to_owned(),
                 (None, None) => format!("option {}", at + 1),
             };
+
             if !option.contains('=') {
                 return Err(format!("{shown} is not a 'key=value' pair"));
             }
-            if SECRET.contains(&today.as_str()) {
-                secret = Some(written(&today));
+            if SECRET.contains(&current_name.as_str()) {
+                secret = Some(documented_name(&current_name));
             }
-            if known::find(&today).is_none() {
+            if known::find(&current_name).is_none() {
                 remarks.push(format!("{shown} is ignored: MongoDB has no such option"));
                 continue;
             }
+
             let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
-            if today == "readpreferencetags" {
+            if current_name == "readpreferencetags" {
                 self.tags.push(value);
                 continue;
             }
-            let is_former = name.to_lowercase() != today;
-            match self.values.get(&today) {
+
+            let is_former = name.to_lowercase() != current_name;
+            match self.values.get(&current_name) {
                 None => {}
-                Some(other) if today == "tls" && other.eq_ignore_ascii_case(&value) => continue,
-                Some(_) if today == "tls" => {
+                Some(other) if current_name == "tls" && other.eq_ignore_ascii_case(&value) => continue,
+                Some(_) if current_name == "tls" => {
                     return Err("tls and ssl contradict each other: use only tls".to_owned());
                 }
-                Some(_) if today.starts_with("proxy") => return Err(format!("{shown} is given twice")),
+                Some(_) if current_name.starts_with("proxy") => return Err(format!("{shown} is given twice")),
                 Some(_) if is_former => {
                     remarks.push(format!("{name} is ignored: {shown} takes its place"));
                     continue;
                 }
-                Some(_) if by_former_name.contains(&today) => {
+                Some(_) if by_former_name.contains(&current_name) => {
                     remarks.push(format!("a former name of {shown} is ignored: {shown} takes its place"));
                 }
                 Some(_) => remarks.push(format!("{shown} is given more than once: the last one is used")),
             }
             if is_former {
-                by_former_name.push(today.clone());
+                by_former_name.push(current_name.clone());
             }
-            self.values.insert(today, value);
+            self.values.insert(current_name, value);
         }
         Ok(())
     }
@@ -168,16 +177,17 @@ fn is_a_name(text: &str) -> bool {
 }
 
 /// The name of an option as in the documentation.
-fn written(name: &str) -> &'static str {
-    known::find(name).map_or("an option", |(written, _)| written)
+fn documented_name(name: &str) -> &'static str {
+    known::find(name).map_or("an option", |(documented_name, _)| documented_name)
 }
 
 impl Options {
-    fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let Some((written, kind)) = known::find(name) else {
+    fn add(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let Some((documented_name, kind)) = known::find(name) else {
             return Ok(());
         };
-        let read = match kind {
+
+        let validated = match kind {
             Kind::Reading => return Ok(()),
             Kind::Unused(_) if value.eq_ignore_ascii_case("false") => return Ok(()),
             Kind::Unused(reason) => Err(reason.to_owned()),
@@ -192,12 +202,13 @@ impl Options {
             }
             _ => kind.read(value),
         };
-        match read {
+
+        match validated {
             Ok(value) => {
                 self.values.insert(name.to_owned(), value);
             }
-            Err(reason) if STRICT.contains(&name) => return Err(format!("{written}: {reason}")),
-            Err(reason) => self.remarks.push(format!("{written} is ignored: {reason}")),
+            Err(reason) if STRICT.contains(&name) => return Err(format!("{documented_name}: {reason}")),
+            Err(reason) => self.remarks.push(format!("{documented_name} is ignored: {reason}")),
         }
         Ok(())
     }
@@ -223,12 +234,15 @@ impl Options {
 
     /// Checks that options about hosts fit the hosts.
     fn check_hosts(&self, pieces: &Pieces<'_>) -> Result<(), String> {
-        let (direct, balanced) = (self.is("directconnection", "true"), self.is("loadbalanced", "true"));
-        let picks = self.values.get("srvmaxhosts").is_some_and(|hosts| hosts != "0");
-        let (named, many) = (self.values.contains_key("replicaset"), pieces.hosts.len() > 1);
-        let wrong = [
+        let direct = self.is("directconnection", "true");
+        let balanced = self.is("loadbalanced", "true");
+        let limits_hosts = self.values.get("srvmaxhosts").is_some_and(|hosts| hosts != "0");
+        let names_set = self.values.contains_key("replicaset");
+        let several_hosts = pieces.hosts.len() > 1;
+
+        let conflicts = [
             (
-                direct && many,
+                direct && several_hosts,
                 "directConnection=true requires a single host: specify only one, or omit the option",
             ),
             (
@@ -236,7 +250,7 @@ impl Options {
                 "directConnection=true cannot be used with mongodb+srv: write mongodb:// and one host",
             ),
             (
-                balanced && many,
+                balanced && several_hosts,
                 "loadBalanced=true takes one host, that of the load balancer",
             ),
             (
@@ -244,13 +258,16 @@ impl Options {
                 "loadBalanced=true and directConnection=true are mutually exclusive",
             ),
             (
-                balanced && named,
+                balanced && names_set,
                 "loadBalanced=true and replicaSet are mutually exclusive",
             ),
-            (picks && !pieces.srv, "srvMaxHosts requires mongodb+srv: omit it"),
-            (picks && named, "srvMaxHosts and replicaSet are mutually exclusive"),
+            (limits_hosts && !pieces.srv, "srvMaxHosts requires mongodb+srv: omit it"),
             (
-                picks && balanced,
+                limits_hosts && names_set,
+                "srvMaxHosts and replicaSet are mutually exclusive",
+            ),
+            (
+                limits_hosts && balanced,
                 "srvMaxHosts and loadBalanced=true are mutually exclusive",
             ),
             (
@@ -258,10 +275,13 @@ impl Options {
                 "srvServiceName requires mongodb+srv: omit it",
             ),
         ];
-        wrong
-            .iter()
-            .find(|(is, _)| *is)
-            .map_or(Ok(()), |(_, reason)| Err((*reason).to_owned()))
+
+        for (applies, reason) in conflicts {
+            if applies {
+                return Err(reason.to_owned());
+            }
+        }
+        Ok(())
     }
 
     fn check_proxy(&self) -> Result<(), String> {
@@ -270,7 +290,7 @@ impl Options {
             .into_iter()
             .find(|name| has(name));
         match needs_host {
-            Some(name) if !has("proxyhost") => Err(format!("{} needs proxyHost", written(name))),
+            Some(name) if !has("proxyhost") => Err(format!("{} needs proxyHost", documented_name(name))),
             _ if has("proxyusername") != has("proxypassword") => {
                 Err("proxyUsername and proxyPassword require each other: set both or neither".to_owned())
             }
@@ -278,8 +298,8 @@ impl Options {
         }
     }
 
-    /// Removes options that have no effect, and those that the driver would refuse in combination with others.
-    fn fit(&mut self) {
+    /// Removes options that have no effect, and those that the driver would reject in combination with others.
+    fn remove_ineffective(&mut self) {
         if self.is("srvmaxhosts", "0") {
             self.values.remove("srvmaxhosts");
         }
@@ -291,7 +311,8 @@ impl Options {
         if self.is("tls", "false") {
             let is_about_tls = |name: &str| name.starts_with("tls") && name != "tls";
             for (name, _) in self.values.extract_if(.., |name, _| is_about_tls(name)) {
-                self.remarks.push(format!("{} is ignored: tls=false", written(&name)));
+                self.remarks
+                    .push(format!("{} is ignored: tls=false", documented_name(&name)));
             }
         }
     }

@@ -14,6 +14,7 @@ pub fn lacks_password(uri: &str) -> Option<String> {
         let (name, value) = option.split_once('=')?;
         name.eq_ignore_ascii_case("authMechanism").then(|| value.to_uppercase())
     });
+
     // Logins by certificate or cloud keys need no password.
     match mechanism.as_deref() {
         None | Some("DEFAULT" | "PLAIN" | "SCRAM-SHA-1" | "SCRAM-SHA-256") => Some(login.user),
@@ -47,6 +48,7 @@ pub fn with_login(uri: &str, user: Option<&str>, password: Option<&str>) -> Resu
             1,
         );
     }
+
     let Some(password) = password else { return Ok(uri) };
     match pieces::split(&uri)?.login.map(|login| login.password) {
         Some(None) => Ok(with_password(&uri, password)),

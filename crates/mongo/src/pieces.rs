@@ -59,14 +59,17 @@ pub fn split(text: &str) -> Result<Pieces<'_>, String> {
             ));
         }
     };
+
     let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
-    if is_torn(options) {
+    if has_password_tail(options) {
         return Err(MALFORMED.to_owned());
     }
+
     let (login, rest) = match rest.rsplit_once('@') {
         Some((login, rest)) => (Some(read_login(login).ok_or(MALFORMED)?), rest),
         None => (None, rest),
     };
+
     let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
     let hosts: Vec<&str> = hosts.split(',').collect();
     for host in &hosts {
@@ -75,6 +78,7 @@ pub fn split(text: &str) -> Result<Pieces<'_>, String> {
     if srv {
         check_record(&hosts)?;
     }
+
     Ok(Pieces {
         srv,
         login,
@@ -85,7 +89,7 @@ pub fn split(text: &str) -> Result<Pieces<'_>, String> {
 }
 
 /// Whether a password was split at an unescaped `?`. Then its end, and the `@` after it, are among the options.
-fn is_torn(options: &str) -> bool {
+fn has_password_tail(options: &str) -> bool {
     options.split('&').filter(|option| option.contains('@')).any(|option| {
         let name = option.split('=').next().unwrap_or_default().to_lowercase();
         !FREE_TEXT.contains(&name.as_str())
@@ -122,6 +126,7 @@ fn check_host(host: &str) -> Result<(), String> {
     if host.ends_with(".sock") && !host.contains('/') {
         return Ok(());
     }
+
     let (name, port) = match host.strip_prefix('[').map(|rest| rest.split_once(']')) {
         Some(Some((name, port))) if name.parse::<Ipv6Addr>().is_ok() => {
             (name, port.strip_prefix(':').or(non_empty(port)))
@@ -136,6 +141,7 @@ fn check_host(host: &str) -> Result<(), String> {
             None => (host, None),
         },
     };
+
     if host.matches(':').count() > 1 && !host.starts_with('[') {
         return Err("a host has two colons: write an IPv6 address in brackets, such as [::1]:27017".to_owned());
     }
@@ -168,7 +174,7 @@ fn read_database(text: &str) -> Result<Option<String>, String> {
     if name.contains(['/', '\\', ' ', '"', '$']) {
         return Err(WRONG.to_owned());
     }
-    Ok(Some(name.into_owned()).filter(|name| !name.is_empty()))
+    Ok(non_empty(&name).map(str::to_owned))
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ impl Reading {
                     .to_owned(),
             ),
         }
+
         for set in tags {
             match tag_set(set) {
                 _ if reading.mode == Mode::Primary => {
@@ -62,7 +63,8 @@ impl Reading {
                 }
             }
         }
-        // The driver refuses less than 90 s, and less than its heartbeat interval plus 10 s, the time between writes of
+
+        // The driver rejects less than 90 s, and less than its heartbeat interval plus 10 s, the time between writes of
         // an idle primary.
         let least = (heartbeat.unwrap_or(10_000).div_ceil(1000) + 10).max(90);
         match staleness.map(str::parse::<i64>) {
@@ -84,6 +86,7 @@ impl Reading {
         if !tags.is_empty() {
             tags.push(Tags::new());
         }
+
         let options = self.options(tags);
         match self.mode {
             Mode::Primary => ReadPreference::Primary,
@@ -111,7 +114,7 @@ impl Reading {
             return None;
         }
         let mut options = ReadPreferenceOptions::default();
-        options.tag_sets = Some(tags).filter(|tags| !tags.is_empty());
+        options.tag_sets = if tags.is_empty() { None } else { Some(tags) };
         options.max_staleness = self.staleness;
         Some(options)
     }

@@ -70,14 +70,17 @@ pub async fn connect(options: &ClientOptions, create: CreateClient<'_>) -> Resul
     if options.direct_connection == Some(true) || options.load_balanced == Some(true) {
         return Ok(Connection { client, pinned: None });
     }
+
     let prober = Prober {
         options,
         create,
         unproven: watch::Sender::default(),
     };
-    let timed_out = {
+
+    // One proof suffices. Otherwise this ends when all proofs have failed, or when the driver's timeout has passed.
+    let timeout_error = {
         let mut proofs: FuturesUnordered<_> = options.hosts.iter().map(|host| prober.prove(host)).collect();
-        let mut silence = pin!(describe_after_timeout(&client));
+        let mut timeout = pin!(describe_after_timeout(&client));
         loop {
             tokio::select! {
                 biased;
@@ -86,13 +89,15 @@ pub async fn connect(options: &ClientOptions, create: CreateClient<'_>) -> Resul
                     Some(false) => {}
                     None => break None,
                 },
-                error = &mut silence => break Some(error),
+                error = &mut timeout => break Some(error),
             }
         }
     };
+
+    // Without a proof, the client stays on a named member that has answered, if possible the primary.
     let unproven = prober.unproven.send_replace(Vec::new());
     let Some(pinned) = unproven.into_iter().max_by_key(|member| member.is_primary) else {
-        let error = timed_out.unwrap_or_else(|| std::io::Error::other("the connection string has no host").into());
+        let error = timeout_error.unwrap_or_else(|| std::io::Error::other("the connection string has no host").into());
         return Err(ConnectError::Unreachable(error));
     };
     let client = create(direct(options, &pinned.address)).await;
@@ -104,10 +109,8 @@ pub async fn connect(options: &ClientOptions, create: CreateClient<'_>) -> Resul
 
 /// The driver's own account of all hosts, after its timeout for server selection. No command and no login is sent.
 async fn describe_after_timeout(client: &Client) -> Error {
-    let (admin, nobody) = (
-        client.database("admin"),
-        SelectionCriteria::Predicate(Arc::new(|_| false)),
-    );
+    let admin = client.database("admin");
+    let nobody = SelectionCriteria::Predicate(Arc::new(|_| false));
     match admin.run_command(doc! { "ping": 1 }).selection_criteria(nobody).await {
         Err(error) => error,
         // The driver ignores the criteria for a standalone server, whose proof arrives in a moment.
@@ -117,7 +120,8 @@ async fn describe_after_timeout(client: &Client) -> Error {
 
 fn direct(options: &ClientOptions, address: &ServerAddress) -> ClientOptions {
     let mut options = options.clone();
-    (options.hosts, options.direct_connection) = (vec![address.clone()], Some(true));
+    options.hosts = vec![address.clone()];
+    options.direct_connection = Some(true);
     options
 }
 
@@ -147,7 +151,7 @@ impl Hello {
             .collect()
     }
 
-    /// Differs between any two processes. Servers that only imitate MongoDB may have none, and then nothing contradicts them.
+    /// The unique id of the process. Servers that only imitate MongoDB may have none, and then nothing contradicts them.
     fn process(&self) -> Option<&Bson> {
         self.0.get_document("topologyVersion").ok()?.get("processId")
     }
@@ -190,7 +194,8 @@ impl Prober<'_, '_> {
     async fn listen(&self, address: &ServerAddress) -> Result<Heartbeats, ConnectError> {
         let (sender, replies) = watch::channel(None);
         let mut options = direct(self.options, address);
-        (options.credential, options.min_pool_size) = (None, None);
+        options.credential = None;
+        options.min_pool_size = None;
         options.heartbeat_freq = Some(ASK_EVERY);
         options.server_monitoring_mode = Some(ServerMonitoringMode::Poll);
         options.sdam_event_handler = Some(EventHandler::callback(move |event| match event {
@@ -198,6 +203,7 @@ impl Prober<'_, '_> {
             SdamEvent::ServerHeartbeatFailed(_) => _ = sender.send(None),
             _ => {}
         }));
+
         let client = (self.create)(options).await.map_err(ConnectError::Unusable)?;
         Ok(Heartbeats {
             replies,
@@ -218,18 +224,20 @@ impl Prober<'_, '_> {
                 continue;
             };
             // A router and a standalone server announce no names.
-            let Some(own) = hello.address("me").filter(|_| hello.set().is_some()) else {
+            let (Some(own), Some(_)) = (hello.address("me"), hello.set()) else {
                 return Ok(true);
             };
+
             if attempts == 0 {
-                self.doubt(
+                // The timeout in `connect` may pass during the first attempt, so the member is recorded before it.
+                self.record_unproven(
                     named,
                     &hello,
                     "announces members that do not answer from here".to_owned(),
                 );
             }
             match self.objection(named, &own, &hello).await? {
-                Some(reason) => self.doubt(named, &hello, reason),
+                Some(reason) => self.record_unproven(named, &hello, reason),
                 None => return Ok(true),
             }
             attempts += 1;
@@ -245,23 +253,28 @@ impl Prober<'_, '_> {
         hello: &Hello,
     ) -> Result<Option<String>, ConnectError> {
         if own != named {
-            let found = match self.hello(own).await? {
+            let problem = match self.hello(own).await? {
                 None => Some("does not answer from here"),
                 Some(other) if other.process() != hello.process() => Some("is another server from here"),
                 Some(_) => None,
             };
-            if let Some(found) = found {
-                return Ok(Some(format!("calls itself {own}, which {found}")));
+            if let Some(problem) = problem {
+                return Ok(Some(format!("calls itself {own}, which {problem}")));
             }
         }
+
         if hello.flag("hidden") {
-            // The driver would leave it for members that do not list it.
+            // The driver would leave a hidden member for members that do not list it.
             let members = hello.members();
             let replies = join_all(members.iter().map(|member| self.hello(member))).await;
             let mut replies = replies.into_iter().flatten().flatten();
             let is_joined = replies.any(|other| other.set() == hello.set());
-            return Ok((!is_joined).then(|| "announces members that do not answer from here".to_owned()));
+            if is_joined {
+                return Ok(None);
+            }
+            return Ok(Some("announces members that do not answer from here".to_owned()));
         }
+
         let Some(primary) = hello.address("primary").filter(|primary| primary != own) else {
             return Ok(None);
         };
@@ -272,7 +285,7 @@ impl Prober<'_, '_> {
         Ok(is_stranger.then(|| format!("calls its primary {primary}, which is of another replica set from here")))
     }
 
-    fn doubt(&self, named: &ServerAddress, hello: &Hello, reason: String) {
+    fn record_unproven(&self, named: &ServerAddress, hello: &Hello, reason: String) {
         self.unproven.send_modify(|all| {
             all.retain(|other| other.address != *named);
             all.push(Pinned {

@@ -18,10 +18,10 @@ struct Server<'a> {
 }
 
 /// The driver's message, with the dump replaced by a sentence.
-pub fn plain(said: &str) -> String {
+pub fn plain(message: &str) -> String {
     const DUMP: &str = "Topology: { ";
-    let Some((before, dump)) = said.split_once(DUMP) else {
-        return said.to_owned();
+    let Some((before, dump)) = message.split_once(DUMP) else {
+        return message.to_owned();
     };
     let sentence = sentence(dump);
     match before.find("Server selection timeout") {
@@ -35,6 +35,7 @@ fn sentence(dump: &str) -> String {
         .split_once("Set Name: ")
         .map(|(_, rest)| rest.split([',', ' ']).next().unwrap_or_default());
     let servers: Vec<Server<'_>> = dump.split("{ Address: ").skip(1).filter_map(server).collect();
+
     match (servers.as_slice(), set) {
         // The driver removes hosts that belong to another replica set from its list.
         ([], Some(set)) => {
@@ -56,8 +57,8 @@ fn sentence(dump: &str) -> String {
 }
 
 /// Parses `address, Type: Unknown, Error: … }` and what follows it up to the next server.
-fn server(said: &str) -> Option<Server<'_>> {
-    let (address, rest) = said.split_once(", Type: ")?;
+fn server(message: &str) -> Option<Server<'_>> {
+    let (address, rest) = message.split_once(", Type: ")?;
     let kind = rest.split([',', ' ']).next().unwrap_or_default();
     let error = rest.split_once("Error: ").map(|(_, error)| {
         let error = error.trim_end_matches([' ', '}', ']', ',']);
@@ -88,11 +89,13 @@ fn states(servers: &[Server<'_>]) -> String {
         } else {
             ("", state)
         };
+
         match groups.iter_mut().find(|(known, _)| *known == state) {
             Some((_, addresses)) => addresses.push(server.address),
             None => groups.push((state, vec![server.address])),
         }
     }
+
     let parts = groups
         .into_iter()
         .map(|((before, state), addresses)| format!("{before}{}: {state}", addresses.join(" and ")));
