@@ -58,12 +58,17 @@ impl<'a> Catalog<'a> {
         Ok(self.metadata.write_all(text.as_bytes())?)
     }
 
+    /// Registers a collection with its indexes.
     pub fn add(&mut self, stored: Stored) -> Result<()> {
-        let (definition, is_seeded) = (&stored.definition, self.site.directory.seed.is_some());
+        let definition = &stored.definition;
+        let is_seeded = self.site.directory.seed.is_some();
         // A member of a replica set recovers the other tables from its oplog.
         let is_logged = !is_seeded || definition.namespace.db == "local";
         let members_can_build = is_seeded && !self.site.options.builds_indexes && self.builds.has_room(stored.bytes);
-        let (mut listed, mut building, mut pending) = (Vec::new(), Vec::new(), Vec::new());
+
+        let mut listed = Vec::new();
+        let mut building = Vec::new();
+        let mut pending = Vec::new();
         for (index, outcome) in definition.indexes.iter().zip(stored.indexes) {
             let spec = Spec(index);
             if outcome.is_err() && !spec.is_on_id() {
@@ -71,8 +76,9 @@ impl<'a> Catalog<'a> {
             }
             let (table, entry) = match outcome {
                 Ok((table, multikey)) => (table, index_entry(spec, &multikey, true)?),
-                Err(doubt) => match self.leave(definition, spec, &doubt, members_can_build) {
+                Err(error) => match self.delegate_index(definition, spec, &error, members_can_build) {
                     Builder::Members => {
+                        // The catalog lists an unfinished build with an empty table, which each member restarts.
                         building.push(spec);
                         let mut entry = index_entry(spec, &spec.without_arrays(), false)?;
                         entry.append(cstr!("buildUUID"), build_id(definition));
@@ -86,18 +92,20 @@ impl<'a> Catalog<'a> {
             self.register(&table, is_logged)?;
             listed.push((spec.name(), table.ident, entry));
         }
+
         self.builds.add(definition, &building, stored.bytes);
         self.add_pending(definition, pending)?;
         self.register(&stored.table, is_logged)?;
 
-        let (entry, mut key) = (collection_entry(definition, &stored.table.ident, listed)?, Vec::new());
+        let entry = collection_entry(definition, &stored.table.ident, listed)?;
+        let mut key = Vec::new();
         self.sizes.insert(stored.table.ident, (stored.documents, stored.bytes));
         pack(&mut key, self.sizes.len() as u64);
         self.entries.push(&key, entry.as_bytes())?;
         self.entry_bytes += entry.as_bytes().len() as u64;
 
         let definitions = definition.indexes.iter().chain([&definition.options]);
-        let versions = definitions.filter_map(|one| field(one, "collation.version")?.str());
+        let versions = definitions.filter_map(|spec| field(spec, "collation.version")?.str());
         self.written.collation_versions.extend(versions.map(str::to_owned));
         if !definition.is_internal() {
             self.written.documents += stored.documents;
@@ -107,8 +115,14 @@ impl<'a> Catalog<'a> {
     }
 
     /// Decides who builds an index that was not written, and reports it.
-    fn leave(&mut self, of: &Definition, spec: Spec<'_>, doubt: &IndexKeyError, members_can_build: bool) -> Builder {
-        let built_by = match doubt {
+    fn delegate_index(
+        &mut self,
+        definition: &Definition,
+        spec: Spec<'_>,
+        error: &IndexKeyError,
+        members_can_build: bool,
+    ) -> Builder {
+        let built_by = match error {
             _ if spec.is_on_id() => Builder::Start,
             IndexKeyError::Duplicate => Builder::Nobody,
             // The build may fail, and only a command would tell the user.
@@ -117,16 +131,16 @@ impl<'a> Catalog<'a> {
             _ => Builder::Command,
         };
         self.written.unwritten_indexes.push(UnwrittenIndex {
-            namespace: of.namespace.to_string(),
+            namespace: definition.namespace.to_string(),
             name: String::from_utf8_lossy(spec.name()).into_owned(),
             unique: spec.is_unique(),
-            reason: doubt.to_string(),
+            reason: error.to_string(),
             built_by,
         });
         built_by
     }
 
-    fn add_pending(&mut self, of: &Definition, indexes: Vec<RawDocumentBuf>) -> Result<()> {
+    fn add_pending(&mut self, definition: &Definition, indexes: Vec<RawDocumentBuf>) -> Result<()> {
         if indexes.is_empty() {
             return Ok(());
         }
@@ -134,7 +148,14 @@ impl<'a> Catalog<'a> {
             Some(file) => file,
             none => none.insert(self.site.claim.create(PENDING_INDEXES)?),
         };
-        Ok(file.write_all(Definition { indexes, ..of.clone() }.encode().as_bytes())?)
+        Ok(file.write_all(
+            Definition {
+                indexes,
+                ..definition.clone()
+            }
+            .encode()
+            .as_bytes(),
+        )?)
     }
 
     pub fn finish(mut self) -> Result<Written> {
@@ -142,6 +163,7 @@ impl<'a> Catalog<'a> {
         // Without this empty table, a server makes no checkpoint at its first start, and a crash then loses everything.
         let history = Table::create(claim, "WiredTigerHS", Layout::History)?.finish()?;
         let entries = self.entries.finish()?;
+
         self.sizes
             .insert(entries.ident.clone(), (self.sizes.len() as u64, self.entry_bytes));
         let mut sizes = Table::create(claim, "sizeStorer", Layout::Sizes)?;
@@ -149,10 +171,12 @@ impl<'a> Catalog<'a> {
             let size = rawdoc! { "numRecords": *documents as i64, "dataSize": *bytes as i64 };
             sizes.push(format!("table:{ident}").as_bytes(), size.as_bytes())?;
         }
+
         self.register(&history, false)?;
         self.register(&entries, self.site.directory.seed.is_none())?;
         self.register(&sizes.finish()?, true)?;
         self.metadata.flush()?;
+
         if let Some(text) = &self.site.directory.search_indexes {
             claim.create(SEARCH_INDEXES)?.write_all(text.as_bytes())?;
         }
@@ -192,11 +216,11 @@ fn index_entry(spec: Spec<'_>, multikey: &Multikey, is_ready: bool) -> Result<Ra
 }
 
 /// The options in the order in which a server stores them. `checkMetadataConsistency` reports any other.
-fn options(of: &Definition) -> Result<RawDocumentBuf> {
+fn options(definition: &Definition) -> Result<RawDocumentBuf> {
     const ORDER: &str = "uuid capped size max autoIndexId changeStreamPreAndPostImages storageEngine indexOptionDefaults \
         validator validationLevel validationAction collation clusteredIndex expireAfterSeconds timeseries";
-    let mut all = of.options.clone();
-    all.append(cstr!("uuid"), binary(of.uuid));
+    let mut all = definition.options.clone();
+    all.append(cstr!("uuid"), binary(definition.uuid));
     let mut all = raw::elements(all.as_bytes()).collect::<Result<Vec<_>, _>>()?;
     all.sort_by_key(|option| {
         ORDER
@@ -222,12 +246,14 @@ fn collection_entry(
             .iter()
             .map(|(name, ident, _)| (kind::STRING, *name, text(ident))),
     )?;
+
     let indexes: RawArrayBuf = indexes.into_iter().map(|(.., entry)| entry).collect();
-    let (name, options) = (definition.namespace.to_string(), options(definition)?);
-    let mut about = rawdoc! { "ns": name.as_str(), "options": options, "indexes": indexes };
+    let name = definition.namespace.to_string();
+    let options = options(definition)?;
+    let mut description = rawdoc! { "ns": name.as_str(), "options": options, "indexes": indexes };
     if definition.has_option("timeseries") {
         // Not every server shows this mark. If it is set without need, some queries are slower; the other mistake loses results.
-        about.append(cstr!("timeseriesBucketsMayHaveMixedSchemaData"), true);
+        description.append(cstr!("timeseriesBucketsMayHaveMixedSchemaData"), true);
     }
-    Ok(rawdoc! { "md": about, "idxIdent": idents, "ns": name, "ident": ident })
+    Ok(rawdoc! { "md": description, "idxIdent": idents, "ns": name, "ident": ident })
 }

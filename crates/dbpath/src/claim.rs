@@ -25,14 +25,24 @@ fn marker() -> Vec<u8> {
     rawdoc! { "storage": { "engine": "unfinished restore" } }.into_bytes()
 }
 
-/// Whether a restore has marked a directory. One that was killed at once has written nothing into its only file.
+/// Whether a restore has marked a directory as unfinished.
 fn is_marked(directory: &Path) -> bool {
-    let is_alone =
-        || fs::read_dir(directory).is_ok_and(|mut all| all.all(|one| one.is_ok_and(|one| is_bystander(&one))));
-    fs::read(directory.join(STORAGE)).is_ok_and(|found| found == marker() || found.is_empty() && is_alone())
+    let Ok(content) = fs::read(directory.join(STORAGE)) else {
+        return false;
+    };
+    if !content.is_empty() {
+        return content == marker();
+    }
+
+    // A restore that was killed right after it created the marker leaves it empty, and leaves no other file.
+    let Ok(mut entries) = fs::read_dir(directory) else {
+        return false;
+    };
+    entries.all(|entry| entry.is_ok_and(|entry| is_bystander(&entry)))
 }
 
-/// The root of a file system has the first, and a server that has rejected the marker leaves the last.
+/// Whether an entry is no data of a restore: the marker, the `lost+found` of a file system's root, or the lock file that a server
+/// leaves when it rejects the marker.
 fn is_bystander(entry: &DirEntry) -> bool {
     matches!(entry.file_name().to_str(), Some("lost+found" | STORAGE | "mongod.lock"))
 }
@@ -43,12 +53,14 @@ fn leftovers(directory: &Path, is_root: bool) -> io::Result<Option<Vec<PathBuf>>
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let (name, kind) = (entry.file_name().to_string_lossy().into_owned(), entry.file_type()?);
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let kind = entry.file_type()?;
         let is_table = name.ends_with(".wt") && !name.starts_with("WiredTiger");
         let is_own = matches!(
             &*name,
             "WiredTiger" | "WiredTiger.backup" | NEXT_STORAGE | STAMP | PENDING_INDEXES | SEARCH_INDEXES
         );
+
         if is_root && is_bystander(&entry) {
             continue;
         } else if kind.is_dir() {
@@ -86,7 +98,10 @@ impl Finished {
     /// `None` if the path is no complete data directory.
     pub fn at(path: &Path) -> Option<Finished> {
         let has = |name: &str| path.join(name).is_file();
-        (has("WiredTiger") && has(STORAGE) && !is_marked(path)).then(|| Finished {
+        if !has("WiredTiger") || !has(STORAGE) || is_marked(path) {
+            return None;
+        }
+        Some(Finished {
             is_opened: has("WiredTiger.turtle"),
             stamp: fs::read_to_string(path.join(STAMP)).ok(),
         })
@@ -98,7 +113,7 @@ impl Finished {
 pub struct Claim {
     path: PathBuf,
     files: Mutex<Vec<String>>,
-    /// Each after its parent.
+    /// The directories that were created, each after its parent.
     subdirectories: Mutex<Vec<PathBuf>>,
     /// Its lock keeps a second restore out.
     _marker: File,
@@ -108,12 +123,13 @@ impl Claim {
     /// Checks that a path is missing, is an empty directory, or has only what a failed restore may leave. Returns those files.
     pub fn check(path: &Path, unfinished: Unfinished) -> Result<Vec<PathBuf>> {
         let entries = match fs::read_dir(path) {
-            Err(e) if e.kind() == ErrorKind::NotFound && !path.is_symlink() => return Ok(Vec::new()),
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => return Ok(Vec::new()),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
                 return Err(occupied(path, "is not a directory; choose another path"));
             }
             entries => entries?,
         };
+
         if !is_marked(path) {
             for entry in entries {
                 if entry?.file_name() != "lost+found" {
@@ -122,21 +138,25 @@ impl Claim {
             }
             return Ok(Vec::new());
         }
-        let why = match leftovers(path, true)? {
+
+        let reason = match leftovers(path, true)? {
             Some(files) if files.is_empty() || unfinished == Unfinished::Erase => return Ok(files),
             Some(_) => {
                 "contains the files of an unfinished restore; if it is no longer running, delete them or pass --if-empty"
             }
             None => "contains an unfinished restore, and files that no restore has written; move those away",
         };
-        Err(occupied(path, why))
+        Err(occupied(path, reason))
     }
 
     /// Creates the directory if it is missing, and marks it as unfinished.
     pub fn take(path: &Path, unfinished: Unfinished) -> Result<Claim> {
         Claim::check(path, unfinished)?;
         let path: PathBuf = std::path::absolute(path)?.components().collect();
-        if let Some(parent) = path.parent().filter(|_| !path.exists()) {
+
+        if let Some(parent) = path.parent()
+            && !path.exists()
+        {
             // The directory appears together with its marker, since a server would start on an empty one.
             create_directories(parent, &mut Vec::new())?;
             let mut new = tempfile::Builder::new()
@@ -151,6 +171,7 @@ impl Claim {
         } else if !path.join(STORAGE).exists() {
             mark(&path)?;
         }
+
         let marker = OpenOptions::new().write(true).open(path.join(STORAGE))?;
         // A file system without locks is no obstacle: no file is created twice.
         if let Err(TryLockError::WouldBlock) = marker.try_lock() {
@@ -159,17 +180,19 @@ impl Claim {
                 "is being written by another restore; wait for that one",
             ));
         }
+
         // Checked again under the lock: the other restore may have finished meanwhile.
-        for left in Claim::check(&path, unfinished)? {
-            if left.is_dir() {
-                fs::remove_dir(left)
+        for leftover in Claim::check(&path, unfinished)? {
+            if leftover.is_dir() {
+                fs::remove_dir(leftover)?;
             } else {
-                fs::remove_file(left)
-            }?;
+                fs::remove_file(leftover)?;
+            }
         }
         if marker.metadata()?.len() == 0 {
             write_marker(&marker, &path)?;
         }
+
         Ok(Claim {
             path,
             files: Mutex::default(),
@@ -209,6 +232,7 @@ impl Claim {
         };
         let storage = rawdoc! { "storage": { "engine": "wiredTiger", "options": options } };
         self.create(NEXT_STORAGE)?.write_all(storage.as_bytes())?;
+
         let files = self.files.get_mut();
         files.par_iter().try_for_each(|name| sync(&self.path.join(name)))?;
         self.subdirectories
@@ -216,7 +240,9 @@ impl Claim {
             .par_iter()
             .try_for_each(|path| sync(path))?;
         sync(&self.path)?;
+
         fs::rename(self.path.join(NEXT_STORAGE), self.path.join(STORAGE))?;
+        // With empty lists, `drop` deletes nothing.
         files.clear();
         self.subdirectories.get_mut().clear();
         Ok(sync(&self.path)?)
@@ -254,22 +280,25 @@ fn write_marker(mut file: &File, directory: &Path) -> io::Result<()> {
 fn create(directory: &Path, name: &str) -> io::Result<File> {
     let path = directory.join(name);
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    inherit_owner(&file, directory).map(|()| file)
+    inherit_owner(&file, directory)?;
+    Ok(file)
 }
 
 /// Creates a directory and its missing parents, and adds them to `created`.
 fn create_directories(path: &Path, created: &mut Vec<PathBuf>) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else {
+    let Some(parent) = path.parent() else {
         return Ok(());
     };
+    if path.is_dir() {
+        return Ok(());
+    }
+
     create_directories(parent, created)?;
     match fs::create_dir(path) {
         // The restore of another member may be creating it too.
-        Err(e) if e.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
-        made => {
-            made?;
-            created.push(path.to_owned());
-        }
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
+        Err(error) => return Err(error),
+        Ok(()) => created.push(path.to_owned()),
     }
     inherit_owner(&File::open(path)?, parent)
 }

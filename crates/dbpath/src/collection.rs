@@ -59,16 +59,18 @@ fn layout(definition: &Definition, default: Compressor) -> Layout {
         .and_then(|text| text.str())
         .unwrap_or_default()
         .replace([' ', '"'], "");
-    let own = settings
+    let configured = settings
         .rsplit(',')
-        .find_map(|one| one.strip_prefix("block_compressor="));
+        .find_map(|setting| setting.strip_prefix("block_compressor="));
+
     // Servers compress time series with zstd.
     let usual = if definition.has_option("timeseries") {
         Compressor::Zstd
     } else {
         default
     };
-    let compressor = own.and_then(Compressor::named).unwrap_or(usual);
+    let compressor = configured.and_then(Compressor::named).unwrap_or(usual);
+
     if definition.is_oplog() {
         Layout::Oplog
     } else if definition.has_option("clusteredIndex") {
@@ -106,6 +108,7 @@ impl<'a> Collection<'a> {
         self.documents += u64::from(batch.documents);
         self.bytes += batch.bytes.len() as u64;
         self.waiting.push((first, batch));
+
         // The number of threads must not decide where a round ends, and so which indexes are written.
         let bytes: usize = self.waiting.iter().map(|(_, batch)| batch.bytes.len()).sum();
         if self.waiting.len() >= limits::DBPATH_BATCHES_AT_ONCE || bytes >= 2 * limits::DOCUMENT_MAX_BYTES {
@@ -118,19 +121,22 @@ impl<'a> Collection<'a> {
         self.site.watch.check()?;
         let waiting = std::mem::take(&mut self.waiting).into_par_iter();
         let round: Result<Vec<Encoded>> = waiting.map(|(first, batch)| self.encode(first, &batch)).collect();
+
         for encoded in round? {
             if let Some(first) = encoded.leaves.list.first() {
                 self.require_ascending(&self.last_key, &first.first_key)?;
                 self.last_key = encoded.last_key;
             }
             self.table.append(encoded.leaves)?;
+
             for (index, keys) in self.indexes.iter_mut().zip(encoded.keys) {
                 match (&mut *index, keys) {
                     (Ok(index), Ok(keys)) => index.add(&keys),
-                    (Ok(_), Err(doubt)) => *index = Err(doubt),
+                    (Ok(_), Err(error)) => *index = Err(error),
                     (Err(_), _) => {}
                 }
             }
+
             let held: usize = self.indexes.iter().flatten().map(|index| index.sorter.memory()).sum();
             if held > limits::DBPATH_SORT_BYTES {
                 let indexes = self.indexes.par_iter_mut().filter_map(|index| index.as_mut().ok());
@@ -140,20 +146,26 @@ impl<'a> Collection<'a> {
         Ok(())
     }
 
+    /// Turns a batch into leaves and index keys. `first` is the record id of its first document.
     fn encode(&self, first: u64, batch: &Batch) -> Result<Encoded> {
-        let (mut leaves, mut rest) = (self.layout.leaves(), &batch.bytes[..]);
+        let mut leaves = self.layout.leaves();
+        let mut rest = &batch.bytes[..];
         leaves.done.bytes.reserve(rest.len());
-        let (mut key, mut last_key) = (KeyString::new(is_collated(&self.definition.options)), Vec::new());
-        let (mut rows, mut record_ids) = (Vec::<(&[u8], Range<usize>)>::new(), Vec::new());
+        let mut key = KeyString::new(is_collated(&self.definition.options));
+        let mut last_key = Vec::new();
+        let mut rows = Vec::<(&[u8], Range<usize>)>::new();
+        let mut record_ids = Vec::new();
+
         for number in first..first + u64::from(batch.documents) {
-            let (document, start) = (raw::split_document(rest)?.0, record_ids.len());
+            let document = raw::split_document(rest)?.0;
+            let start = record_ids.len();
             rest = &rest[document.len()..];
             key.clear();
             match self.layout {
                 Layout::Clustered(_) => {
                     let id = raw::id_of(document)?;
                     let pushed = key.push(id.kind, id.value);
-                    pushed.map_err(|doubt| self.unwritable(format!("it is clustered by _id, and {doubt}")))?;
+                    pushed.map_err(|error| self.unwritable(format!("it is clustered by _id, and {error}")))?;
                     self.require_ascending(&last_key, &key.bytes)?;
                     last_key.clone_from(&key.bytes);
                     record_id::of_key(&mut record_ids, &key.bytes);
@@ -174,15 +186,18 @@ impl<'a> Collection<'a> {
             return Err(Error::Stream("has more documents than it counts"));
         }
         leaves.seal()?;
+
         let mut budget = limits::DBPATH_BATCH_KEYS_BYTES;
         let keys = self.indexes.iter().map(|index| {
-            let mut generator = Generator::new(&index.as_ref().map_err(IndexKeyError::clone)?.pattern, budget);
+            let index = index.as_ref().map_err(IndexKeyError::clone)?;
+            let mut generator = Generator::new(&index.pattern, budget);
             for (document, record_id) in &rows {
                 generator.add(document, &record_ids[record_id.clone()])?;
             }
             budget -= generator.keys.entries.memory();
             Ok(generator.keys)
         });
+
         self.site.watch.advance(batch.bytes.len() as u64);
         Ok(Encoded {
             leaves: leaves.done,
@@ -206,6 +221,7 @@ impl<'a> Collection<'a> {
 
     pub fn finish(mut self) -> Result<Stored> {
         self.round()?;
+
         let idents: Vec<String> = self
             .indexes
             .iter()
@@ -216,8 +232,9 @@ impl<'a> Collection<'a> {
         let indexes = indexes.with_min_len(self.definition.indexes.len().div_ceil(limits::DBPATH_BATCHES_AT_ONCE));
         let indexes = indexes.map(|(index, spec, ident)| match index {
             Ok(index) => self.write_index(index, Spec(spec), &ident),
-            Err(doubt) => Ok(Err(doubt)),
+            Err(error) => Ok(Err(error)),
         });
+
         Ok(Stored {
             indexes: indexes.collect::<Result<_>>()?,
             definition: self.definition,
@@ -227,7 +244,8 @@ impl<'a> Collection<'a> {
         })
     }
 
-    /// Servers do not look for duplicates at their start, so this does.
+    /// Writes an index, and checks uniqueness, which no server does at its start. The inner error means that only this
+    /// index is left out.
     fn write_index(
         &self,
         index: Index,
@@ -237,8 +255,11 @@ impl<'a> Collection<'a> {
         let Site { claim, watch, .. } = self.site;
         let mut table = Table::create(claim, ident, spec.layout())?;
         let is_clustered = matches!(self.layout, Layout::Clustered(_));
-        let (is_on_id, is_unique) = (spec.is_on_id(), spec.is_unique());
-        let (mut last, mut has_duplicate) = (Vec::new(), false);
+        let is_on_id = spec.is_on_id();
+        let is_unique = spec.is_unique();
+        let mut last = Vec::new();
+        let mut has_duplicate = false;
+
         index.sorter.finish(claim.path(), watch, |key, value| {
             if is_on_id || is_unique {
                 let values = if is_on_id {
@@ -251,14 +272,15 @@ impl<'a> Collection<'a> {
             }
             Ok(table.push(key, value)?)
         })?;
-        match has_duplicate {
-            true if is_on_id => Err(self.unwritable("two documents have the same _id".to_owned())),
-            true => {
-                claim.remove(&format!("{ident}.wt"))?;
-                Ok(Err(IndexKeyError::Duplicate))
-            }
-            false => Ok(Ok((table.finish()?, index.multikey))),
+
+        if !has_duplicate {
+            return Ok(Ok((table.finish()?, index.multikey)));
         }
+        if is_on_id {
+            return Err(self.unwritable("two documents have the same _id".to_owned()));
+        }
+        claim.remove(&format!("{ident}.wt"))?;
+        Ok(Err(IndexKeyError::Duplicate))
     }
 }
 

@@ -48,13 +48,13 @@ pub enum Error {
 }
 
 impl From<BsonError> for Error {
-    fn from(fault: BsonError) -> Error {
-        Error::Bson(fault.to_string())
+    fn from(error: BsonError) -> Error {
+        Error::Bson(error.to_string())
     }
 }
 
 impl From<bson::error::Error> for Error {
-    fn from(fault: bson::error::Error) -> Error {
-        Error::Bson(fault.to_string())
+    fn from(error: bson::error::Error) -> Error {
+        Error::Bson(error.to_string())
     }
 }

@@ -47,10 +47,10 @@ impl From<BsonError> for IndexKeyError {
     }
 }
 
-/// The doubt that the definition of an index raises for nearly every document.
+/// Why an index will probably not be written, if its definition alone shows that.
 pub fn foreseen_doubt(index: &RawDocument) -> Option<IndexKeyError> {
     match Spec(index).pattern() {
-        Ok(pattern) => pattern.opaque.map(|opaque| opaque.doubt),
-        Err(doubt) => Some(doubt),
+        Ok(pattern) => pattern.opaque.map(|opaque| opaque.error),
+        Err(error) => Some(error),
     }
 }

@@ -9,6 +9,22 @@
 //! * `catalog` lists the tables, and `seed` makes the directory a member of a replica set.
 //!
 //! The writer uses neither a clock nor random numbers, so the same stream and options give the same bytes.
+//!
+//! ```no_run
+//! use headwater_dbpath::{Claim, Options, Unfinished, Watch, stream::Reader, write};
+//!
+//! // A stream with one directory, which has no replica set and so the empty name.
+//! let mut pieces = std::iter::once(bytes::Bytes::from(std::fs::read("restore.stream")?));
+//! let claim = Claim::take(std::path::Path::new("restored"), Unfinished::Reject)?;
+//! let claims = std::collections::BTreeMap::from([(String::new(), claim)]);
+//!
+//! let options = Options::default();
+//! write(Reader::new(&mut pieces), &claims, options, &Watch::default())?;
+//! for claim in claims.into_values() {
+//!     claim.commit(options.subdirectories)?;
+//! }
+//! # Ok::<(), headwater_dbpath::Error>(())
+//! ```
 
 mod catalog;
 mod claim;

@@ -45,8 +45,8 @@ pub(crate) struct Builds {
     memory: u64,
 }
 
-pub(crate) fn build_id(of: &Definition) -> Binary {
-    binary(derived_uuid("index build", &of.uuid.0))
+pub(crate) fn build_id(definition: &Definition) -> Binary {
+    binary(derived_uuid("index build", &definition.uuid.0))
 }
 
 impl Builds {
@@ -56,17 +56,18 @@ impl Builds {
             && self.memory + bytes.min(BUILD_BYTES) <= limits::DBPATH_BUILDS_BYTES
     }
 
-    pub fn add(&mut self, of: &Definition, indexes: &[Spec<'_>], bytes: u64) {
+    pub fn add(&mut self, definition: &Definition, indexes: &[Spec<'_>], bytes: u64) {
         if indexes.is_empty() {
             return;
         }
+
         let names = indexes
             .iter()
             .map(|index| String::from_utf8_lossy(index.name()).into_owned());
         self.memory += bytes.min(BUILD_BYTES);
         // A member that starts after the commit finishes its own build when it reads that entry.
         self.rows.push(rawdoc! {
-            "_id": build_id(of), "collectionUUID": binary(of.uuid), "commitQuorum": "majority",
+            "_id": build_id(definition), "collectionUUID": binary(definition.uuid), "commitQuorum": "majority",
             "indexNames": names.collect::<RawArrayBuf>(),
         });
     }
@@ -79,7 +80,8 @@ impl Seed {
     /// a directory with other data cannot join and silently differ.
     pub(crate) fn collections(
         &self,
-        (at, term): (Ts, i64),
+        at: Ts,
+        term: i64,
         content: &[u8],
         builds: Builds,
         oplog_bytes: u64,
@@ -87,6 +89,7 @@ impl Seed {
         let mut salt = format!("{at} {}/{}", self.name, self.members.join(",")).into_bytes();
         salt.extend(content.iter().chain(builds.rows.iter().flat_map(|row| row.as_bytes())));
         let id = ObjectId::from_bytes(derived_id("replica set", &salt));
+
         let member = |(number, host): (i32, &String)| {
             let votes = i32::from(number < VOTERS_MAX);
             rawdoc! { "_id": number, "host": host.as_str(), "votes": votes, "priority": votes }
@@ -101,6 +104,7 @@ impl Seed {
         if self.is_config {
             configuration.append(cstr!("configsvr"), true);
         }
+
         let oplog = Definition {
             options: rawdoc! { "capped": true, "size": oplog_bytes as i64, "autoIndexId": false },
             indexes: Vec::new(),
@@ -111,6 +115,7 @@ impl Seed {
             "op": "n", "ns": "", "o": { "msg": "restored" }, "ts": Timestamp::from(at), "t": 0_i64, "v": 2_i64,
             "wall": DateTime::from_millis(i64::from(at.seconds()) * 1000),
         };
+
         let vote = rawdoc! { "_id": id, "term": term.max(TERM_STEP), "candidateIndex": -1_i64 };
         [
             (oplog, vec![entry]),

@@ -74,12 +74,14 @@ pub enum Frame {
     End,
 }
 
+/// Fills in the header, for which `frame` has room at its start.
 fn sealed(kind: u8, documents: u32, mut frame: Vec<u8>) -> Bytes {
     let length = (frame.len() - HEADER_BYTES) as u32;
     let mut header = &mut frame[4..];
     header.put_u8(kind);
     header.put_u32_le(documents);
     header.put_u32_le(length);
+
     let sum = checksum(&[&frame[4..]]);
     frame[..4].copy_from_slice(&sum.to_le_bytes());
     frame.into()
@@ -124,6 +126,7 @@ impl Batcher {
                 .reserve(limits::DBPATH_BATCH_BYTES + limits::DBPATH_BATCH_BYTES / 8);
             self.frame.resize(HEADER_BYTES, 0);
         }
+
         self.frame.extend_from_slice(document);
         self.documents += 1;
         let is_full =
@@ -182,15 +185,19 @@ impl<'a> Reader<'a> {
         loop {
             let header = self.bytes(HEADER_BYTES)?;
             let mut fields = &header[..];
-            let (sum, kind) = (fields.get_u32_le(), fields.get_u8());
-            let (documents, length) = (fields.get_u32_le(), fields.get_u32_le() as usize);
+            let sum = fields.get_u32_le();
+            let kind = fields.get_u8();
+            let documents = fields.get_u32_le();
+            let length = fields.get_u32_le() as usize;
             if length > limits::DBPATH_BATCH_BYTES + limits::BSON_MAX_BYTES {
                 return Err(DAMAGED);
             }
+
             let bytes = self.bytes(length)?;
             if checksum(&[&header[4..], &bytes]) != sum {
                 return Err(DAMAGED);
             }
+
             if matches!(kind, COLLECTION | DOCUMENTS) {
                 self.headers.update(&header);
             }

@@ -4,7 +4,8 @@
 /// each start, and takes the last two for marks of its own unfinished work.
 const RESERVED: [&str; 4] = ["WiredTiger", "_tmp", "_repair_incomplete", "_wt_table_checks"];
 
-/// The settings of a server that decide it. The server starts only on a directory that was written with the same ones.
+/// The settings of a server that decide in which subdirectories its tables lie. A server starts only on a directory that was
+/// written with the settings that it has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Subdirectories {
     /// `storage.directoryPerDB`.
@@ -27,7 +28,7 @@ impl Subdirectories {
         prefix + kind + if self.for_indexes { "/" } else { "-" }
     }
 
-    /// Whether a database can have its tables there.
+    /// Whether a database can be written with these settings: its subdirectory must not have a reserved name.
     pub fn allows(self, db: &str) -> bool {
         !self.per_database || !RESERVED.contains(&db)
     }

@@ -20,9 +20,9 @@ use crate::claim::Claim;
 const DESCRIPTOR: [u8; 12] = [0x41, 0xd8, 0x01, 0, 1, 0, 0, 0, 0xd8, 0x08, 0x23, 0xb7];
 const EXTENTS_MAGIC: u64 = 71002;
 const NO_BLOCK: [u8; 3] = [0x80; 3];
-/// Single rows are written in pieces of this size, at which system calls no longer count.
+/// Single rows are written in pieces of this size, at which the cost of system calls is negligible.
 const WRITE_BYTES: usize = 256 << 10;
-/// The disk gets work after so many bytes. Linux would wait for a tenth of the memory, and the last sync for all of that.
+/// Writeback is started after so many bytes. Linux would let a tenth of the memory get dirty, which makes the last sync slow.
 const WRITEBACK_BYTES: u64 = 16 << 20;
 
 /// A complete table.
@@ -87,13 +87,13 @@ impl Table {
         let mut offset = self.write(&leaves.bytes)?;
         for leaf in leaves.list {
             let next = offset + leaf.bytes as u64;
-            self.adopt(0, offset, leaf)?;
+            self.add_child(0, offset, leaf)?;
             offset = next;
         }
         Ok(())
     }
 
-    /// Returns where the bytes begin.
+    /// Appends bytes to the file, and returns the offset at which they begin.
     fn write(&mut self, bytes: &[u8]) -> io::Result<u64> {
         self.file.write_all(bytes)?;
         let start = self.offset;
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// Makes a block a child of the open page of a level.
-    fn adopt(&mut self, level: usize, offset: u64, child: Block) -> io::Result<()> {
+    fn add_child(&mut self, level: usize, offset: u64, child: Block) -> io::Result<()> {
         /// The most bytes of the two cells, besides key and address.
         const FRAMING: usize = 8;
         let address = address(offset, &child);
@@ -117,6 +117,7 @@ impl Table {
             Some(page) if page.cells >= 16 && page.bytes.len() + added > UNIT => self.close(level)?,
             Some(_) => {}
         }
+
         let page = &mut self.levels[level];
         if page.cells == 0 {
             // Servers never compare the first key of an internal page.
@@ -137,13 +138,18 @@ impl Table {
 
     fn close(&mut self, level: usize) -> io::Result<()> {
         let (offset, block) = self.write_level(level)?;
-        self.adopt(level + 1, offset, block)
+        self.add_child(level + 1, offset, block)
     }
 
     pub fn finish(&mut self) -> io::Result<Finished> {
         self.leaves.seal()?;
         self.append_own()?;
-        let checkpoint = (!self.levels.is_empty()).then(|| self.checkpoint()).transpose()?;
+        let checkpoint = if self.levels.is_empty() {
+            None
+        } else {
+            Some(self.checkpoint()?)
+        };
+
         Ok(Finished {
             ident: self.ident.clone(),
             layout: self.layout,
@@ -161,7 +167,9 @@ impl Table {
         let (root_at, root) = self.write_level(top)?;
         let page_bytes = self.offset - UNIT as u64;
 
-        let (mut extents, mut list, mut bytes) = (Page::new(), Vec::new(), Vec::new());
+        let mut extents = Page::new();
+        let mut list = Vec::new();
+        let mut bytes = Vec::new();
         for number in [EXTENTS_MAGIC, 0, UNIT as u64, page_bytes, 0, 0] {
             pack(&mut list, number);
         }

@@ -40,9 +40,9 @@ pub(crate) struct Site<'a> {
 
 impl Site<'_> {
     /// A new name for a table. A server ends its own names with another number than those that it finds.
-    pub fn ident(&self, kind: &str, of: &Definition) -> String {
+    pub fn ident(&self, kind: &str, definition: &Definition) -> String {
         let number = self.idents.fetch_add(1, Ordering::Relaxed);
-        let prefix = self.options.subdirectories.prefix(&of.namespace.db, kind);
+        let prefix = self.options.subdirectories.prefix(&definition.namespace.db, kind);
         format!("{prefix}{number}-{}", self.directory.ts().0)
     }
 }
@@ -57,6 +57,7 @@ pub fn write(
     const UNEXPECTED: Error = Error::Stream("has other directories than were requested");
     let mut unused: BTreeMap<&str, &Claim> = claims.iter().map(|(name, claim)| (name.as_str(), claim)).collect();
     let mut written = Vec::new();
+
     let mut frame = reader.frame()?;
     while let Frame::Directory(directory) = frame {
         let site = Site {
@@ -66,10 +67,11 @@ pub fn write(
             watch,
             idents: AtomicU64::new(0),
         };
-        let (one, next) = write_directory(&site, &mut reader)?;
-        written.push(one);
+        let (report, next) = write_directory(&site, &mut reader)?;
+        written.push(report);
         frame = next;
     }
+
     if frame == Frame::End && unused.is_empty() {
         Ok(written)
     } else {
@@ -77,10 +79,11 @@ pub fn write(
     }
 }
 
-/// Also returns the frame after the directory.
+/// Writes the collections of one directory. Returns its report, and the first frame that does not belong to it.
 fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written, Frame)> {
     let servers = servers_for(&site.directory.compatibility)?;
     let mut catalog = Catalog::begin(site)?;
+
     let mut frame = reader.frame()?;
     while let Frame::Collection(definition) = frame {
         let mut collection = Collection::begin(site, definition)?;
@@ -92,10 +95,18 @@ fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written,
         };
         catalog.add(collection.finish()?)?;
     }
+
     if let Some(seed) = &site.directory.seed {
-        let (content, builds) = (reader.take_digest(), std::mem::take(&mut catalog.builds));
-        let start = (site.directory.ts(), site.directory.term);
-        for (definition, rows) in seed.collections(start, &content, builds, site.options.oplog_bytes) {
+        let content = reader.take_digest();
+        let builds = std::mem::take(&mut catalog.builds);
+        let collections = seed.collections(
+            site.directory.ts(),
+            site.directory.term,
+            &content,
+            builds,
+            site.options.oplog_bytes,
+        );
+        for (definition, rows) in collections {
             let mut collection = Collection::begin(site, definition)?;
             collection.add(Batch {
                 documents: rows.len() as u32,
@@ -104,6 +115,7 @@ fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written,
             catalog.add(collection.finish()?)?;
         }
     }
+
     let written = Written {
         path: site.claim.path().to_owned(),
         replica_set: site.directory.seed.clone(),

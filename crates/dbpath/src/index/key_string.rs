@@ -38,8 +38,8 @@ impl KeyString {
     }
 
     /// Appends a value of a BSON element.
-    pub fn push(&mut self, of: u8, value: &[u8]) -> Result<(), IndexKeyError> {
-        self.value(of, value, 0)
+    pub fn push(&mut self, kind: u8, value: &[u8]) -> Result<(), IndexKeyError> {
+        self.value(kind, value, 0)
     }
 
     /// Reverses the order of what was appended from this byte on.
@@ -72,15 +72,18 @@ impl KeyString {
         out.extend_from_slice(&self.type_bits);
     }
 
-    fn value(&mut self, of: u8, value: &[u8], depth: usize) -> Result<(), IndexKeyError> {
-        if matches!(of, kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DECIMAL128) {
-            return self.number(of, value);
+    fn value(&mut self, kind: u8, value: &[u8], depth: usize) -> Result<(), IndexKeyError> {
+        if matches!(kind, kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DECIMAL128) {
+            return self.number(kind, value);
         }
-        self.bytes.push(class(of) + u8::from(of == kind::BOOL && value != [0]));
-        match of {
+
+        // A boolean has no payload: the type byte of `true` follows that of `false`.
+        self.bytes
+            .push(class(kind) + u8::from(kind == kind::BOOL && value != [0]));
+        match kind {
             kind::STRING | kind::SYMBOL if self.is_collated => return Err(IndexKeyError::Collation),
             kind::STRING | kind::SYMBOL => {
-                self.bits((of == kind::SYMBOL).into(), 1);
+                self.bits((kind == kind::SYMBOL).into(), 1);
                 self.text(value)?;
             }
             kind::CODE => _ = self.text(value)?,
@@ -88,7 +91,7 @@ impl KeyString {
                 let scope = self.text(&value[4..])?;
                 self.members(scope, true, depth)?;
             }
-            kind::DOCUMENT | kind::ARRAY => self.members(value, of == kind::DOCUMENT, depth)?,
+            kind::DOCUMENT | kind::ARRAY => self.members(value, kind == kind::DOCUMENT, depth)?,
             kind::BINARY => {
                 let length = u32::from_le_bytes(fixed(value)?);
                 self.bytes.push(length.min(0xff) as u8);

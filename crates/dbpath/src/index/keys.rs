@@ -31,9 +31,9 @@ enum Reached<'a> {
 
 /// Follows a path through objects, from one of its components on.
 #[inline]
-fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> Result<Reached<'a>, IndexKeyError> {
+fn follow<'a>(path: &[String], from: usize, mut kind: u8, mut value: &'a [u8]) -> Result<Reached<'a>, IndexKeyError> {
     for (component, name) in path.iter().enumerate().skip(from) {
-        let found = if of == kind::DOCUMENT {
+        let found = if kind == kind::DOCUMENT {
             raw::find(value, name)?
         } else {
             None
@@ -41,17 +41,20 @@ fn follow<'a>(path: &[String], from: usize, mut of: u8, mut value: &'a [u8]) -> 
         match found {
             None => return Ok(Reached::Missing),
             Some(array) if array.kind == kind::ARRAY => return Ok(Reached::Array(array.value, component)),
-            Some(next) => (of, value) = (next.kind, next.value),
+            Some(next) => {
+                kind = next.kind;
+                value = next.value;
+            }
         }
     }
-    Ok(Reached::Value(of, value))
+    Ok(Reached::Value(kind, value))
 }
 
 /// Like [`follow`], and into each array that has the position that the path names next. A server treats an array without that
 /// position as any other.
 #[inline]
-fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -> Result<Reached<'a>, IndexKeyError> {
-    let mut reached = follow(path, from, of, value)?;
+fn follow_positions<'a>(path: &[String], from: usize, kind: u8, value: &'a [u8]) -> Result<Reached<'a>, IndexKeyError> {
+    let mut reached = follow(path, from, kind, value)?;
     while let Reached::Array(array, component) = reached
         && let Some(position) = path.get(component + 1)
         && position.bytes().all(|byte| byte.is_ascii_digit())
@@ -63,13 +66,9 @@ fn follow_positions<'a>(path: &[String], from: usize, of: u8, value: &'a [u8]) -
             ));
         }
         for other in raw::elements(array) {
-            // The name would be ambiguous.
-            if other?
-                .document()
-                .map(|other| raw::find(other, position))
-                .transpose()?
-                .flatten()
-                .is_some()
+            // If a member has a field with the name of the position, the path is ambiguous.
+            if let Some(document) = other?.document()
+                && raw::find(document, position)?.is_some()
             {
                 return Err(IndexKeyError::Malformed);
             }
@@ -121,11 +120,13 @@ impl<'a> Generator<'a> {
         if let Some(opaque) = &self.pattern.opaque {
             return self.require_no_key(opaque, document);
         }
+
         self.reached.clear();
         for field in &self.pattern.fields {
             self.reached
                 .push(follow_positions(&field.path, 0, kind::DOCUMENT, document)?);
         }
+
         let first = self.keys.entries.count();
         self.expand(0, record_id)?;
         self.keys.entries.remove_repeats_from(first);
@@ -144,7 +145,7 @@ impl<'a> Generator<'a> {
         if has_none && self.pattern.fields.iter().all(is_flat) {
             Ok(())
         } else {
-            Err(opaque.doubt.clone())
+            Err(opaque.error.clone())
         }
     }
 
@@ -158,20 +159,24 @@ impl<'a> Generator<'a> {
         let Some(array) = array else {
             return self.emit(row, record_id);
         };
-        let (fields, next_row) = (&self.pattern.fields, self.reached.len());
+
+        let fields = &self.pattern.fields;
+        let next_row = self.reached.len();
         if self.pattern.is_on_id || fields.iter().any(|field| field.order == Order::Hashed) {
             return Err(IndexKeyError::Malformed);
         }
+
         let members = raw::elements(array).map(|member| member.map(|member| (member.kind, member.value)));
+        // An empty array has one key, `undefined`.
         let of_empty = (array == raw::EMPTY_DOCUMENT).then_some(Ok((kind::UNDEFINED, &[][..])));
         for member in members.chain(of_empty) {
-            let (of, value) = member?;
+            let (kind, value) = member?;
             for (number, field) in fields.iter().enumerate() {
                 let next = match self.reached[row + number] {
                     Reached::Array(other, _) if !std::ptr::eq(other, array) => return Err(IndexKeyError::Malformed),
                     Reached::Array(_, component) => {
                         self.keys.multikey[number][component] = 1;
-                        follow_positions(&field.path, component + 1, of, value)?
+                        follow_positions(&field.path, component + 1, kind, value)?
                     }
                     ended => ended,
                 };
@@ -184,39 +189,44 @@ impl<'a> Generator<'a> {
     }
 
     fn emit(&mut self, row: usize, record_id: &[u8]) -> Result<(), IndexKeyError> {
-        let (pattern, row, key) = (self.pattern, &self.reached[row..], &mut self.key);
+        let pattern = self.pattern;
+        let row = &self.reached[row..];
+        let key = &mut self.key;
         if pattern.is_sparse && row.iter().all(|reached| matches!(reached, Reached::Missing)) {
             return Ok(());
         }
+
         key.clear();
         for (field, reached) in pattern.fields.iter().zip(row) {
-            let (of, value) = match *reached {
-                Reached::Value(of, value) => (of, value),
+            let (kind, value) = match *reached {
+                Reached::Value(kind, value) => (kind, value),
                 _ => (kind::NULL, &[][..]),
             };
             let start = key.bytes.len();
             match field.order {
                 Order::Hashed if pattern.is_collated => return Err(IndexKeyError::Collation),
-                Order::Hashed => key.push(kind::INT64, &hash::of(of, value)?.to_le_bytes())?,
-                _ => key.push(of, value)?,
+                Order::Hashed => key.push(kind::INT64, &hash::of(kind, value)?.to_le_bytes())?,
+                _ => key.push(kind, value)?,
             }
             if field.order == Order::Descending {
                 key.invert_from(start);
             }
         }
         key.bytes.push(END);
+
         self.value.clear();
         if pattern.is_on_id {
-            &mut self.value
+            self.value.extend_from_slice(record_id);
         } else {
-            &mut key.bytes
+            key.bytes.extend_from_slice(record_id);
         }
-        .extend_from_slice(record_id);
         key.write_type_bits(&mut self.value);
+
         let entries = &mut self.keys.entries;
-        let added = entries.push(&key.bytes, &self.value);
-        added
-            .filter(|()| entries.memory() <= self.budget)
-            .ok_or(IndexKeyError::Size)
+        entries.push(&key.bytes, &self.value).ok_or(IndexKeyError::Size)?;
+        if entries.memory() > self.budget {
+            return Err(IndexKeyError::Size);
+        }
+        Ok(())
     }
 }

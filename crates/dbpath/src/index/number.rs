@@ -28,8 +28,9 @@ fn doubled_length(whole: u64) -> usize {
 }
 
 impl KeyString {
-    pub(super) fn number(&mut self, of: u8, value: &[u8]) -> Result<(), IndexKeyError> {
-        match of {
+    /// Appends a number. Its type bits begin with 00 for an int, 01 for a long, 10 for a double, and 11 for a decimal or -0.0.
+    pub(super) fn number(&mut self, kind: u8, value: &[u8]) -> Result<(), IndexKeyError> {
+        match kind {
             kind::INT32 => {
                 self.bits(0b00, 2);
                 self.integer(i32::from_le_bytes(fixed(value)?).into());
@@ -68,8 +69,10 @@ impl KeyString {
         }
     }
 
+    /// Appends a double. `mark` is [`ROUNDED_UP`] if it stands for a slightly larger decimal, and otherwise 0.
     fn double(&mut self, is_negative: bool, magnitude: f64, mark: u64) {
-        let (bits, whole) = (magnitude.to_bits(), magnitude as i64);
+        let bits = magnitude.to_bits();
+        let whole = magnitude as i64;
         let (rank, body) = if magnitude.is_nan() {
             return self.bytes.push(NAN);
         } else if magnitude.is_infinite() {
@@ -86,6 +89,7 @@ impl KeyString {
         } else if magnitude < 1.0 {
             (RANK_BELOW_ONE, bits << 2 | mark)
         } else {
+            // The body is the integer part, one bit that announces a fraction, and the fraction in the remaining bytes.
             let length = doubled_length(whole as u64);
             let fraction_bits = 64 - 8 * length as i32;
             let fraction = ((magnitude - whole as f64) * power_of_two(fraction_bits)) as u64;
@@ -116,9 +120,11 @@ impl KeyString {
                 if u128::from_le_bytes(bytes) << 15 != 0 || bytes[15] & 0x60 == 0x60 {
                     return Err(IndexKeyError::Decimal);
                 }
-                let which = (exponent + EXPONENT_BIAS) as u32 + if negative { 12288 } else { 0 };
-                self.bits(26 + (which >> 12), 5);
-                self.bits(which, 12);
+
+                // All zeros have one key. The type bits keep the sign and the exponent, of which there are 12288.
+                let sign_and_exponent = (exponent + EXPONENT_BIAS) as u32 + if negative { 12288 } else { 0 };
+                self.bits(26 + (sign_and_exponent >> 12), 5);
+                self.bits(sign_and_exponent, 12);
                 self.bytes.push(ZERO);
             }
             Decimal::Finite {
@@ -132,6 +138,7 @@ impl KeyString {
                 if !(is_exact || is_short && (power_of_two(-255)..power_of_two(53)).contains(&below)) {
                     return Err(IndexKeyError::Decimal);
                 }
+
                 self.bits(0b11, 2);
                 self.bits((exponent + EXPONENT_BIAS) as u32, 6);
                 self.double(negative, below, if is_exact { 0 } else { ROUNDED_UP });

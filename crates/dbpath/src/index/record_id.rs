@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-/// Appends a number between two copies of the count of its bytes beyond two, which have three bits each.
+/// Appends a record id in 2 + `extra` bytes. Its first and its last three bits hold `extra`, so it can be read from either end.
 pub fn of_number(out: &mut Vec<u8>, number: u64) {
     let extra = (number.ilog2() + 1).saturating_sub(10).div_ceil(8);
     out.put_uint(
@@ -28,6 +28,7 @@ pub fn strip(key: &[u8], is_clustered: bool) -> &[u8] {
     if !is_clustered {
         return &key[..end - 1 - usize::from(key[end] & 7)];
     }
+
     let mut length = usize::from(key[end] & 0x7f);
     while key[end] >= 0x80 {
         end -= 1;

@@ -18,6 +18,7 @@ use rayon::slice::ParallelSliceMut;
 use crate::error::Result;
 use crate::report::Watch;
 
+/// The bytes of the two lengths at the start of an entry.
 const LENGTHS: usize = 4;
 /// Sorted entries are scattered in memory. So many are touched first, so that their misses of the cache overlap.
 const FETCHED_AT_ONCE: usize = 64;
@@ -111,9 +112,9 @@ impl Entries {
     fn sorted(&mut self) -> impl Iterator<Item = Entry<'_>> {
         self.items.par_sort_unstable_by(|a, b| compare(&self.bytes, a, b));
         let entry = |item: &Item| Entry(&self.bytes[item.at..]);
-        self.items.chunks(FETCHED_AT_ONCE).flat_map(move |some| {
-            std::hint::black_box(some.iter().map(|item| entry(item).size()).sum::<usize>());
-            some.iter().map(entry)
+        self.items.chunks(FETCHED_AT_ONCE).flat_map(move |chunk| {
+            std::hint::black_box(chunk.iter().map(|item| entry(item).size()).sum::<usize>());
+            chunk.iter().map(entry)
         })
     }
 }
@@ -144,7 +145,8 @@ impl Runs {
     }
 
     fn merge(&self, runs: &[Range<u64>], watch: &Watch, mut take: impl FnMut(Entry<'_>) -> Result<()>) -> Result<()> {
-        let (file, mut heap) = (self.file.get_ref(), BinaryHeap::new());
+        let file = self.file.get_ref();
+        let mut heap = BinaryHeap::new();
         for run in runs {
             let mut cursor = Box::<Cursor>::default();
             cursor.unread = run.clone();
@@ -152,6 +154,7 @@ impl Runs {
                 heap.push(cursor);
             }
         }
+
         while let Some(mut least) = heap.peek_mut() {
             watch.check()?;
             take(least.entry())?;
@@ -164,7 +167,7 @@ impl Runs {
     }
 }
 
-/// Reads a run. The one with the least key is the greatest, since that is what a heap returns.
+/// Reads a run. Cursors are ordered in reverse of their keys, since `BinaryHeap` returns its greatest item first.
 #[derive(Default)]
 struct Cursor {
     unread: Range<u64>,
@@ -185,11 +188,10 @@ impl Cursor {
             if self.unread.is_empty() {
                 return Ok(false);
             }
+
             self.buffer.drain(..std::mem::take(&mut self.at));
-            let (kept, more) = (
-                self.buffer.len(),
-                (self.unread.end - self.unread.start).min(BUFFER_BYTES as u64),
-            );
+            let kept = self.buffer.len();
+            let more = (self.unread.end - self.unread.start).min(BUFFER_BYTES as u64);
             self.buffer.resize(kept + more as usize, 0);
             file.read_exact_at(&mut self.buffer[kept..], self.unread.start)?;
             self.unread.start += more;
@@ -248,6 +250,7 @@ impl Sorter {
             none => none.insert(Runs::create(directory)?),
         };
         self.held.sorted().try_for_each(|entry| runs.push(entry))?;
+
         // The next run probably needs as much memory as this one, and no more is kept.
         self.held.bytes.shrink_to_fit();
         self.held.bytes.clear();
@@ -273,10 +276,11 @@ impl Sorter {
                 .try_for_each(|entry| take(entry.key(), entry.value()));
         };
         drop(self.held);
+
         while runs.ranges.len() > limits::DBPATH_MERGED_RUNS_MAX {
             let mut longer = Runs::create(directory)?;
-            for some in runs.ranges.chunks(limits::DBPATH_MERGED_RUNS_MAX) {
-                runs.merge(some, watch, |entry| longer.push(entry))?;
+            for group in runs.ranges.chunks(limits::DBPATH_MERGED_RUNS_MAX) {
+                runs.merge(group, watch, |entry| longer.push(entry))?;
                 longer.end_run()?;
             }
             runs = longer;

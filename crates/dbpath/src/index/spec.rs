@@ -30,9 +30,9 @@ pub struct Pattern {
     pub opaque: Option<Opaque>,
 }
 
-/// What is known of an index whose keys are not.
+/// What is known of an index whose keys only a server can compute.
 pub struct Opaque {
-    pub doubt: IndexKeyError,
+    pub error: IndexKeyError,
     /// A document that has none of these paths has no key. `None` if any document may have one.
     pub sources: Option<Vec<Vec<String>>>,
 }
@@ -96,13 +96,20 @@ impl<'a> Spec<'a> {
             return Err(IndexKeyError::Definition("a version other than 2"));
         }
         let fields = self.fields().map(Field::of).collect::<Result<Vec<_>, _>>()?;
+        // This rejects a flag of an unusual type.
         self.flag("unique")?;
+
         let written = field(self.0, "partialFilterExpression");
         let filter = written.and_then(|filter| self.filter(filter));
-        let unknown_filter = (written.is_some() && filter.is_none()).then_some(Opaque {
-            doubt: UNKNOWN_FILTER,
-            sources: None,
-        });
+        let unknown_filter = if written.is_some() && filter.is_none() {
+            Some(Opaque {
+                error: UNKNOWN_FILTER,
+                sources: None,
+            })
+        } else {
+            None
+        };
+
         Ok(Pattern {
             fields,
             is_on_id: self.is_on_id(),
@@ -120,44 +127,46 @@ impl<'a> Spec<'a> {
         let Some(kind) = self.fields().filter_map(kind_of).find(|kind| *kind != "hashed") else {
             return Ok(None);
         };
-        let (doubt, own) = (
-            IndexKeyError::Kind(kind.to_owned()),
-            self.fields().filter(|one| kind_of(*one) == Some(kind)),
-        );
-        // The first version has a key for every document.
+        let error = IndexKeyError::Kind(kind.to_owned());
+        let of_kind = self.fields().filter(|field| kind_of(*field) == Some(kind));
+
+        // Version 1 of a 2dsphere index has a key for every document.
         let is_sparse = field(self.0, "2dsphereIndexVersion").and_then(|version| version.number()) > Some(1);
         let names: Vec<&[u8]> = match kind {
-            "2d" => own.map(|one| one.name).collect(),
-            "2dsphere" if is_sparse => own.map(|one| one.name).collect(),
+            "2d" => of_kind.map(|field| field.name).collect(),
+            "2dsphere" if is_sparse => of_kind.map(|field| field.name).collect(),
             "text" => field(self.0, "weights")
                 .into_iter()
                 .flat_map(members)
-                .map(|one| one.name)
+                .map(|field| field.name)
                 .collect(),
-            "wildcard" if self.fields().count() == 1 => own.filter_map(|one| one.name.strip_suffix(b".$**")).collect(),
+            "wildcard" if self.fields().count() == 1 => {
+                of_kind.filter_map(|field| field.name.strip_suffix(b".$**")).collect()
+            }
             "2dsphere" | "2dsphere_bucket" | "wildcard" => Vec::new(),
-            _ => return Err(doubt),
+            _ => return Err(error),
         };
+
         let is_limited = !names.is_empty() && names.iter().all(|name| !name.ends_with(b"$**"));
         let sources = names.into_iter().map(path_of).collect::<Result<Vec<_>, _>>()?;
         let sources = is_limited.then_some(sources);
-        Ok(Some(Opaque { doubt, sources }))
+        Ok(Some(Opaque { error, sources }))
     }
 
     fn filter(self, filter: Element<'_>) -> Option<Filter> {
         let filter = RawDocument::from_bytes(filter.document()?).ok()?;
-        Filter::parse(filter, &Collation::simple())
-            .ok()
-            .filter(|_| !is_collated(self.0))
+        let filter = Filter::parse(filter, &Collation::simple()).ok()?;
+        if is_collated(self.0) { None } else { Some(filter) }
     }
 }
 
 pub(super) const UNKNOWN_FILTER: IndexKeyError =
     IndexKeyError::Definition("a partial filter that only a server evaluates");
 
-fn members(of: Element<'_>) -> impl Iterator<Item = Element<'_>> {
-    of.document()
-        .or(of.array())
+fn members(container: Element<'_>) -> impl Iterator<Item = Element<'_>> {
+    container
+        .document()
+        .or(container.array())
         .into_iter()
         .flat_map(raw::elements)
         .flatten()

@@ -58,6 +58,7 @@ pub fn metadata(table: &Finished, id: u64, is_logged: bool, seconds: u32) -> Str
         Compressor::Zstd => "zstd",
         Compressor::None => "",
     };
+
     let checkpoint = table.checkpoint.as_ref().map_or_else(String::new, |checkpoint| {
         format!(
             "(WiredTigerCheckpoint.1=(addr=\"{}\",order=1,time={seconds},size={},newest_start_durable_ts=0,\
@@ -68,6 +69,7 @@ pub fn metadata(table: &Finished, id: u64, is_logged: bool, seconds: u32) -> Str
             checkpoint.generation
         )
     });
+
     let shared = format!(
         "app_metadata={application},assert=(commit_timestamp=none,durable_timestamp=none,read_timestamp=none,\
          write_timestamp=off),collator=,columns=,verbose=[],write_timestamp_usage=none"
@@ -80,6 +82,7 @@ pub fn metadata(table: &Finished, id: u64, is_logged: bool, seconds: u32) -> Str
          prefix_compression={has_prefixes},prefix_compression_min=4,split_pct=90,value_format={value},\
          version=(major=1,minor=1),checkpoint={checkpoint},checkpoint_backup_info=,checkpoint_lsn=(1,0)\n"
     );
+
     match layout {
         Layout::History => file,
         _ => format!(

@@ -1,4 +1,4 @@
-//! Pages of a B-tree as blocks of a file. Pure. A block does not depend on its place, so any thread can make it.
+//! Pages of a B-tree as blocks of a file. Pure. A block does not depend on its offset, so any thread can make it.
 //!
 //! | offset | bytes | content, little-endian |
 //! |---|---|---|
@@ -26,6 +26,17 @@ const PLAIN_BYTES: usize = 64;
 const SHORT: usize = 64;
 /// A key omits what it shares with the one before it from this length on, as servers do.
 const PREFIX_MIN: usize = 4;
+
+/// The type bits in the first byte of a cell, which depend on whether its content is shorter than [`SHORT`].
+#[derive(Clone, Copy)]
+struct CellType {
+    short: u8,
+    long: u8,
+}
+
+const KEY: CellType = CellType { short: 1, long: 0x50 };
+const KEY_WITH_PREFIX: CellType = CellType { short: 2, long: 0x70 };
+const VALUE: CellType = CellType { short: 3, long: 0x80 };
 
 /// How the leaves of a collection are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,7 +90,7 @@ pub fn pack(out: &mut Vec<u8>, number: u64) {
     }
 }
 
-/// What a parent knows of a block, besides its place.
+/// What a parent knows of a block, besides its offset.
 pub struct Block {
     pub first_key: Vec<u8>,
     pub bytes: usize,
@@ -113,8 +124,8 @@ impl Page {
     #[inline]
     pub fn key(&mut self, key: &[u8], shared: u8) {
         match shared {
-            0 => self.cell((1, 0x50), None, key),
-            _ => self.cell((2, 0x70), Some(shared), &key[shared.into()..]),
+            0 => self.cell(KEY, None, key),
+            _ => self.cell(KEY_WITH_PREFIX, Some(shared), &key[shared.into()..]),
         }
     }
 
@@ -127,10 +138,12 @@ impl Page {
     }
 
     #[inline]
-    fn cell(&mut self, (short, long): (u8, u8), shared: Option<u8>, content: &[u8]) {
+    fn cell(&mut self, cell_type: CellType, shared: Option<u8>, content: &[u8]) {
         let excess = content.len().checked_sub(SHORT);
-        self.bytes
-            .push(excess.map_or((content.len() << 2) as u8 | short, |_| long));
+        self.bytes.push(match excess {
+            Some(_) => cell_type.long,
+            None => (content.len() << 2) as u8 | cell_type.short,
+        });
         self.bytes.extend(shared);
         if let Some(excess) = excess {
             pack(&mut self.bytes, excess as u64);
@@ -141,8 +154,11 @@ impl Page {
 
     /// Appends the page as a block, and empties it. `compressed` stands for all but its first [`PLAIN_BYTES`].
     pub fn seal(&mut self, kind: PageKind, generation: u64, compressed: Option<&[u8]>, out: &mut Vec<u8>) -> Block {
-        let saves = |rest: &&[u8]| (PLAIN_BYTES + 8 + rest.len()).div_ceil(UNIT) < self.bytes.len().div_ceil(UNIT);
-        let (compressed, start) = (compressed.filter(saves), out.len());
+        let saves_space =
+            |rest: &&[u8]| (PLAIN_BYTES + 8 + rest.len()).div_ceil(UNIT) < self.bytes.len().div_ceil(UNIT);
+        let compressed = compressed.filter(saves_space);
+
+        let start = out.len();
         match compressed {
             Some(rest) => {
                 out.extend_from_slice(&self.bytes[..PLAIN_BYTES]);
@@ -153,6 +169,7 @@ impl Page {
         }
         let bytes = (out.len() - start).next_multiple_of(UNIT);
         out.resize(start + bytes, 0);
+
         let mut header = &mut out[start + 8..];
         header.put_u64_le(generation);
         header.put_u32_le(self.bytes.len() as u32);
@@ -163,6 +180,7 @@ impl Page {
         header.put_u32_le(1);
         let checksum = checksum(&[&out[start..]]);
         out[start + 32..][..4].copy_from_slice(&checksum.to_le_bytes());
+
         self.bytes.truncate(HEADER_BYTES);
         Block {
             first_key: std::mem::take(&mut self.first_key),
@@ -214,18 +232,21 @@ impl Leaves {
         if self.page.bytes.len() + key.len() + value.len() > self.page_bytes {
             self.seal()?;
         }
+
         let mut shared = 0;
         if let Some(last) = &mut self.last_key {
             shared = key.iter().zip(&*last).take_while(|(a, b)| a == b).count();
             key.clone_into(last);
         }
         if self.page.cells == 0 {
-            (self.page.first_key, shared) = (key.to_vec(), 0);
+            self.page.first_key = key.to_vec();
+            shared = 0;
         }
+
         self.page
             .key(key, if shared < PREFIX_MIN { 0 } else { shared.min(255) as u8 });
         if !value.is_empty() {
-            self.page.cell((3, 0x80), None, value);
+            self.page.cell(VALUE, None, value);
         }
         Ok(())
     }
@@ -235,6 +256,7 @@ impl Leaves {
         if self.page.cells == 0 {
             return Ok(());
         }
+
         let length = self.compress()?;
         let compressed = length.map(|length| &self.compressed[..length]);
         let block = self
@@ -248,6 +270,7 @@ impl Leaves {
         if self.compressor == Compressor::None || self.page.bytes.len() <= UNIT {
             return Ok(None);
         }
+
         let rest = &self.page.bytes[PLAIN_BYTES..];
         // The bound of snappy is the higher one.
         self.compressed.resize(snap::raw::max_compress_len(rest.len()), 0);
