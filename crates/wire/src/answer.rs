@@ -32,9 +32,10 @@ impl Answer {
             let to_line_end = |unread: &[u8]| unread.iter().take_while(|byte| **byte != b'\n').count() + 1;
             self.read(&mut line, to_line_end).await?;
         }
+
         match serde_json::from_slice(&line).map_err(RequestError::internal)? {
             PastLine::End(_) => Ok(None),
-            PastLine::Error(refusal) => Err(refusal),
+            PastLine::Error(error) => Err(error),
             PastLine::Batch(mut batch) => {
                 let length = batch.bytes as usize;
                 let mut documents = Vec::with_capacity(length.min(limits::BSON_MAX_BYTES));
@@ -53,12 +54,15 @@ impl Answer {
         if out.len() > limits::PAST_MEMORY_MAX_BYTES {
             return Err(RequestError::internal("a part of the daemon's answer is too large"));
         }
+
         if self.unread.is_empty() {
             let chunk = self.chunks.try_next().await?;
             self.unread = chunk
                 .ok_or_else(|| RequestError::new(RequestErrorKind::Unavailable, "the daemon's answer is incomplete"))?;
         }
-        out.extend_from_slice(&self.unread.split_to(wanted(&self.unread).min(self.unread.len())));
+
+        let length = wanted(&self.unread).min(self.unread.len());
+        out.extend_from_slice(&self.unread.split_to(length));
         Ok(())
     }
 }
@@ -67,7 +71,9 @@ impl Answer {
 pub fn split(mut batch: Bytes) -> crate::error::Result<Vec<Bytes>> {
     let mut documents = Vec::new();
     while !batch.is_empty() {
-        documents.push(batch.split_to(raw::split_document(&batch)?.0.len()));
+        let (document, _) = raw::split_document(&batch)?;
+        let length = document.len();
+        documents.push(batch.split_to(length));
     }
     Ok(documents)
 }

@@ -1,4 +1,4 @@
-//! The collections and views of an instant, and how a server describes them.
+//! The collections and views of a point in time, and how a server describes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use headwater_protocol::past::PastLine;
 use crate::answer::{Answer, Chunks, split};
 use crate::error::{Code, Result};
 
-/// The definitions of an instant.
+/// The definitions of a point in time.
 pub struct Catalog {
-    /// The instant.
+    /// The point in time.
     pub at: Position,
     /// The version of MongoDB that the source had.
     pub version: String,
-    /// What the user should know about the instant.
+    /// What the user should know about the point in time.
     pub remarks: Vec<String>,
     pub(crate) entries: BTreeMap<Namespace, Entry>,
     /// The collections that the filter of the backup leaves out.
@@ -54,6 +54,7 @@ impl Catalog {
             entries: BTreeMap::new(),
             excluded: BTreeSet::new(),
         };
+
         while let Some(line) = answer.next().await? {
             match line {
                 PastLine::At(at) => catalog.at = at,
@@ -68,6 +69,7 @@ impl Catalog {
         Ok(catalog)
     }
 
+    /// Adds definitions: that of a view has `_id`, that of a collection `ns`, and that of a collection left out `excluded`.
     /// Definitions come in the order of names, so buckets come before the views of their database.
     fn add(&mut self, definitions: Bytes) -> Result<()> {
         for definition in split(definitions)? {
@@ -94,9 +96,8 @@ impl Catalog {
                 };
                 self.add_series(&name, &collection)?;
                 self.entries.insert(name, collection);
-            } else {
-                self.excluded
-                    .extend(definition.get_str("excluded").ok().and_then(Namespace::parse));
+            } else if let Some(name) = definition.get_str("excluded").ok().and_then(Namespace::parse) {
+                self.excluded.insert(name);
             }
         }
         Ok(())
@@ -109,6 +110,7 @@ impl Catalog {
         let Some((coll, series)) = name.coll.strip_prefix("system.buckets.").zip(series) else {
             return Ok(());
         };
+
         let entry = Entry {
             kind: Kind::Series(name.clone()),
             options: without(&buckets.options, &["validator", "clusteredIndex"])?,
@@ -157,6 +159,7 @@ impl Catalog {
         if let Kind::Series(buckets) = &entry.kind {
             return without(&self.statistics(buckets, scale)?, &["count", "avgObjSize"]);
         }
+
         let names = entry.indexes.iter().filter_map(|index| index.get_str("name").ok());
         let sizes: bson::Document = names.map(|name| (name.to_owned(), 0.into())).collect();
         Ok(rawdoc! {
@@ -183,7 +186,7 @@ impl Entry {
 
     /// What `listCollections` says.
     pub fn listed(&self, name: &str) -> RawDocumentBuf {
-        // As at the source, since clients may take a read-only collection for a view.
+        // Only views are marked read-only, as at the source, since clients may take a read-only collection for a view.
         let mut info = rawdoc! { "readOnly": matches!(self.kind, Kind::View) };
         let kind = match &self.kind {
             Kind::Collection(uuid) => {
@@ -193,6 +196,7 @@ impl Entry {
             Kind::View => "view",
             Kind::Series(_) => "timeseries",
         };
+
         let mut listed = rawdoc! { "name": name, "type": kind, "options": self.options.clone(), "info": info };
         let is_of_id = |index: &&RawDocumentBuf| {
             index.get_str("name").is_ok_and(|name| name == "_id_") && index.get_bool("clustered").is_err()
@@ -222,7 +226,9 @@ fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocument
     if let Ok(original) = index.get_document("originalSpec") {
         return Some(original.to_owned());
     }
-    let (mut index, mut key) = (bson::Document::try_from(index).ok()?, bson::Document::new());
+
+    let mut index = bson::Document::try_from(index).ok()?;
+    let mut key = bson::Document::new();
     for (path, direction) in index.get_document("key").ok()? {
         let measured = ["control.min.", "control.max."]
             .iter()
@@ -233,6 +239,7 @@ fn series_index(index: &RawDocument, series: &RawDocument) -> Option<RawDocument
         };
         key.insert(path, direction.clone());
     }
+
     index.remove("key");
     // A server lists these two first, also for the automatic index, which its oplog has in another order.
     let mut listed = bson::doc! { "v": index.get("v")?, "key": key };

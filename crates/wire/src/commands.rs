@@ -90,7 +90,8 @@ async fn authorized(command: &Command<'_>) -> Result<RawDocumentBuf> {
 /// The error of a server for a user that may only read. Drivers replace the message of IllegalOperation, and search for
 /// another server after NotWritablePrimary.
 fn read_only(command: &Command<'_>, write: &str) -> Error {
-    let (database, title) = (command.database, &command.server.title);
+    let database = command.database;
+    let title = &command.server.title;
     Code::Unauthorized.because(format!(
         "not authorized on {database} to execute command {write}: {title} is read-only"
     ))

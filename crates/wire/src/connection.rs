@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::commands::{self, Peer};
 use crate::error::Error;
+use crate::memory::{MemoryTracker, Reservation};
 use crate::message::{HEADER_BYTES, Header};
 use crate::server::Server;
 
@@ -27,22 +28,18 @@ pub async fn serve(server: &Server, stream: TcpStream, address: SocketAddr) -> i
 }
 
 async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, mut peer: Peer) -> io::Result<()> {
-    let (mut stream, memory) = (BufReader::new(stream), &server.remote.memory);
+    let mut stream = BufReader::new(stream);
+    let memory = &server.remote.memory;
     loop {
-        let (silence, most) = if peer.may_read {
+        let (max_silence, max_bytes) = if peer.may_read {
             (Duration::MAX, limits::OPEN_MESSAGE_MAX_BYTES)
         } else {
             (DEADLINE, limits::OPEN_HANDSHAKE_MAX_BYTES)
         };
         let mut header = Header([0; HEADER_BYTES]);
-        timeout(silence, stream.read_exact(&mut header.0)).await??;
-        // A small message is not counted, so that cursors can be closed while the memory is full.
-        let counted = |bytes| {
-            (bytes > limits::OPEN_HANDSHAKE_MAX_BYTES)
-                .then(|| memory.reserve(bytes))
-                .transpose()
-        };
-        let (mut body, _request_memory) = match header.body_bytes(most).and_then(|bytes| Ok((bytes, counted(bytes)?))) {
+        timeout(max_silence, stream.read_exact(&mut header.0)).await??;
+
+        let (mut body, _request_memory) = match reserve_body(&header, max_bytes, memory) {
             Ok((bytes, reservation)) => (vec![0; bytes], reservation),
             Err(error) => return send(&mut stream, header.reply(&error.reply())).await,
         };
@@ -51,6 +48,8 @@ async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, 
             Ok(request) => request,
             Err(error) => return send(&mut stream, header.reply(&error.reply())).await,
         };
+
+        // A client that closes its connection cancels its command. One that sends more data only disables that branch.
         let reply = tokio::select! {
             biased;
             reply = commands::answer(server, &mut peer, &request) => reply,
@@ -63,6 +62,20 @@ async fn converse(server: &Server, stream: impl AsyncRead + AsyncWrite + Unpin, 
             send(&mut stream, message).await?;
         }
     }
+}
+
+/// The length of a message's body, and the reservation of its memory.
+fn reserve_body(
+    header: &Header,
+    max_bytes: usize,
+    memory: &MemoryTracker,
+) -> Result<(usize, Option<Reservation>), Error> {
+    let bytes = header.body_bytes(max_bytes)?;
+    // A small message is not counted, so that cursors can be closed while the memory is full.
+    if bytes <= limits::OPEN_HANDSHAKE_MAX_BYTES {
+        return Ok((bytes, None));
+    }
+    Ok((bytes, Some(memory.reserve(bytes)?)))
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: Vec<u8>) -> io::Result<()> {

@@ -45,17 +45,21 @@ impl Cursors {
         count: u64,
         memory: &MemoryTracker,
     ) -> Result<RawDocumentBuf> {
-        let (began, mut out) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut out = Vec::new();
         let reply = Writer::begin(&mut out);
         raw::name(&mut out, kind::DOCUMENT, b"cursor");
         let inner = Writer::begin(&mut out);
         raw::name(&mut out, kind::ARRAY, field.as_bytes());
+
         within(
             cursor.time_left,
             fill(&mut out, Pin::new(&mut cursor.documents), count, memory),
         )
         .await?;
         cursor.time_left = cursor.time_left.saturating_sub(began.elapsed());
+
+        // If the end is known without waiting, the id 0 saves the client another `getMore`.
         if matches!(Pin::new(&mut cursor.documents).peek().now_or_never(), Some(None)) {
             cursor.id = 0;
         }
@@ -64,6 +68,7 @@ impl Cursors {
         }
         inner.end(&mut out)?;
         reply.end(&mut out)?;
+
         if cursor.id != 0 {
             self.keep(cursor);
         }
@@ -106,7 +111,8 @@ async fn fill(
     count: u64,
     memory: &MemoryTracker,
 ) -> Result<()> {
-    let (array, mut reservation) = (Writer::begin(out), memory.reserve(0)?);
+    let array = Writer::begin(out);
+    let mut reservation = memory.reserve(0)?;
     for index in 0..count as usize {
         if index > 0
             && matches!(documents.as_mut().peek().await, Some(Ok(next)) if out.len() + next.len() > BATCH_BYTES)
@@ -116,6 +122,7 @@ async fn fill(
         let Some(document) = documents.try_next().await? else {
             break;
         };
+
         check_size(&document)?;
         raw::index(out, kind::DOCUMENT, index);
         out.extend_from_slice(&document);
@@ -126,9 +133,9 @@ async fn fill(
 
 pub fn check_size(result: &[u8]) -> Result<()> {
     if result.len() > limits::DOCUMENT_MAX_BYTES {
-        let most = readable::bytes(limits::DOCUMENT_MAX_BYTES as u64);
+        let limit = readable::bytes(limits::DOCUMENT_MAX_BYTES as u64);
         return Err(Code::BSONObjectTooLarge.because(format!(
-            "a result is larger than {most}: split it into several documents"
+            "a result is larger than {limit}: split it into several documents"
         )));
     }
     Ok(())

@@ -46,8 +46,8 @@ impl Code {
     }
 }
 
-pub fn unsupported(what: &str, cure: &str) -> Error {
-    Code::CommandNotSupported.because(format!("{what} is not supported on a backup: {cure}; {REAL_SERVER}"))
+pub fn unsupported(what: &str, advice: &str) -> Error {
+    Code::CommandNotSupported.because(format!("{what} is not supported on a backup: {advice}; {REAL_SERVER}"))
 }
 
 impl Error {
@@ -77,8 +77,8 @@ impl From<RequestError> for Error {
 }
 
 impl From<BsonError> for Error {
-    fn from(fault: BsonError) -> Error {
-        Code::InvalidBSON.because(fault)
+    fn from(error: BsonError) -> Error {
+        Code::InvalidBSON.because(error)
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Settings {
     pub name: String,
     /// Where documents are read.
     pub daemon: Box<dyn Daemon>,
-    /// The request that opened the instant.
+    /// The request that opened the point in time.
     pub opened: DefinitionsRequest,
     /// The answer to it.
     pub catalog: Catalog,
@@ -56,8 +56,15 @@ pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
         started: Instant::now(),
         running,
     });
-    let silence =
-        async { while timeout(settings.idle_timeout, observed.changed()).await.is_ok() || *observed.borrow() > 0 {} };
+
+    let silence = async {
+        loop {
+            let is_unchanged = timeout(settings.idle_timeout, observed.changed()).await.is_err();
+            if is_unchanged && *observed.borrow() == 0 {
+                break;
+            }
+        }
+    };
     tokio::select! {
         () = silence => {}
         () = accept(&server, listener) => {}
@@ -65,25 +72,28 @@ pub async fn serve(host: Host, listener: TcpListener, settings: Settings) {
 }
 
 async fn accept(server: &Arc<Server>, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(limits::OPEN_CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(limits::OPEN_CONNECTIONS_MAX));
     let mut clients = FuturesUnordered::new();
     loop {
         match (
             timeout(TICK, listener.accept()).await,
-            places.clone().try_acquire_owned(),
+            permits.clone().try_acquire_owned(),
         ) {
-            (Ok(Ok((stream, peer))), Ok(place)) => {
-                let own = server.clone();
+            (Ok(Ok((stream, peer))), Ok(permit)) => {
+                let shared_server = server.clone();
                 let client = server.remote.host.spawn(async move {
                     // A broken connection concerns only its client.
-                    _ = connection::serve(&own, stream, peer).await;
-                    drop(place);
+                    _ = connection::serve(&shared_server, stream, peer).await;
+                    drop(permit);
                 });
                 clients.push(client);
             }
             (Ok(Err(_)), _) => sleep(TICK).await,
+            // No client came, or there are too many: dropping its stream closes the connection.
             _ => {}
         }
+
+        // Removes the tasks of clients that have left.
         while let Some(Some(_)) = clients.next().now_or_never() {}
         server.cursors.expire();
     }

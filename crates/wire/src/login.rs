@@ -35,6 +35,7 @@ impl Account {
         let password = stringprep::saslprep(password)
             .ok()
             .filter(|password| !password.is_empty())?;
+
         let mut salted = [0; SHA256_OUTPUT_LEN];
         pbkdf2::derive(
             pbkdf2::PBKDF2_HMAC_SHA256,
@@ -43,6 +44,7 @@ impl Account {
             password.as_bytes(),
             &mut salted,
         );
+
         Some(Account {
             user: user.to_owned(),
             salt: BASE64_STANDARD.encode(salt),
@@ -55,6 +57,7 @@ impl Account {
         let (binding @ ("n,," | "y,,"), client_first) = message.split_at_checked(3)? else {
             return None;
         };
+
         let mut parts = client_first.split(',');
         let user = parts
             .next()?
@@ -62,6 +65,7 @@ impl Account {
             .replace("=2C", ",")
             .replace("=3D", "=");
         let nonce = parts.next()?.strip_prefix("r=")?.to_owned() + &BASE64_STANDARD.encode(random);
+
         Some(Challenge {
             text: format!("r={nonce},s={},i={ITERATIONS}", self.salt),
             client_first: client_first.to_owned(),
@@ -78,23 +82,27 @@ impl Account {
             client_final,
             is_user_known,
         } = challenge;
-        let given = BASE64_STANDARD
+        let proof = BASE64_STANDARD
             .decode(message.strip_prefix(client_final)?.strip_prefix(",p=")?)
             .ok()?;
+
         let sign = |key: &[u8]| {
             hmac::sign(
                 &Key::new(HMAC_SHA256, key),
                 format!("{client_first},{text},{client_final}").as_bytes(),
             )
         };
+
+        // The proof is the client's key XOR its signature, so another XOR recovers the key.
         let stored_key = digest(&SHA256, hmac::sign(&self.salted_password, b"Client Key").as_ref());
-        let client_key: Vec<u8> = given
+        let client_key: Vec<u8> = proof
             .iter()
             .zip(sign(stored_key.as_ref()).as_ref())
             .map(|(a, b)| a ^ b)
             .collect();
         // This compares in constant time.
         hmac::verify(&self.salted_password, b"Client Key", &client_key).ok()?;
+
         let signature = sign(hmac::sign(&self.salted_password, b"Server Key").as_ref());
         is_user_known.then(|| format!("v={}", BASE64_STANDARD.encode(signature)))
     }

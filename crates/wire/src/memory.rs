@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use headwater_model::{limits, readable};
 
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 
 /// The bytes in use.
 #[derive(Clone, Default)]
@@ -24,7 +24,8 @@ impl MemoryTracker {
             memory: self.clone(),
             bytes: 0,
         };
-        reservation.grow(bytes).map(|()| reservation)
+        reservation.grow(bytes)?;
+        Ok(reservation)
     }
 
     /// The same bytes, counted as long as any part of them is in use.
@@ -42,21 +43,28 @@ impl Reservation {
     }
 
     pub fn grow(&mut self, more: usize) -> Result<()> {
+        // The bytes count even after an error, until the reservation is dropped.
         self.bytes += more;
-        let (holder, most, cure) = match self.memory.0.fetch_add(more, Ordering::Relaxed) + more {
-            _ if self.bytes > limits::PAST_MEMORY_MAX_BYTES => (
-                "a stage needs",
-                limits::PAST_MEMORY_MAX_BYTES,
-                "add a limit, or filter and project before it",
-            ),
-            all if all > limits::OPEN_MEMORY_MAX_BYTES => {
-                ("all queries need", limits::OPEN_MEMORY_MAX_BYTES, "close other cursors")
-            }
-            _ => return Ok(()),
-        };
-        let most = readable::bytes(most as u64);
-        Err(Code::ExceededMemoryLimit.because(format!("{holder} more than {most} of memory: {cure}")))
+        let total = self.memory.0.fetch_add(more, Ordering::Relaxed) + more;
+
+        if self.bytes > limits::PAST_MEMORY_MAX_BYTES {
+            let advice = "add a limit, or filter and project before it";
+            return Err(exceeded("a stage needs", limits::PAST_MEMORY_MAX_BYTES, advice));
+        }
+        if total > limits::OPEN_MEMORY_MAX_BYTES {
+            return Err(exceeded(
+                "all queries need",
+                limits::OPEN_MEMORY_MAX_BYTES,
+                "close other cursors",
+            ));
+        }
+        Ok(())
     }
+}
+
+fn exceeded(holder: &str, limit: usize, advice: &str) -> Error {
+    let limit = readable::bytes(limit as u64);
+    Code::ExceededMemoryLimit.because(format!("{holder} more than {limit} of memory: {advice}"))
 }
 
 impl Drop for Reservation {

@@ -18,7 +18,7 @@ const MORE_TO_COME: u32 = 2;
 const REQUIRED_FLAGS: u32 = 0xFFFF;
 const CRC_32C: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
 
-/// The begin of every message.
+/// The first bytes of every message.
 pub struct Header(pub [u8; HEADER_BYTES]);
 
 pub struct Request<'a> {
@@ -49,24 +49,38 @@ fn document(bytes: &[u8]) -> Result<&RawDocument> {
 }
 
 impl Header {
+    fn message_length(&self) -> usize {
+        self.field(0) as usize
+    }
+
+    fn request_id(&self) -> u32 {
+        self.field(1)
+    }
+
+    fn op_code(&self) -> u32 {
+        self.field(3)
+    }
+
     fn field(&self, index: usize) -> u32 {
         u32::from_le_bytes(self.0.as_chunks().0[index])
     }
 
-    /// The number of bytes after the header, if the message has at most `most`.
-    pub fn body_bytes(&self, most: usize) -> Result<usize> {
-        match (self.field(0) as usize, self.field(3)) {
-            (length, OP_QUERY | OP_MSG) if (HEADER_BYTES..=most).contains(&length) => Ok(length - HEADER_BYTES),
-            (_, OP_QUERY | OP_MSG) => Err(malformed(&format!("must have {HEADER_BYTES} to {most} bytes"))),
+    /// The number of bytes after the header, if the message has at most `max_bytes`.
+    pub fn body_bytes(&self, max_bytes: usize) -> Result<usize> {
+        match (self.message_length(), self.op_code()) {
+            (length, OP_QUERY | OP_MSG) if (HEADER_BYTES..=max_bytes).contains(&length) => Ok(length - HEADER_BYTES),
+            (_, OP_QUERY | OP_MSG) => Err(malformed(&format!("must have {HEADER_BYTES} to {max_bytes} bytes"))),
             _ => Err(malformed("is neither OP_MSG nor OP_QUERY")),
         }
     }
 
     pub fn request<'a>(&self, body: &'a [u8]) -> Result<Request<'a>> {
-        let (flags, mut sections) = (number(body)?, after(body, 4)?);
-        if self.field(3) == OP_QUERY {
+        let flags = number(body)?;
+        let mut sections = after(body, 4)?;
+        if self.op_code() == OP_QUERY {
             return legacy(sections);
         }
+
         if flags & REQUIRED_FLAGS & !(CHECKSUM_PRESENT | MORE_TO_COME) != 0 {
             return Err(malformed("has an unknown flag"));
         }
@@ -80,6 +94,7 @@ impl Header {
             }
             sections = after(covered, 4)?;
         }
+
         let mut command = None;
         while let Some((kind, section)) = sections.split_first() {
             match kind {
@@ -90,6 +105,7 @@ impl Header {
             }
             sections = after(section, number(section)? as usize)?;
         }
+
         let command = command.ok_or_else(|| malformed("has no command"))?;
         Ok(Request {
             database: command.get_str("$db").map_err(|_| malformed("has no $db"))?,
@@ -100,14 +116,15 @@ impl Header {
 
     /// The message that answers this one.
     pub fn reply(&self, document: &RawDocument) -> Vec<u8> {
-        let (code, prefix): (_, &[u8]) = match self.field(3) {
+        let (code, prefix): (_, &[u8]) = match self.op_code() {
             // No flags, cursor or offset, and one document.
             OP_QUERY => (OP_REPLY, &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]),
             // No flags, and a section of kind 0.
             _ => (OP_MSG, &[0; 5]),
         };
+
         let length = HEADER_BYTES + prefix.len() + document.as_bytes().len();
-        let header = [length as u32, self.field(1), self.field(1), code].map(u32::to_le_bytes);
+        let header = [length as u32, self.request_id(), self.request_id(), code].map(u32::to_le_bytes);
         [header.as_flattened(), prefix, document.as_bytes()].concat()
     }
 }
@@ -120,6 +137,7 @@ fn legacy(body: &[u8]) -> Result<Request<'_>> {
     let database = name
         .strip_suffix(".$cmd")
         .ok_or_else(|| malformed("is an OP_QUERY for no command"))?;
+
     // A zero byte and the numbers to skip and to return follow the name.
     let command = document(after(body, name.len() + 9)?)?;
     Ok(Request {

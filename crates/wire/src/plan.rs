@@ -58,6 +58,7 @@ pub fn plan(
             stages: stages.split_off(1),
         });
     }
+
     let mut views = 0;
     while let Some(entry) = catalog.entries.get(&collection) {
         match &entry.kind {
@@ -87,6 +88,7 @@ pub fn plan(
             }
         }
     }
+
     if catalog.excluded.contains(&collection) {
         return Err(Code::BadValue.because(format!(
             "the filter of the backup left {collection} out at this point in time, or the agent was not allowed to read it"
@@ -113,22 +115,24 @@ fn delegate(stages: &mut Vec<Stage>, is_capped: bool, context: &Context, collati
         scan.is_by_id = !is_capped && filter.id_ranges() != [KeyRange::ALL];
         stages.remove(0);
     }
+
     if matches!(stages.first(), Some(Stage::Sort(sort)) if sort.is_by_id() && !is_capped) {
         stages.remove(0);
     }
     scan.limit = Stage::needed(stages);
-    let counts = matches!(stages.first(), Some(Stage::Collect(collector)) if collector.of_count(1).is_some());
-    match counts.then(|| stages.remove(0)) {
-        Some(Stage::Collect(collector)) => Source::Count(scan, Box::new(collector)),
-        _ => Source::Scan(scan),
+
+    let only_counts = matches!(stages.first(), Some(Stage::Collect(collector)) if collector.of_count(1).is_some());
+    if only_counts && let Stage::Collect(collector) = stages.remove(0) {
+        return Source::Count(scan, Box::new(collector));
     }
+    Source::Scan(scan)
 }
 
 pub fn check_depth(stages: usize) -> Result<()> {
-    let most = limits::PIPELINE_MAX_STAGES;
-    if stages > most {
+    let limit = limits::PIPELINE_MAX_STAGES;
+    if stages > limit {
         return Err(Code::BadValue.because(format!(
-            "with its views, the pipeline has more than {most} stages: shorten it"
+            "with its views, the pipeline has more than {limit} stages: shorten it"
         )));
     }
     Ok(())

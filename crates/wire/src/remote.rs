@@ -1,4 +1,4 @@
-//! Reads the instant from a daemon.
+//! Reads a point in time from a daemon.
 //!
 //! A daemon answers few requests at once, while clients leave cursors open for minutes. So a scan whose reader pauses ends
 //! its request, and continues with a new one after the last batch. It does the same when its daemon is lost.
@@ -44,7 +44,7 @@ pub trait Daemon: Send + Sync {
 
 pub type Documents = BoxStream<'static, Result<Bytes>>;
 
-/// One instant of a backup.
+/// One point in time of a backup.
 pub struct Remote {
     pub host: Host,
     pub catalog: Catalog,
@@ -53,7 +53,7 @@ pub struct Remote {
     at: At,
     options: ReadOptions,
     with_sizes: OnceCell<Catalog>,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 /// How a request of a scan ended.
@@ -76,8 +76,8 @@ impl Remote {
             daemon,
             options: opened.options,
             with_sizes: OnceCell::new(),
-            // One place of the daemon stays free for other users.
-            places: Semaphore::new(limits::PAST_READS_MAX - 1),
+            // One of the daemon's slots for reads stays free for other users.
+            permits: Semaphore::new(limits::PAST_READS_MAX - 1),
         }
     }
 
@@ -89,7 +89,7 @@ impl Remote {
             options: self.options.clone(),
         };
         let read = || async {
-            let (_place, chunks) = self.ask("definitions", &request).await?;
+            let (_permit, chunks) = self.ask("definitions", &request).await?;
             Catalog::read(chunks).await
         };
         self.with_sizes.get_or_try_init(|| retried(read)).await
@@ -110,8 +110,9 @@ impl Remote {
     pub async fn count(&self, mut request: ScanRequest) -> Result<u64> {
         request.count = true;
         retried(|| async {
-            let (_place, chunks) = self.ask("scan", &request).await?;
-            let (mut answer, mut count) = (Answer::new(chunks), None);
+            let (_permit, chunks) = self.ask("scan", &request).await?;
+            let mut answer = Answer::new(chunks);
+            let mut count = None;
             while let Some(line) = answer.next().await? {
                 if let PastLine::Count(counted) = line {
                     count = Some(counted);
@@ -129,10 +130,11 @@ impl Remote {
             .host
             .clone()
             .spawn(async move { self.feed(request, &sender).await });
+
         // The end of the channel is not the end of the collection unless the task says so.
         let end = async {
             task.await
-                .map_err(|ended| Code::OperationFailed.because(ended))?
+                .map_err(|error| Code::OperationFailed.because(error))?
                 .map(|()| Vec::new())
         };
         let batches = stream::poll_fn(move |cx| receiver.poll_recv(cx)).chain(stream::once(end));
@@ -150,28 +152,32 @@ impl Remote {
             if request.resume_after != before {
                 failures = 0;
             }
+
             match turn {
                 Ok(Turn::Complete) => return Ok(()),
                 Ok(Turn::Paused(batch)) => _ = reader.send(batch).await,
-                Err(refusal) => back_off(refusal, &mut failures).await?,
+                Err(error) => back_off(error, &mut failures).await?,
             }
         }
     }
 
-    /// Sends one request, and moves its begin past each batch.
+    /// Sends one request, and moves its resume token past each batch.
     async fn turn(
         &self,
         request: &mut ScanRequest,
         reader: &mpsc::Sender<Result<Vec<Bytes>>>,
     ) -> std::result::Result<Turn, RequestError> {
-        let (_place, chunks) = self.ask("scan", request).await?;
-        let (mut answer, began, mut pause) = (Answer::new(chunks), Instant::now(), None);
+        let (_permit, chunks) = self.ask("scan", request).await?;
+        let mut answer = Answer::new(chunks);
+        let began = Instant::now();
+        let mut pause = None;
         while let Some(line) = answer.next().await? {
             let PastLine::Batch(batch) = line else { continue };
             let documents = self.memory.track(batch.documents).and_then(split);
             let count = documents.as_ref().map_or(0, Vec::len) as u64;
             request.resume_after = batch.resume_token;
             request.limit = request.limit.map(|limit| limit.saturating_sub(count));
+
             let pause = pause.get_or_insert_with(|| (began.elapsed() * 2).clamp(PAUSE[0], PAUSE[1]));
             match timeout(*pause, reader.reserve()).await {
                 Ok(Ok(permit)) => permit.send(documents),
@@ -187,8 +193,8 @@ impl Remote {
         request: &impl Serialize,
     ) -> std::result::Result<(SemaphorePermit<'_>, Chunks), RequestError> {
         let request = serde_json::to_value(request).map_err(RequestError::internal)?;
-        let place = self.places.acquire().await.map_err(RequestError::internal)?;
-        Ok((place, self.daemon.ask(route, request).await?))
+        let permit = self.permits.acquire().await.map_err(RequestError::internal)?;
+        Ok((permit, self.daemon.ask(route, request).await?))
     }
 }
 
@@ -197,16 +203,16 @@ async fn retried<T, F: Future<Output = std::result::Result<T, RequestError>>>(at
     loop {
         match attempt().await {
             Ok(answer) => return Ok(answer),
-            Err(refusal) => back_off(refusal, &mut failures).await?,
+            Err(error) => back_off(error, &mut failures).await?,
         }
     }
 }
 
 /// Waits for the next attempt, or returns the error if there is none.
-async fn back_off(refusal: RequestError, failures: &mut u32) -> Result<()> {
+async fn back_off(error: RequestError, failures: &mut u32) -> Result<()> {
     *failures += 1;
-    if refusal.kind != RequestErrorKind::Unavailable || *failures > RETRIES {
-        return Err(refusal.into());
+    if error.kind != RequestErrorKind::Unavailable || *failures > RETRIES {
+        return Err(error.into());
     }
     sleep(RETRY_STEP * *failures).await;
     Ok(())

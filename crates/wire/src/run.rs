@@ -56,7 +56,7 @@ impl Run {
 
     pub fn start(&self, plan: Plan) -> Result<Documents> {
         self.through(
-            later(source(self.remote.clone(), plan.collection, plan.source)),
+            deferred(source(self.remote.clone(), plan.collection, plan.source)),
             plan.stages,
         )
     }
@@ -78,24 +78,30 @@ impl Run {
     /// `needed` is the most results that the later stages take.
     fn stage(self, input: Documents, stage: Stage, needed: Option<u64>) -> Result<Documents> {
         Ok(match stage {
-            Stage::Match(filter, _) => each(input, move |document| {
+            Stage::Match(filter, _) => filter_map(input, move |document| {
                 Ok(filter.matches(&document)?.then_some(document))
             }),
-            Stage::Transform(transform) => each(input, move |document| Ok(Some(transform.apply(document)?))),
+            Stage::Transform(transform) => filter_map(input, move |document| Ok(Some(transform.apply(document)?))),
             Stage::Unwind(unwind) => input
                 .map(move |document| Result::Ok(produced(unwind.apply(document?)?)))
                 .try_flatten()
                 .boxed(),
             Stage::Skip(count) => {
-                let mut skipped = 0..count;
-                each(input, move |document| Ok(skipped.next().is_none().then_some(document)))
+                let mut remaining = count;
+                filter_map(input, move |document| {
+                    if remaining == 0 {
+                        return Ok(Some(document));
+                    }
+                    remaining -= 1;
+                    Ok(None)
+                })
             }
             Stage::Limit(count) => input.take(count as usize).boxed(),
             Stage::Sort(sort) => {
                 let collector = Collector::sorting(sort, needed, &self.context);
-                later(self.collect(input, collector))
+                deferred(self.collect(input, collector))
             }
-            Stage::Collect(collector) => later(self.collect(input, collector)),
+            Stage::Collect(collector) => deferred(self.collect(input, collector)),
             Stage::Lookup(lookup) => {
                 self.lookup(input.take(needed.unwrap_or(u64::MAX) as usize).fuse().boxed(), lookup)
             }
@@ -118,7 +124,9 @@ impl Run {
 
     /// Reads documents into memory, until there are `count` of them or they have `bytes`.
     async fn gather(&self, input: &mut Documents, count: usize, bytes: usize) -> Result<(Vec<Bytes>, Reservation)> {
-        let (mut documents, mut reservation, mut held) = (Vec::new(), self.remote.memory.reserve(0)?, 0);
+        let mut documents = Vec::new();
+        let mut reservation = self.remote.memory.reserve(0)?;
+        let mut held = 0;
         while documents.len() < count
             && held < bytes
             && let Some(document) = input.try_next().await?
@@ -145,32 +153,39 @@ impl Run {
         Ok(result)
     }
 
+    /// Joins the input in groups. Each group reads its candidates, unless they are the same for all and the first has read them.
     fn lookup(self, input: Documents, lookup: Lookup) -> Documents {
         let lookup = Arc::new(lookup);
         let groups = stream::try_unfold((input, None::<Candidates>), move |(mut input, earlier)| {
-            let (run, lookup) = (self.clone(), lookup.clone());
+            let run = self.clone();
+            let lookup = lookup.clone();
             async move {
                 let (documents, reservation) = run.gather(&mut input, JOINED_DOCUMENTS, JOINED_BYTES).await?;
                 if documents.is_empty() {
                     return Result::Ok(None);
                 }
+
                 let candidates = match earlier {
                     Some(candidates) => candidates,
                     None => run.candidates(&lookup, &documents).await?,
                 };
-                let kept = (!lookup.is_by_field()).then(|| candidates.clone());
+                let reusable = if lookup.is_by_field() {
+                    None
+                } else {
+                    Some(candidates.clone())
+                };
+
                 let join = move |document| run.clone().join(lookup.clone(), candidates.clone(), document);
-                Ok(Some((
-                    holding(from_memory(documents).and_then(join).boxed(), reservation),
-                    (input, kept),
-                )))
+                let joined = holding(from_memory(documents).and_then(join).boxed(), reservation);
+                Ok(Some((joined, (input, reusable))))
             }
         });
         groups.try_flatten().boxed()
     }
 
     async fn candidates(&self, lookup: &Lookup, documents: &[Bytes]) -> Result<Candidates> {
-        let (mut candidates, mut reservation) = (Foreign::default(), self.remote.memory.reserve(0)?);
+        let mut candidates = Foreign::default();
+        let mut reservation = self.remote.memory.reserve(0)?;
         let mut found = self.read(&lookup.from, lookup.candidates(documents)?)?;
         while let Some(document) = found.try_next().await? {
             reservation.grow_to(lookup.keep(&mut candidates, &document)?)?;
@@ -198,26 +213,19 @@ async fn source(remote: Arc<Remote>, name: Namespace, source: Source) -> Result<
             let count = remote
                 .count(remote.request(&name, scan.selection.as_bytes(), None))
                 .await?;
-            Ok(from_memory(Vec::from_iter(
-                collector.of_count(count).filter(|_| count > 0),
-            )))
+            let result = if count > 0 { collector.of_count(count) } else { None };
+            Ok(from_memory(Vec::from_iter(result)))
         }
         Source::CollectionStatistics(options) => Ok(listed([collection_statistics(&remote, &name, &options).await?])),
         Source::IndexStatistics => {
             let accesses = rawdoc! { "ops": 0_i64, "since": DateTime::from_millis(remote.host.clock.now_ms()) };
             let described = |index: &RawDocumentBuf| {
-                let (name, key) = (index.get_str("name")?, index.get_document("key")?.to_owned());
+                let name = index.get_str("name")?;
+                let key = index.get_document("key")?.to_owned();
                 Ok(rawdoc! { "name": name, "key": key, "accesses": accesses.clone(), "spec": index.clone() })
             };
-            Ok(listed(
-                remote
-                    .catalog
-                    .stored(&name)?
-                    .indexes
-                    .iter()
-                    .map(described)
-                    .collect::<Result<Vec<_>>>()?,
-            ))
+            let indexes = &remote.catalog.stored(&name)?.indexes;
+            Ok(listed(indexes.iter().map(described).collect::<Result<Vec<_>>>()?))
         }
     }
 }
@@ -226,6 +234,7 @@ async fn collection_statistics(remote: &Remote, name: &Namespace, options: &RawD
     let catalog = remote.sizes().await?;
     let mut statistics =
         rawdoc! { "ns": name.to_string(), "localTime": DateTime::from_millis(remote.host.clock.now_ms()) };
+
     if let Ok(storage) = options.get_document("storageStats") {
         let scale = raw::find(storage.as_bytes(), "scale")?.and_then(|scale| scale.number());
         statistics.append(
@@ -239,11 +248,11 @@ async fn collection_statistics(remote: &Remote, name: &Namespace, options: &RawD
     Ok(statistics)
 }
 
-fn later(documents: impl Future<Output = Result<Documents>> + Send + 'static) -> Documents {
+fn deferred(documents: impl Future<Output = Result<Documents>> + Send + 'static) -> Documents {
     documents.try_flatten_stream().boxed()
 }
 
-fn each(input: Documents, mut step: impl FnMut(Bytes) -> Result<Option<Bytes>> + Send + 'static) -> Documents {
+fn filter_map(input: Documents, mut step: impl FnMut(Bytes) -> Result<Option<Bytes>> + Send + 'static) -> Documents {
     input
         .then(yielding)
         .try_filter_map(move |document| ready(step(document)))

@@ -12,7 +12,7 @@ use crate::remote::Remote;
 
 /// What all connections use.
 pub(crate) struct Server {
-    /// The deployment and the instant, for messages.
+    /// The deployment and the point in time, for messages.
     pub title: String,
     pub remote: Arc<Remote>,
     pub cursors: Cursors,

@@ -106,10 +106,13 @@ impl<'a> Command<'a> {
     }
 
     pub fn number(&self, name: &str) -> Result<Option<u64>> {
-        let number = self.get(name).map(|field| u64::try_from(field.number()?).ok());
-        number
-            .map(|number| number.ok_or_else(|| self.needs(name, "a number that is not negative")))
-            .transpose()
+        let Some(field) = self.get(name) else {
+            return Ok(None);
+        };
+        match field.number().map(u64::try_from) {
+            Some(Ok(number)) => Ok(Some(number)),
+            _ => Err(self.needs(name, "a number that is not negative")),
+        }
     }
 
     /// A number for which 0 means the same as none.
@@ -133,10 +136,12 @@ impl<'a> Command<'a> {
     /// The surroundings for the pipeline of this command.
     pub fn run(&self, collation: RawDocumentBuf) -> Result<Run> {
         let remote = self.server.remote.clone();
-        let (now, seed) = (remote.host.clock.now_ms(), remote.host.entropy.number());
+        let now = remote.host.clock.now_ms();
+        let seed = remote.host.entropy.number();
         let context = Context::new(&Collation::parse(&collation)?)
             .with_version(&remote.catalog.version)
             .for_command(now, seed, self.document("let")?)?;
+
         Ok(Run {
             remote,
             database: self.database.to_owned(),
@@ -162,6 +167,7 @@ impl<'a> Command<'a> {
             time_left: self.time_limit()?,
             expires: !self.flag("noCursorTimeout"),
         };
+
         let count = self
             .number("batchSize")?
             .or(self.nested("cursor")?.number("batchSize")?);

@@ -38,14 +38,13 @@ pub fn hello(command: &Command<'_>, peer: &Peer) -> RawDocumentBuf {
         "maxWireVersion": status::wire_version(command.server),
         "readOnly": true,
     };
-    reply.append(
-        if command.name == "hello" {
-            cstr!("isWritablePrimary")
-        } else {
-            cstr!("ismaster")
-        },
-        true,
-    );
+
+    let primary_field = if command.name == "hello" {
+        cstr!("isWritablePrimary")
+    } else {
+        cstr!("ismaster")
+    };
+    reply.append(primary_field, true);
     if command.get("saslSupportedMechs").is_some() {
         reply.append(cstr!("saslSupportedMechs"), rawbson!([MECHANISM]));
     }
@@ -79,11 +78,12 @@ impl Peer {
         if command.text("mechanism")? != MECHANISM {
             return Err(Code::AuthenticationFailed.because(format!("the only mechanism is {MECHANISM}")));
         }
+
         self.skips_empty_exchange = command.nested("options")?.flag("skipEmptyExchange");
         let challenge = account
             .challenge(payload(command)?, random(command.server))
             .ok_or_else(failed)?;
-        Ok(step(&self.challenge.insert(challenge).text, false))
+        Ok(sasl_reply(&self.challenge.insert(challenge).text, false))
     }
 
     pub(super) fn continue_login(&mut self, command: &Command<'_>) -> Result<RawDocumentBuf> {
@@ -91,9 +91,9 @@ impl Peer {
             (Some(challenge), Some(account)) => {
                 let signature = account.verify(&challenge, payload(command)?).ok_or_else(failed)?;
                 self.may_read = true;
-                Ok(step(&signature, self.skips_empty_exchange))
+                Ok(sasl_reply(&signature, self.skips_empty_exchange))
             }
-            _ if self.may_read => Ok(step("", true)),
+            _ if self.may_read => Ok(sasl_reply("", true)),
             _ => Err(failed()),
         }
     }
@@ -105,7 +105,7 @@ impl Peer {
 
     /// `connectionStatus`.
     pub fn status(&self, server: &Server) -> RawDocumentBuf {
-        let account = server.account.as_ref().filter(|_| self.may_read);
+        let account = if self.may_read { server.account.as_ref() } else { None };
         let actions = rawbson!([
             "collStats",
             "dbHash",
@@ -115,6 +115,7 @@ impl Peer {
             "listIndexes"
         ]);
         let privilege = rawdoc! { "resource": { "db": "", "collection": "" }, "actions": actions };
+
         rawdoc! { "authInfo": {
             "authenticatedUsers": RawArrayBuf::from_iter(account.map(|account| rawdoc! { "user": account.user.as_str(), "db": "admin" })),
             "authenticatedUserRoles": RawArrayBuf::from_iter(account.map(|_| rawdoc! { "role": "readAnyDatabase", "db": "admin" })),
@@ -134,10 +135,11 @@ fn failed() -> Error {
 }
 
 fn payload<'a>(command: &Command<'a>) -> Result<&'a str> {
-    str::from_utf8(command.fields.get_binary("payload").map_err(|_| failed())?.bytes).map_err(|_| failed())
+    let binary = command.fields.get_binary("payload").map_err(|_| failed())?;
+    str::from_utf8(binary.bytes).map_err(|_| failed())
 }
 
-fn step(payload: &str, done: bool) -> RawDocumentBuf {
+fn sasl_reply(payload: &str, done: bool) -> RawDocumentBuf {
     let payload = Binary {
         subtype: BinarySubtype::Generic,
         bytes: payload.into(),

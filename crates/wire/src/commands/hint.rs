@@ -33,10 +33,13 @@ pub fn check(command: &Command<'_>, collection: &Namespace, shows_order: bool) -
     {
         return Ok(());
     }
+
     let mut named = entry.indexes.iter().filter(|index| is_named(index, hint));
     let (Some(fields), None) = (named.next(), named.next()) else {
         return Err(Code::BadValue.because("hint provided does not correspond to an existing index, or to several"));
     };
+
+    // The spec is wrapped in a `Command` only for the methods that read fields.
     let index = Command { fields, ..*command };
     let key = raw::elements(index.document("key")?.as_bytes()).collect::<std::result::Result<Vec<_>, _>>()?;
     let is_special =
@@ -44,7 +47,9 @@ pub fn check(command: &Command<'_>, collection: &Namespace, shows_order: bool) -
     let is_stored_order = matches!(key[..], [only] if only.name == b"_id" && only.number() == Some(1))
         && !entry.is_capped()
         && index.get("collation").is_none();
-    let cure = if index.flag("sparse") || index.get("partialFilterExpression").is_some() || key.iter().any(is_special) {
+
+    let advice = if index.flag("sparse") || index.get("partialFilterExpression").is_some() || key.iter().any(is_special)
+    {
         "that index leaves out documents, so write a filter instead"
     } else if shows_order && !is_stored_order {
         "it would decide the order, so add a sort or omit it"
@@ -53,7 +58,7 @@ pub fn check(command: &Command<'_>, collection: &Namespace, shows_order: bool) -
     };
     Err(unsupported(
         &format!("a hint of the index {:?}", index.text("name")?),
-        cure,
+        advice,
     ))
 }
 

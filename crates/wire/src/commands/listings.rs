@@ -20,17 +20,22 @@ fn filter(command: &Command<'_>) -> Result<Filter> {
 }
 
 pub async fn databases(command: &Command<'_>) -> Result<RawDocumentBuf> {
-    let (remote, filter, only_names) = (&command.server.remote, filter(command)?, command.flag("nameOnly"));
+    let remote = &command.server.remote;
+    let filter = filter(command)?;
+    let only_names = command.flag("nameOnly");
     let catalog = if only_names {
         &remote.catalog
     } else {
         remote.sizes().await?
     };
+
     let mut sizes = BTreeMap::<&str, i64>::new();
     for (name, entry) in &catalog.entries {
         *sizes.entry(&name.db).or_default() += entry.size;
     }
-    let (mut databases, mut total) = (RawArrayBuf::new(), 0);
+
+    let mut databases = RawArrayBuf::new();
+    let mut total = 0;
     for (name, size) in sizes {
         let database = if only_names {
             rawdoc! { "name": name }
@@ -42,6 +47,7 @@ pub async fn databases(command: &Command<'_>) -> Result<RawDocumentBuf> {
             total += size;
         }
     }
+
     Ok(if only_names {
         rawdoc! { "databases": databases }
     } else {
@@ -50,7 +56,8 @@ pub async fn databases(command: &Command<'_>) -> Result<RawDocumentBuf> {
 }
 
 pub async fn collections(command: &Command<'_>) -> Result<RawDocumentBuf> {
-    let (filter, mut found) = (filter(command)?, Vec::new());
+    let filter = filter(command)?;
+    let mut found = Vec::new();
     for (name, entry) in command.server.remote.catalog.database(command.database) {
         let whole = entry.listed(&name.coll);
         if filter.matches(whole.as_bytes())? {
@@ -71,7 +78,11 @@ pub async fn indexes(command: &Command<'_>) -> Result<RawDocumentBuf> {
 }
 
 pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf> {
-    let (mut collections, mut views, mut objects, mut bytes, mut indexes) = (0, 0, 0, 0, 0);
+    let mut collections = 0;
+    let mut views = 0;
+    let mut objects = 0;
+    let mut bytes = 0;
+    let mut indexes = 0;
     for (_, entry) in command.server.remote.sizes().await?.database(command.database) {
         if let Kind::Collection(_) = entry.kind {
             collections += 1;
@@ -82,6 +93,7 @@ pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf
             views += 1;
         }
     }
+
     let size = bytes as f64 / command.scale()? as f64;
     // From 7.0 on, servers send these numbers with 64 bits.
     let is_wide = status::version(command.server)[0] >= 7;
@@ -105,34 +117,35 @@ pub async fn database_statistics(command: &Command<'_>) -> Result<RawDocumentBuf
 /// servers read a capped collection in its natural order.
 pub async fn hash(command: &Command<'_>) -> Result<RawDocumentBuf> {
     let catalog = &command.server.remote.catalog;
-    let chosen = command
-        .get("collections")
-        .map(|_| command.array("collections"))
-        .transpose()?;
-    let chosen: Vec<_> = chosen
-        .into_iter()
-        .flat_map(raw::elements)
-        .filter_map(|name| name.ok()?.str())
-        .collect();
-    let (mut hashes, mut whole) = (Document::new(), Md5::new());
+    let mut chosen = Vec::new();
+    if command.get("collections").is_some() {
+        let names = raw::elements(command.array("collections")?);
+        chosen.extend(names.filter_map(|name| name.ok()?.str()));
+    }
+
+    let mut hashes = Document::new();
+    let mut database_hash = Md5::new();
     for (name, entry) in catalog.database(command.database) {
-        if !matches!(entry.kind, Kind::Collection(_)) || !(chosen.is_empty() || chosen.contains(&name.coll.as_str())) {
+        let is_chosen = chosen.is_empty() || chosen.contains(&name.coll.as_str());
+        if !matches!(entry.kind, Kind::Collection(_)) || !is_chosen {
             continue;
         }
+
         let run = command.run(catalog.collation(name))?;
         let order = if entry.is_capped() && status::version(command.server)[0] >= 7 {
             Vec::new()
         } else {
             vec![Stage::sorting(&rawdoc! { "_id": 1 }, &run.context)?]
         };
+
         let mut documents = run.read(&name.coll, order)?;
         let mut hash = Md5::new();
         while let Some(document) = documents.try_next().await? {
             hash.update(&document);
         }
         let hash = hex::encode(hash.finalize());
-        whole.update(&hash);
+        database_hash.update(&hash);
         hashes.insert(&name.coll, hash);
     }
-    Ok(rawdoc! { "collections": RawDocumentBuf::try_from(hashes)?, "md5": hex::encode(whole.finalize()) })
+    Ok(rawdoc! { "collections": RawDocumentBuf::try_from(hashes)?, "md5": hex::encode(database_hash.finalize()) })
 }

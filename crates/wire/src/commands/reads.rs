@@ -15,7 +15,7 @@ use crate::plan::{Plan, Source};
 use crate::run::Run;
 
 /// The options that need an index or a live collection.
-const REFUSED_OPTIONS: [&str; 7] = [
+const UNSUPPORTED_OPTIONS: [&str; 7] = [
     "min",
     "max",
     "returnKey",
@@ -28,15 +28,15 @@ const REFUSED_OPTIONS: [&str; 7] = [
 /// `find` and `aggregate`.
 pub async fn documents(command: &Command<'_>) -> Result<RawDocumentBuf> {
     if command.flag("explain") {
-        return explained(command, false).await;
+        return describe_plan(command, false).await;
     }
-    let (run, plan) = planned(command)?;
+    let (run, plan) = plan_command(command)?;
     command.open_cursor(command.text(command.name)?, run.start(plan)?).await
 }
 
 /// `count` and `distinct`, whose last stage produces the reply.
 pub async fn one_result(command: &Command<'_>) -> Result<RawDocumentBuf> {
-    let (run, plan) = planned(command)?;
+    let (run, plan) = plan_command(command)?;
     let Some(reply) = run.start(plan)?.try_next().await? else {
         return Ok(rawdoc! { "n": 0 });
     };
@@ -45,7 +45,8 @@ pub async fn one_result(command: &Command<'_>) -> Result<RawDocumentBuf> {
 }
 
 pub async fn get_more(command: &Command<'_>) -> Result<RawDocumentBuf> {
-    let (server, count) = (command.server, command.positive("batchSize")?.unwrap_or(u64::MAX));
+    let server = command.server;
+    let count = command.positive("batchSize")?.unwrap_or(u64::MAX);
     let cursor = server.cursors.take(command.number("getMore")?.unwrap_or(0) as i64)?;
     server
         .cursors
@@ -66,12 +67,12 @@ pub fn kill_cursors(command: &Command<'_>) -> Result<RawDocumentBuf> {
 
 pub async fn explain(command: &Command<'_>) -> Result<RawDocumentBuf> {
     let inner = Command::new(command.server, command.database, command.document("explain")?)?;
-    explained(&inner, command.text("verbosity").ok() != Some("queryPlanner")).await
+    describe_plan(&inner, command.text("verbosity").ok() != Some("queryPlanner")).await
 }
 
 /// Describes the daemon's part of a plan, in the terms of a clustered collection.
-async fn explained(command: &Command<'_>, executes: bool) -> Result<RawDocumentBuf> {
-    let (run, plan) = planned(command)?;
+async fn describe_plan(command: &Command<'_>, executes: bool) -> Result<RawDocumentBuf> {
+    let (run, plan) = plan_command(command)?;
     let mut stage = match &plan.source {
         Source::Scan(scan) | Source::Count(scan, _) => rawdoc! {
             "stage": if scan.is_by_id { "CLUSTERED_IXSCAN" } else { "COLLSCAN" },
@@ -84,11 +85,15 @@ async fn explained(command: &Command<'_>, executes: bool) -> Result<RawDocumentB
         "explainVersion": "1",
         "queryPlanner": { "namespace": plan.collection.to_string(), "winningPlan": stage.clone(), "rejectedPlans": [] },
     };
+
     if executes {
-        let (began, mut documents, mut count) = (Instant::now(), run.start(plan)?, 0);
+        let began = Instant::now();
+        let mut documents = run.start(plan)?;
+        let mut count = 0;
         while documents.try_next().await?.is_some() {
             count += 1;
         }
+
         stage.append(cstr!("nReturned"), narrowest(count));
         let statistics = rawdoc! {
             "executionSuccess": true,
@@ -101,16 +106,19 @@ async fn explained(command: &Command<'_>, executes: bool) -> Result<RawDocumentB
     Ok(reply)
 }
 
-fn planned(command: &Command<'_>) -> Result<(Run, Plan)> {
+fn plan_command(command: &Command<'_>) -> Result<(Run, Plan)> {
     check_options(command)?;
-    // An aggregation of a whole database has no collection. Its first stage is refused by name.
+
+    // An aggregation of a whole database has no collection. That error waits, so that the one for its first stage comes first.
     let name = command.namespace();
     let run = command.run(match (command.document("collation")?, &name) {
         (given, Ok(name)) if given.is_empty() => command.server.remote.catalog.collation(name),
         (given, _) => given.to_owned(),
     })?;
+
     let stages = stages(command, &run.context)?;
-    let (name, shows_order) = (name?, command.name != "count" && hint::shows_order(&stages));
+    let name = name?;
+    let shows_order = command.name != "count" && hint::shows_order(&stages);
     let plan = run.plan(&name.coll, stages)?;
     // The stages of a view come before those of the command.
     hint::check(command, &plan.collection, shows_order || plan.collection != name)?;
@@ -119,20 +127,24 @@ fn planned(command: &Command<'_>) -> Result<(Run, Plan)> {
 
 fn check_options(command: &Command<'_>) -> Result<()> {
     let is_set = |name: &&str| command.flag(name) || command.document(name).is_ok_and(|bound| !bound.is_empty());
-    if let Some(option) = REFUSED_OPTIONS.into_iter().find(is_set) {
+    if let Some(option) = UNSUPPORTED_OPTIONS.into_iter().find(is_set) {
         return Err(unsupported(&format!("the option {option}"), "omit it"));
     }
+
     if command.nested("readConcern")?.get("atClusterTime").is_some() {
         return Err(unsupported(
             "atClusterTime",
             "run `headwater open NAME --at TIME` for that point in time",
         ));
     }
-    if ["sort", "hint"].iter().any(|name| {
+
+    // `number` fails for a negative one.
+    let is_reversed = |name: &str| {
         command
             .nested(name)
             .is_ok_and(|order| order.number("$natural").is_err())
-    }) {
+    };
+    if is_reversed("sort") || is_reversed("hint") {
         return Err(unsupported("{$natural: -1}", "sort by _id or another field"));
     }
     Ok(())
@@ -144,11 +156,14 @@ fn stages(command: &Command<'_>, context: &Context) -> Result<Vec<Stage>> {
         command.positive("skip")?.map(Stage::Skip),
         command.positive("limit")?.map(Stage::Limit),
     ];
+
     let mut stages = Vec::new();
     match command.name {
         "find" => {
-            let (sort, projection) = (command.document("sort")?, command.document("projection")?);
+            let sort = command.document("sort")?;
+            let projection = command.document("projection")?;
             stages.push(matching("filter")?);
+            // `{$natural: 1}` alone is the order of the scan, and needs no sort.
             if sort.iter().count() > usize::from(command.nested("sort")?.flag("$natural")) {
                 stages.push(Stage::sorting(sort, context)?);
             }
