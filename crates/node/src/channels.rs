@@ -23,7 +23,7 @@ pub trait Channel: Send + Sync {
 /// Why a notification was not sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotifyError {
-    /// The reason, for users: with the cure, and without any secret.
+    /// The reason, for users: with the fix, and without any secret.
     pub why: String,
     /// How long the receiver asks to wait before the next attempt.
     pub pause: Option<Duration>,

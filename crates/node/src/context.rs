@@ -58,7 +58,8 @@ pub struct NodeContext {
 impl NodeContext {
     /// The context of a node that has just started. Its requests to the store are measured.
     pub fn new(host: Host, control: Control, inner: Arc<dyn Objects>, tuning: Tuning) -> NodeContext {
-        let (metrics, health) = (tuning.metrics.clone(), Arc::<StoreHealth>::default());
+        let metrics = tuning.metrics.clone();
+        let health = Arc::<StoreHealth>::default();
         let objects = Arc::new(TimedObjects { inner, metrics });
         NodeContext {
             host,

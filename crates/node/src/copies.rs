@@ -29,12 +29,12 @@ pub struct CopyTarget {
 impl CopyTarget {
     /// Opens the store, once.
     pub async fn objects(&self, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
-        let opened = || async {
-            Ok(open(&StoreUris::one(self.uri.clone()), Access::Write, host)
-                .await?
-                .objects)
+        let open_store = || async {
+            let uris = StoreUris::one(self.uri.clone());
+            let opened = open(&uris, Access::Write, host).await?;
+            Ok(opened.objects)
         };
-        self.store.get_or_try_init(opened).await.cloned()
+        self.store.get_or_try_init(open_store).await.cloned()
     }
 }
 

@@ -55,6 +55,7 @@ impl Location {
         let Some(wrapped) = &self.key else {
             return Ok(store.clone());
         };
+
         let directory = self.id.deployment();
         let key = open(ctx, directory, wrapped).await?;
         if purpose == Purpose::Write {
@@ -87,11 +88,14 @@ pub async fn open(
     deployment: &DeploymentName,
     wrapped: &WrappedKey,
 ) -> Result<Arc<DataKey>, StoreError> {
-    let (keyring, name, key) = (ctx.tuning.keyring.clone(), deployment.clone(), wrapped.clone());
+    let keyring = ctx.tuning.keyring.clone();
+    let name = deployment.clone();
+    let key = wrapped.clone();
     let opening = ctx
         .host
         .spawn_watched(async move { keyring.open(&name, &key).await })
         .detach();
+
     let locked = |detail: &str| StoreError::Locked {
         deployment: deployment.to_string(),
         detail: detail.to_owned(),

@@ -1,4 +1,5 @@
-//! The cache of eras on a node. They are found in `restores/eras.rs`.
+//! The cache of *eras* on a node: spans of time in which a sharded cluster has the same shards. Finding them is up to its
+//! callers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,14 +9,14 @@ use headwater_point::routing::Shards;
 use parking_lot::Mutex;
 
 /// How many ranges are kept. A cluster has one with oplog, and one for each snapshot that is held outside it.
-const MOST: usize = 256;
+const RANGES_MAX: usize = 256;
 
-/// Instants at which a cluster has the same shards.
+/// Points in time at which a cluster has the same shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Era {
-    /// The first instant.
+    /// The first point in time.
     pub from: Ts,
-    /// The last instant.
+    /// The last point in time.
     pub to: Ts,
     /// The shards.
     pub shards: Shards,
@@ -31,58 +32,70 @@ type Known = (Key, Vec<Era>);
 #[derive(Clone, Default)]
 pub struct Eras {
     eras: Arc<Mutex<VecDeque<Known>>>,
-    /// From when a cluster is restorable after a member's backup began; see `restores/hidden.rs`.
-    resumptions: Arc<Mutex<VecDeque<(Begin, Ts)>>>,
+    /// From when a cluster is restorable after a member's backup began.
+    resumptions: Arc<Mutex<VecDeque<(MemberStart, Ts)>>>,
 }
 
-/// The config servers of a cluster, and an instant at which the backup of a member begins.
-type Begin = (ReplicaSetId, Ts);
+/// The config servers of a cluster, and a point in time at which the backup of a member begins.
+type MemberStart = (ReplicaSetId, Ts);
 
 fn contains(eras: &[Era], at: Ts) -> bool {
     eras.iter().any(|era| era.from <= at && at <= era.to)
 }
 
 impl Eras {
-    /// The eras from an instant on, as far as they are known.
+    /// The eras from a point in time on, as far as they are known.
     pub fn since(&self, key: &Key, from: Ts) -> Vec<Era> {
         let all = self.eras.lock();
-        let found = all.iter().find(|(of, eras)| of == key && contains(eras, from));
-        let later = found
-            .into_iter()
-            .flat_map(|(_, eras)| eras)
-            .filter(|era| era.to >= from);
-        let cut = |era: &Era| Era {
-            from: era.from.max(from),
-            ..era.clone()
+        let Some((_, eras)) = all
+            .iter()
+            .find(|(known_key, eras)| known_key == key && contains(eras, from))
+        else {
+            return Vec::new();
         };
-        later.map(cut).collect()
+
+        let later = eras.iter().filter(|era| era.to >= from);
+        later
+            .map(|era| Era {
+                from: era.from.max(from),
+                ..era.clone()
+            })
+            .collect()
     }
 
     /// Keeps eras, joined with the known ones that lead to them.
     pub fn keep(&self, key: Key, mut eras: Vec<Era>) {
         let mut all = self.eras.lock();
         let Some(first) = eras.first_mut() else { return };
-        let leading = all.iter().find(|(of, known)| *of == key && contains(known, first.from));
+
+        // Take the known eras that lead up to the new ones. The last of them is the first new one, and may begin earlier.
+        let leading = all
+            .iter()
+            .find(|(known_key, known)| *known_key == key && contains(known, first.from));
         let mut joined = leading.map(|(_, known)| known.clone()).unwrap_or_default();
         joined.retain(|era| era.from <= first.from);
         first.from = joined.pop().map_or(first.from, |same| same.from);
         joined.extend(eras);
-        all.retain(|(of, known)| *of != key || !known.first().is_some_and(|first| contains(&joined, first.from)));
+
+        // The joined range replaces those that begin within it.
+        all.retain(|(known_key, known)| {
+            *known_key != key || !known.first().is_some_and(|first| contains(&joined, first.from))
+        });
         all.push_front((key, joined));
-        all.truncate(MOST);
+        all.truncate(RANGES_MAX);
     }
 
-    /// The first restorable instant after a begin, if it is known.
-    pub fn resumption(&self, key: &Begin) -> Option<Ts> {
+    /// The first restorable point in time after the backup of a member began, if it is known.
+    pub fn resumption(&self, key: &MemberStart) -> Option<Ts> {
         let all = self.resumptions.lock();
-        all.iter().find(|(of, _)| of == key).map(|(_, at)| *at)
+        all.iter().find(|(known_key, _)| known_key == key).map(|(_, at)| *at)
     }
 
-    /// Keeps that instant.
-    pub fn keep_resumption(&self, key: Begin, at: Ts) {
+    /// Keeps that point in time.
+    pub fn keep_resumption(&self, key: MemberStart, at: Ts) {
         let mut all = self.resumptions.lock();
         all.push_front((key, at));
-        all.truncate(MOST);
+        all.truncate(RANGES_MAX);
     }
 }
 
@@ -92,7 +105,8 @@ mod tests {
 
     #[test]
     fn eras_that_begin_later_continue_the_known_ones() {
-        let (known, key): (_, Key) = (Eras::default(), ("a/cfg".parse().unwrap(), Incarnation(1)));
+        let known = Eras::default();
+        let key: Key = ("a/cfg".parse().unwrap(), Incarnation(1));
         let eras = |ends: &[(u64, u64)]| -> Vec<Era> {
             let era = |(from, to): &(u64, u64)| Era {
                 from: Ts(*from),

@@ -45,6 +45,7 @@ impl Eraser {
             }
             return Ok(true);
         }
+
         let rest = self.listed.len().saturating_sub(DELETED_PER_STEP);
         let deletions: Vec<_> = self.listed[rest..].iter().map(|key| objects.delete(key)).collect();
         stream::iter(deletions)
@@ -58,7 +59,8 @@ impl Eraser {
     async fn next_round(&mut self, objects: &dyn Objects) -> Result<Vec<String>, StoreError> {
         let mut keys = Vec::new();
         for set in &self.remains.sets {
-            let set = ReplicaSetId::new(self.directory.clone(), set).map_err(|e| StoreError::refused(set, e))?;
+            let set =
+                ReplicaSetId::new(self.directory.clone(), set).map_err(|error| StoreError::refused(set, error))?;
             let prefix = layout::prefix(&set);
             match objects.list_part(&prefix, Part::Live).await {
                 // This listing passes every delete marker, and may never end. It could find only stray slices.
@@ -70,6 +72,7 @@ impl Eraser {
                 listed => keys.extend(listed?.into_iter().map(|object| object.key)),
             }
         }
+
         let goes_last = |key: &String| layout::oplog::is_manifest(key) || layout::oplog::is_segment(key);
         self.is_last_round = keys.iter().all(goes_last);
         keys.retain(|key| self.is_last_round || !goes_last(key));

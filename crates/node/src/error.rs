@@ -1,4 +1,4 @@
-//! What an error means for a child: whether it is retried. What it means for an agent or a user is a [`RequestError`].
+//! What an error means for an actor: whether it is retried. What it means for an agent or a user is a [`RequestError`].
 
 use headwater_head::{ApplyError, HeadError};
 use headwater_host::TaskEnded;
@@ -8,9 +8,9 @@ use headwater_store::objects::StoreError;
 use crate::work::WorkError;
 
 impl From<StoreError> for WorkError {
-    fn from(e: StoreError) -> Self {
-        let text = e.to_string();
-        match e {
+    fn from(error: StoreError) -> Self {
+        let text = error.to_string();
+        match error {
             StoreError::Fenced { .. } => WorkError::Fenced(text),
             StoreError::Damaged { .. } => WorkError::Blocked(text),
             _ => WorkError::Retry(text),
@@ -18,12 +18,12 @@ impl From<StoreError> for WorkError {
     }
 }
 
-/// Errors of the store may pass, damage needs the user.
+/// An error of the store may be transient, while damage needs the user.
 impl From<HeadError> for WorkError {
-    fn from(e: HeadError) -> Self {
-        match e {
-            HeadError::Store(e) => e.into(),
-            HeadError::Broken => WorkError::Retry(e.to_string()),
+    fn from(error: HeadError) -> Self {
+        match error {
+            HeadError::Store(error) => error.into(),
+            HeadError::Broken => WorkError::Retry(error.to_string()),
             other => WorkError::Blocked(other.to_string()),
         }
     }
@@ -31,27 +31,27 @@ impl From<HeadError> for WorkError {
 
 /// An oplog entry is never skipped: the head waits for the user, or for a newer program that knows the entry.
 impl From<ApplyError> for WorkError {
-    fn from(e: ApplyError) -> Self {
-        match e {
-            ApplyError::Broken => WorkError::Retry(e.to_string()),
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Broken => WorkError::Retry(error.to_string()),
             other => WorkError::Blocked(other.to_string()),
         }
     }
 }
 
 impl From<TaskEnded> for WorkError {
-    fn from(e: TaskEnded) -> Self {
-        WorkError::Retry(e.to_string())
+    fn from(error: TaskEnded) -> Self {
+        WorkError::Retry(error.to_string())
     }
 }
 
-/// A command that is refused because of a stale epoch or incarnation ends the child: its replica set has a new owner or
+/// A command that is rejected because of a stale epoch or incarnation ends the actor: its replica set has a new owner or
 /// begins again.
 impl From<RequestError> for WorkError {
-    fn from(refusal: RequestError) -> Self {
-        match refusal.kind {
-            RequestErrorKind::Stale => WorkError::Fenced(refusal.message),
-            _ => WorkError::Retry(refusal.message),
+    fn from(error: RequestError) -> Self {
+        match error.kind {
+            RequestErrorKind::Stale => WorkError::Fenced(error.message),
+            _ => WorkError::Retry(error.message),
         }
     }
 }

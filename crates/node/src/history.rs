@@ -26,7 +26,7 @@ use crate::work::WorkError;
 pub const RECENT: Duration = Duration::from_secs(10);
 /// How long a follower waits for the commands that explain what it found: many heartbeats.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
-const JUDGE_EVERY: Duration = Duration::from_millis(100);
+const COMPARE_EVERY: Duration = Duration::from_millis(100);
 
 /// What a store shows now.
 pub struct Finding {
@@ -43,9 +43,11 @@ pub(crate) async fn compare(
     store: &StoreName,
 ) -> Result<Finding, StoreError> {
     let before = ctx.control.state();
-    let (written_before, known) = (before.history.written(store), before.history.stores.get(store));
+    let written_before = before.history.written(store);
+    let known = before.history.stores.get(store);
     let oldest = known.and_then(|known| known.issued.keys().next().copied());
     let markers = markers::list_from(objects, &before.cluster, oldest.unwrap_or(0)).await?;
+
     let own = markers.iter().filter(|marker| marker.cluster == before.cluster);
     let own: Vec<_> = own.map(|marker| (marker.number, marker.token)).collect();
     let catalogs = if own.is_empty() {
@@ -58,9 +60,15 @@ pub(crate) async fn compare(
         markers: own,
         has_catalogs: !catalogs.is_empty(),
     };
+
     // A store of an earlier release has no markers, but the names of its catalogs have the index of the log.
-    let newest = catalogs.first().filter(|_| *store == StoreName::First);
-    let newest = newest.filter(|name| name.recoveries == before.recoveries);
+    let newest = if *store == StoreName::First {
+        catalogs.first().filter(|name| name.recoveries == before.recoveries)
+    } else {
+        None
+    };
+
+    // The store also looks ahead on a node that lags, so that difference counts only if it lasts.
     let deadline = Instant::now() + CAUGHT_UP_WITHIN;
     loop {
         let is_ahead = newest.is_some_and(|name| name.index > ctx.control.figures().applied);
@@ -69,7 +77,7 @@ pub(crate) async fn compare(
         if difference != Some(DisagreementKind::StoreAhead) || Instant::now() >= deadline {
             return Ok(Finding { markers, difference });
         }
-        sleep(JUDGE_EVERY).await;
+        sleep(COMPARE_EVERY).await;
     }
 }
 
@@ -80,36 +88,37 @@ pub fn is_disputed(state: &State) -> bool {
 
 /// Whether the control state and the first store share one history, by a check that is younger than `age`.
 pub async fn agrees(ctx: &NodeContext, age: Duration) -> Result<bool, StoreError> {
-    let (began, checked) = (Instant::now(), *ctx.history_checked.lock());
+    let began = Instant::now();
+    let checked = *ctx.history_checked.lock();
     if is_disputed(&ctx.control.state()) {
         return Ok(false);
     }
     if checked.is_some_and(|at| began.saturating_duration_since(at) < age) {
         return Ok(true);
     }
-    let agrees = compare(ctx, ctx.objects.as_ref(), &StoreName::First)
-        .await?
-        .difference
-        .is_none();
+
+    let finding = compare(ctx, ctx.objects.as_ref(), &StoreName::First).await?;
+    let agrees = finding.difference.is_none();
     *ctx.history_checked.lock() = agrees.then_some(began);
     Ok(agrees)
 }
 
 /// Fails unless [`agrees`] by a recent check.
 pub async fn require_agreement(ctx: &NodeContext) -> Result<(), WorkError> {
-    let why =
+    let reason =
         "nothing is deleted while the control state and the store differ in their history; see `headwater alerts list`";
     if agrees(ctx, RECENT).await? {
         Ok(())
     } else {
-        Err(WorkError::Retry(why.to_owned()))
+        Err(WorkError::Retry(reason.to_owned()))
     }
 }
 
 /// Fails while an owner could fence a cluster that runs, or write under an epoch that another history has used.
 pub async fn require_writable(ctx: &NodeContext) -> Result<(), StoreError> {
-    let (state, first) = (ctx.control.state(), StoreName::First);
-    let why = match state.history.disagreement(&first).map(|found| found.kind) {
+    let state = ctx.control.state();
+    let first = StoreName::First;
+    let reason = match state.history.disagreement(&first).map(|found| found.kind) {
         Some(kind @ DisagreementKind::OtherWriter) => describe(&state, &first, kind),
         // Below this level, no leader could end the wait.
         None if state.has(Feature::HistoryMarkers) && !agrees(ctx, Duration::MAX).await? => {
@@ -117,5 +126,5 @@ pub async fn require_writable(ctx: &NodeContext) -> Result<(), StoreError> {
         }
         _ => return Ok(()),
     };
-    Err(StoreError::unavailable(layout::MARKERS, why))
+    Err(StoreError::unavailable(layout::MARKERS, reason))
 }

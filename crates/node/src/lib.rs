@@ -1,5 +1,7 @@
 //! A daemon's access to what the cluster shares: the control state, the store, and the settings that govern both.
 //!
+//! Begin at [`context::NodeContext`].
+//!
 //! - [`context`] is the handle that all work gets; [`settings`], [`channels`], [`copies`] and [`machine`] are its inputs.
 //! - [`submit`] changes the control state.
 //! - [`encryption`] opens the store for a deployment; [`readers`] and [`eras`] cache what was read there, and [`eraser`] deletes it.

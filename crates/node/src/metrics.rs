@@ -92,11 +92,14 @@ impl TimedObjects {
         let began = Instant::now();
         let answer = request.await;
         super::work::StoreAnswers::record();
-        let (metrics, label) = (&self.metrics, [operation]);
+
+        let metrics = &self.metrics;
+        let label = [operation];
         metrics
             .requests
             .with_label_values(&label)
             .observe(began.elapsed().as_secs_f64());
+
         // Callers ask for objects that may not exist, such as the next oplog slice.
         let has_failed = !matches!(answer, Ok(_) | Err(StoreError::NotFound(_)));
         metrics

@@ -62,7 +62,7 @@ impl ProbedStore {
             let accepted = opened
                 .accepted_faults
                 .iter()
-                .find(|(of, _)| of == uri)
+                .find(|(faulty_uri, _)| faulty_uri == uri)
                 .map(|(_, fault)| *fault);
             let finding = accepted.map_or(Finding::Unknown, Finding::Broken);
             ProbedStore::new(uri, Kind::Primary { objects, accepted }, finding)
@@ -115,10 +115,10 @@ impl ProbedStore {
             return Ok(objects.clone());
         }
 
-        let places = StoreUris::one(self.uri.clone());
-        let read_only = open(&places, Access::Read, host).await?.objects;
+        let uris = StoreUris::one(self.uri.clone());
+        let read_only = open(&uris, Access::Read, host).await?.objects;
         require_claim(read_only.as_ref()).await?;
-        Ok(open(&places, Access::Probe, host).await?.objects)
+        Ok(open(&uris, Access::Probe, host).await?.objects)
     }
 
     /// Whether the regular probe is due; if so, the next interval begins. A broken store gets none, since it would keep a

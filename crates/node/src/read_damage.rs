@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::context::NodeContext;
 use crate::submit::ask_check;
 
-/// Places of an oplog, each by the last entry before it.
+/// Suspected damage in an oplog, each by the last entry before it.
 pub type OplogPlaces = BTreeSet<(Incarnation, Optime)>;
 
 /// What the readers of one node have met.
@@ -58,9 +58,9 @@ pub fn suspect_oplog(ctx: &NodeContext, set: &ReplicaSetId, incarnation: Incarna
         .is_some_and(|record| record.node == ctx.node);
     if is_owner {
         let mut all = ctx.read_damage.oplog.lock();
-        let places = all.entry(set.clone()).or_default();
-        if places.len() < limits::SUSPECTED_OPLOG_PLACES_MAX {
-            places.insert((incarnation, after));
+        let positions = all.entry(set.clone()).or_default();
+        if positions.len() < limits::SUSPECTED_OPLOG_PLACES_MAX {
+            positions.insert((incarnation, after));
         }
     } else if !state.is_oplog_damaged_after(set, incarnation, after) {
         request_check(ctx, set, CheckKind::Data, &format!("the oplog after {after}"));
@@ -102,8 +102,8 @@ async fn submit_request(ctx: NodeContext, set: ReplicaSetId, kind: CheckKind) {
     if matches!(ownership::owner(ctx.objects.as_ref()).await, Ok(None)) {
         return;
     }
-    if let Err(fault) = ask_check(&ctx, &set, kind, ctx.now_ms()).await {
-        tracing::warn!(%set, ?fault, "a reader has met damage; run `headwater verify data {set} --full`");
+    if let Err(error) = ask_check(&ctx, &set, kind, ctx.now_ms()).await {
+        tracing::warn!(%set, fault = ?error, "a reader has met damage; run `headwater verify data {set} --full`");
     }
 }
 

@@ -24,9 +24,10 @@ impl Readers {
     /// The repository that was kept, or a new one.
     pub(crate) fn get_or(&self, host: &Host, key: Key, open: impl FnOnce() -> Repository) -> Repository {
         let mut kept = self.0.lock();
-        if let Some((_, repository)) = kept.iter().find(|(of, _)| *of == key) {
+        if let Some((_, repository)) = kept.iter().find(|(kept_key, _)| *kept_key == key) {
             return repository.clone();
         }
+
         let repository = open();
         kept.push_back((key.clone(), repository.clone()));
         if kept.len() > limits::READERS_KEPT
@@ -34,10 +35,11 @@ impl Readers {
         {
             kept.remove(oldest);
         }
+
         let all = self.0.clone();
         host.spawn(async move {
             tokio::time::sleep(KEPT_FOR).await;
-            all.lock().retain(|(of, _)| *of != key);
+            all.lock().retain(|(kept_key, _)| *kept_key != key);
         })
         .detach();
         repository

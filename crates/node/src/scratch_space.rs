@@ -38,19 +38,22 @@ impl ScratchSpace {
 
     /// Removes a directory. If that fails, it is removed at the next start.
     pub async fn remove(&self, host: &Host, path: PathBuf) {
-        self.0.lock().retain(|(_, of), _| *of != path);
+        self.0.lock().retain(|(_, directory), _| *directory != path);
         host.blocking(move || std::fs::remove_dir_all(path).ok()).await;
     }
 
     fn take(&self, key: &(DeploymentName, PathBuf), bytes: u64, free: u64) -> Result<(), StoreError> {
-        let (mut all, (name, path)) = (self.0.lock(), key);
+        let (name, path) = key;
+        let mut all = self.0.lock();
         let held: u64 = all
             .iter()
-            .filter(|((of, _), _)| of == name)
+            .filter(|((deployment, _), _)| deployment == name)
             .map(|(_, bytes)| bytes)
             .sum();
+
         if held + bytes > free.saturating_sub(bytes).saturating_mul(limits::SCRATCH_PER_FREE_BYTE) {
-            let (held, free) = (readable::bytes(held), readable::bytes(free));
+            let held = readable::bytes(held);
+            let free = readable::bytes(free);
             return Err(StoreError::Refused {
                 key: path.display().to_string(),
                 detail: format!(
@@ -59,6 +62,7 @@ impl ScratchSpace {
                 ),
             });
         }
+
         *all.entry(key.clone()).or_default() += bytes;
         Ok(())
     }
@@ -142,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_deployment_leaves_a_quarter_of_the_space_in_however_many_directories() {
-        let (space, mut free) = (ScratchSpace::default(), 1600);
+        let space = ScratchSpace::default();
+        let mut free = 1600;
         for (name, path, left) in [("busy", "1", 400), ("busy", "2", 400), ("other", "3", 100)] {
             while space.take(&(name.parse().unwrap(), path.into()), 10, free).is_ok() {
                 free -= 10;

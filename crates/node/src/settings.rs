@@ -21,7 +21,7 @@ use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::probed_store::ProbedStore;
 
-/// The settings that an operator chooses and the children need.
+/// The settings that an operator chooses and the actors need.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     /// Bytes of changes that a head holds in memory before it flushes them.
@@ -40,7 +40,8 @@ pub struct Tuning {
     pub oplog_interval_ms: Option<u64>,
     /// Seconds between scheduled snapshots of a deployment that was added without an interval of its own.
     pub snapshot_interval_s: u64,
-    /// The folder for temporary data of restores, which are removed when the restore ends. Without a folder they stay in memory.
+    /// The directory for temporary data of restores, which are removed when the restore ends. Without a directory they stay
+    /// in memory.
     pub scratch: Option<std::path::PathBuf>,
     /// The id of the cluster, for the node that begins it.
     pub cluster: String,

@@ -18,16 +18,17 @@ pub const EMPTIED: &str = "the store has lost the objects of this cluster: check
 pub fn problems(ctx: &NodeContext, emptied: Option<Instant>) -> Vec<Problem> {
     let now_ms = ctx.now_ms();
     let ago_ms = |span: Duration| Some(now_ms - i64::try_from(span.as_millis()).unwrap_or(0));
-    let trouble = ctx.store_health.problem().map(|(span, trouble)| {
-        let (state, reason) = described(trouble, ctx.control.state().level);
+
+    let problem = ctx.store_health.problem().map(|(span, problem)| {
+        let (state, reason) = describe(problem, ctx.control.state().level);
         Problem::general(state, ago_ms(span), reason)
     });
     let emptied =
         emptied.map(|since| Problem::general(BackupState::Damaged, ago_ms(since.elapsed()), EMPTIED.to_owned()));
-    trouble.into_iter().chain(emptied).collect()
+    problem.into_iter().chain(emptied).collect()
 }
 
-fn described(trouble: StoreProblem, level: Level) -> (BackupState, String) {
+fn describe(problem: StoreProblem, level: Level) -> (BackupState, String) {
     const GOES_ON: &str = "Nothing acknowledged is lost, and the backup continues automatically";
     // A daemon of an earlier release cannot read the newer state in the answer of another one.
     let unreachable = if level.has(Feature::StoreUnreachable) {
@@ -35,7 +36,8 @@ fn described(trouble: StoreProblem, level: Level) -> (BackupState, String) {
     } else {
         BackupState::Behind
     };
-    match trouble {
+
+    match problem {
         StoreProblem::Full => (
             BackupState::StoreFull,
             format!("the store is full: free or add space, or raise its quota. {GOES_ON}"),

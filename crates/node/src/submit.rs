@@ -1,4 +1,4 @@
-//! Submits commands to the control state, and turns refusals into those of the API.
+//! Submits commands to the control state, and turns rejections into those of the API.
 
 use futures::future::BoxFuture;
 use headwater_cluster::integrity::CheckKind;
@@ -12,7 +12,10 @@ use crate::context::NodeContext;
 /// Sends a command to the leader. When this returns, the command is durable and applied on this node.
 pub fn submit(control: &Control, command: Command) -> BoxFuture<'_, Result<Response, RequestError>> {
     Box::pin(async move {
-        let response = control.submit_to_leader(command).await.map_err(|e| refusal_of(&e))?;
+        let response = control
+            .submit_to_leader(command)
+            .await
+            .map_err(|error| request_error(&error))?;
         accepted(response)
     })
 }
@@ -22,6 +25,7 @@ pub async fn submit_by(ctx: &NodeContext, key: &KeyName, command: Command) -> Re
     if !ctx.control.state().has(Feature::Trash) {
         return submit(&ctx.control, command).await;
     }
+
     let by = Requester {
         key: key.to_string(),
         at_ms: ctx.now_ms(),
@@ -56,15 +60,15 @@ pub async fn ask_check(
 /// Requests a check of every replica set, after the store may have lost objects.
 pub async fn ask_checks(ctx: &NodeContext, kind: CheckKind) {
     for (set, _) in ctx.control.state().replica_sets.iter() {
-        if let Err(fault) = ask_check(ctx, set, kind.clone(), ctx.now_ms()).await {
-            tracing::warn!(%set, ?fault, "the backup is not verified; run `headwater verify data {set}`");
+        if let Err(error) = ask_check(ctx, set, kind.clone(), ctx.now_ms()).await {
+            tracing::warn!(%set, fault = ?error, "the backup is not verified; run `headwater verify data {set}`");
         }
     }
 }
 
 /// The control state as it would be after a command. The command is not submitted.
 pub fn attempt(control: &Control, command: &Command) -> Result<State, RequestError> {
-    let (state, response) = control.attempt(command).map_err(|e| refusal_of(&e))?;
+    let (state, response) = control.attempt(command).map_err(|error| request_error(&error))?;
     accepted(response).map(|_| state)
 }
 
@@ -75,7 +79,7 @@ fn accepted(response: Response) -> Result<Response, RequestError> {
     }
 }
 
-fn refusal_of(error: &ControlError) -> RequestError {
+fn request_error(error: &ControlError) -> RequestError {
     let kind = match error {
         ControlError::TooNew(_) => RequestErrorKind::Conflict,
         _ => RequestErrorKind::Unavailable,
@@ -84,11 +88,11 @@ fn refusal_of(error: &ControlError) -> RequestError {
 }
 
 fn kind_of(kind: headwater_cluster::RejectionKind) -> RequestErrorKind {
-    use headwater_cluster::RejectionKind as R;
+    use headwater_cluster::RejectionKind;
     match kind {
-        R::NotFound => RequestErrorKind::NotFound,
-        R::Conflict | R::OutOfOrder | R::NotReady => RequestErrorKind::Conflict,
-        R::Stale => RequestErrorKind::Stale,
-        R::Limit => RequestErrorKind::Invalid,
+        RejectionKind::NotFound => RequestErrorKind::NotFound,
+        RejectionKind::Conflict | RejectionKind::OutOfOrder | RejectionKind::NotReady => RequestErrorKind::Conflict,
+        RejectionKind::Stale => RequestErrorKind::Stale,
+        RejectionKind::Limit => RequestErrorKind::Invalid,
     }
 }

@@ -39,7 +39,7 @@ pub enum WorkError {
     /// The cause cannot pass by itself: it is reported to the user, and the work is retried rarely.
     #[error("{0}")]
     Blocked(String),
-    /// This node no longer owns the replica set: the child must not start again.
+    /// This node no longer owns the replica set: the actor must not start again.
     #[error("fenced: {0}")]
     Fenced(String),
 }

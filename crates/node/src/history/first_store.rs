@@ -41,15 +41,18 @@ struct CatalogEpoch {
 
 /// An epoch above all that another history can have used in the store.
 async fn above_foreign_epochs(ctx: &NodeContext, state: &State) -> Result<Epoch, StoreError> {
-    let (objects, mut highest) = (ctx.objects.as_ref(), state.last_epoch);
+    let objects = ctx.objects.as_ref();
+    let mut highest = state.last_epoch;
     if let Some(newest) = catalog::list(objects).await?.first() {
         match catalog::read::<CatalogEpoch>(objects, *newest).await {
             Err(StoreError::Damaged { .. }) => {}
             read => highest = highest.max(read?.last_epoch),
         }
     }
+
     for set in state.replica_sets.keys() {
-        highest = highest.max(Fence::highest(objects, &prefix(&Location::of(state, set)?.id)).await?);
+        let location = Location::of(state, set)?;
+        highest = highest.max(Fence::highest(objects, &prefix(&location.id)).await?);
     }
     Ok(Epoch(highest.0.saturating_add(EPOCH_GAP)))
 }
@@ -58,10 +61,12 @@ impl FirstStoreHistory {
     /// Does what is due. With `precedes_catalog` a marker is due, so that no catalog is newer than the last marker. Returns
     /// whether that catalog may be written.
     pub async fn tend(&mut self, ctx: &NodeContext, precedes_catalog: bool) -> Result<bool, StoreError> {
-        let (state, objects) = (ctx.control.state(), ctx.objects.as_ref());
+        let state = ctx.control.state();
+        let objects = ctx.objects.as_ref();
         if !state.has(Feature::HistoryMarkers) {
             return Ok(precedes_catalog && agrees(ctx, RECENT).await?);
         }
+
         let is_reclaimed = state.history.is_reclaimed(&StoreName::First);
         let is_due = if is_disputed(&state) {
             is_reclaimed || self.examined.is_none_or(|at| at.elapsed() >= RECENT)
@@ -72,10 +77,12 @@ impl FirstStoreHistory {
         if !is_due || ownership::owner(objects).await?.as_ref() != Some(&state.cluster) {
             return Ok(false);
         }
+
         self.examined = Some(Instant::now());
         if is_reclaimed {
             self.marking.accept(ctx, objects, Epoch::default()).await?;
         }
+
         let finding = self.marking.check(ctx, objects).await?;
         let known = state.history.disagreement(&StoreName::First).map(|known| known.kind);
         match (finding.difference, known) {
@@ -86,6 +93,7 @@ impl FirstStoreHistory {
             (Some(kind), _) if Some(kind) == known => return Ok(false),
             (Some(kind), _) => return self.dispute(ctx, kind).await.map(|()| false),
         }
+
         self.marking.settle(ctx).await?;
         if known.is_some() {
             // The control state may name backups that this store never had.
@@ -93,12 +101,14 @@ impl FirstStoreHistory {
             // Owners that were running have continued the oplog after slices that are gone. Only reading it shows that.
             ask_checks(ctx, CheckKind::Data).await;
         }
-        self.marking.write(ctx, objects, &finding).await.map(|()| true)
+        self.marking.write(ctx, objects, &finding).await?;
+        Ok(true)
     }
 
     async fn dispute(&self, ctx: &NodeContext, kind: DisagreementKind) -> Result<(), StoreError> {
         *ctx.history_checked.lock() = None;
-        let (objects, token) = (ctx.objects.as_ref(), ctx.host.entropy.number());
+        let objects = ctx.objects.as_ref();
+        let token = ctx.host.entropy.number();
         if kind == DisagreementKind::StoreAhead && markers::has_writer(objects, token, KNOCK_ANSWERED_WITHIN).await? {
             // Higher epochs would lock that cluster out.
             return self
@@ -106,6 +116,7 @@ impl FirstStoreHistory {
                 .dispute(ctx, DisagreementKind::OtherWriter, Epoch::default())
                 .await;
         }
+
         let epoch = above_foreign_epochs(ctx, &ctx.control.state()).await?;
         self.marking.dispute(ctx, kind, epoch).await
     }

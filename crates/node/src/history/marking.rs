@@ -22,9 +22,9 @@ pub struct Marking {
     store: StoreName,
     /// The token of a marker that is not confirmed yet. A full store gets the same one again, which needs no command.
     pending: Option<u64>,
-    written: Option<Instant>,
-    listened: Option<Instant>,
-    answered: Option<Bytes>,
+    last_write: Option<Instant>,
+    last_knock_check: Option<Instant>,
+    answered_knock: Option<Bytes>,
 }
 
 impl Marking {
@@ -33,9 +33,9 @@ impl Marking {
         Marking {
             store,
             pending: None,
-            written: None,
-            listened: None,
-            answered: None,
+            last_write: None,
+            last_knock_check: None,
+            answered_knock: None,
         }
     }
 
@@ -56,15 +56,20 @@ impl Marking {
 
     /// Whether the last marker is old, or somebody has knocked.
     pub async fn is_due(&mut self, objects: &dyn Objects) -> Result<bool, StoreError> {
-        if self.listened.is_none_or(|at| at.elapsed() >= KNOCK_HEARD_WITHIN / 2) {
+        if self
+            .last_knock_check
+            .is_none_or(|at| at.elapsed() >= KNOCK_HEARD_WITHIN / 2)
+        {
             let knock = markers::last_knock(objects).await?;
-            self.listened = Some(Instant::now());
-            if knock.is_some() && knock != self.answered {
-                (self.answered, self.written) = (knock, None);
+            self.last_knock_check = Some(Instant::now());
+            if knock.is_some() && knock != self.answered_knock {
+                self.answered_knock = knock;
+                self.last_write = None;
             }
         }
+
         let interval = Duration::from_secs(limits::MARKER_INTERVAL_SECONDS);
-        Ok(self.written.is_none_or(|at| at.elapsed() >= interval))
+        Ok(self.last_write.is_none_or(|at| at.elapsed() >= interval))
     }
 
     /// Compares the store with the control state. A difference in the result is proven.
@@ -73,7 +78,9 @@ impl Marking {
         if finding.difference.is_none() || !ctx.control.state().has(Feature::HistoryMarkers) {
             return Ok(finding);
         }
+
         // This node may have lost the lead to one that wrote the marker, and may not know that yet.
+        // A command without any effect finds that out.
         self.submit(ctx, HistoryCommand::Written { number: 0 }).await?;
         compare(ctx, objects, &self.store).await
     }
@@ -88,6 +95,7 @@ impl Marking {
         if !ctx.control.state().has(Feature::HistoryMarkers) {
             return Ok(());
         }
+
         let token = *self.pending.get_or_insert_with(|| ctx.host.entropy.number());
         let issued = || {
             let state = ctx.control.state();
@@ -102,12 +110,15 @@ impl Marking {
         if issued().is_none() {
             self.submit(ctx, HistoryCommand::Issue { token }).await?;
         }
+
         let marker =
             issued().ok_or_else(|| StoreError::unavailable(layout::MARKERS, "another leader has taken over"))?;
         markers::write(objects, &marker, &checked.markers).await?;
         self.submit(ctx, HistoryCommand::Written { number: marker.number })
             .await?;
-        (self.pending, self.written) = (None, Some(Instant::now()));
+
+        self.pending = None;
+        self.last_write = Some(Instant::now());
         Ok(())
     }
 
@@ -118,15 +129,16 @@ impl Marking {
         kind: DisagreementKind,
         last_foreign_epoch: Epoch,
     ) -> Result<(), StoreError> {
-        if ctx
+        let recorded_kind = ctx
             .control
             .state()
             .history
             .disagreement(&self.store)
-            .is_some_and(|known| known.kind == kind)
-        {
+            .map(|known| known.kind);
+        if recorded_kind == Some(kind) {
             return Ok(());
         }
+
         let found = Disagreement {
             kind,
             since_ms: ctx.now_ms(),
@@ -150,12 +162,14 @@ impl Marking {
         objects: &dyn Objects,
         last_epoch: Epoch,
     ) -> Result<(), StoreError> {
-        let (listed, state) = (markers::list(objects).await?, ctx.control.state());
+        let listed = markers::list(objects).await?;
+        let state = ctx.control.state();
         let own = listed.iter().filter(|marker| marker.cluster == state.cluster);
         let newest = own
             .map(|marker| marker.number)
             .fold(state.history.last_marker, u64::max);
         let last_marker = newest.saturating_add(MARKER_GAP);
+
         *self = Marking::new(self.store.clone());
         self.submit(
             ctx,
