@@ -26,6 +26,7 @@ pub fn gaps(state: &State, set: &ReplicaSetId, oplog: &OplogStore, unneeded: &[(
     unneeded.iter().filter_map(within).collect()
 }
 
+/// The gap after the position `held`. `removable_from` gives the range of the whole segments after a position.
 fn gap(held: Optime, is_member: bool, removable_from: impl Fn(Optime) -> Option<(Optime, Optime)>) -> Option<Gap> {
     let (after, _) = removable_from(held)?;
     let decided = Optime::new(

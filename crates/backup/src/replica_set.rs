@@ -1,4 +1,4 @@
-//! One replica set on a node: what its ingest and its children share.
+//! One replica set on a node: what its ingest and its actors share.
 
 mod balancer;
 pub mod batching;
@@ -64,7 +64,7 @@ pub struct Stores {
 /// One replica set on this node.
 ///
 /// A value lives for one epoch, and nothing that was begun under one epoch goes on under the next. If the cluster names
-/// this node as the owner but the store refuses its epoch, the node ends itself.
+/// this node as the owner but the store rejects its epoch, the node ends itself.
 pub struct ReplicaSetContext {
     /// Its name.
     pub id: ReplicaSetId,
@@ -77,7 +77,7 @@ pub struct ReplicaSetContext {
     /// The live status, in memory only.
     pub live_status: LiveStatus,
     /// The questions about the position of the source.
-    looks: Probes,
+    probes: Probes,
     /// The questions about sessions at the source.
     searches: Searches,
     /// Keeps the groom from deleting images that are not published yet. Locked for reading from the writing of an image's
@@ -103,10 +103,11 @@ pub struct ReplicaSetContext {
 const COMMANDS_ARRIVE_WITHIN: Duration = Duration::from_secs(60);
 
 impl ReplicaSetContext {
-    /// Opens the repository for writing under `epoch`. The store refuses writers with a lower epoch from then on.
+    /// Opens the repository for writing under `epoch`. The store rejects writers with a lower epoch from then on.
     pub fn open(ctx: NodeContext, id: ReplicaSetId, epoch: Epoch) -> BoxFuture<'static, Result<Arc<Self>, StoreError>> {
         Box::pin(async move {
             history::require_writable(&ctx).await?;
+
             let state = ctx.control.state();
             let condemned = state.grooms.get(&id).map(|grooming| grooming.condemned.clone());
             let condemned = condemned.unwrap_or_default();
@@ -116,6 +117,7 @@ impl ReplicaSetContext {
                 cache_bytes: ctx.tuning.block_cache_bytes,
                 ..PackSettings::default()
             };
+
             let prefix = layout::prefix(&location.id);
             let fence = match state.replica_sets.get(&id).map(|record| record.phase) {
                 Some(Phase::Complete) => Fence::claim_or_defer(objects.clone(), &prefix, epoch).await?,
@@ -124,6 +126,7 @@ impl ReplicaSetContext {
             let repository =
                 Repository::open_fenced(objects, &ctx.host, &location.id, fence, &condemned, settings).await?;
             repository.blocks().cache_within(&ctx.block_caches);
+
             let integrity = state.integrity_of(&id);
             for (object, damage) in integrity.into_iter().flat_map(|known| &known.damage) {
                 if damage.kind.is_of_blocks() {
@@ -148,7 +151,7 @@ impl ReplicaSetContext {
             ctx,
             repository,
             live_status: epoch.map_or_else(LiveStatus::default, LiveStatus::of),
-            looks: epoch.map_or_else(Probes::default, Probes::of),
+            probes: epoch.map_or_else(Probes::default, Probes::of),
             searches: Searches::default(),
             images: Arc::default(),
             head: Arc::default(),
@@ -169,7 +172,7 @@ impl ReplicaSetContext {
         Ok((state, record))
     }
 
-    /// The same without the copy of the record.
+    /// Like [`Self::record`], without the copy of the record.
     pub fn state(&self) -> Result<Arc<State>, RequestError> {
         let state = self.ctx.control.state();
         self.record_in(&state)?;
@@ -251,25 +254,27 @@ impl ReplicaSetContext {
     pub fn stores(&self, incarnation: Incarnation) -> BoxFuture<'_, Result<Stores, StoreError>> {
         Box::pin(async move {
             let mut cached = self.stores.lock().await;
-            if let Some(stores) = cached.as_ref().filter(|s| s.incarnation == incarnation) {
+            if let Some(stores) = cached.as_ref().filter(|stores| stores.incarnation == incarnation) {
                 return Ok(stores.clone());
             }
+
             let oplog = self.open_oplog(incarnation).await?;
-            if let Some((_, tip)) = oplog
-                .range()
-                .filter(|_| self.epoch.is_some() && oplog.broken_end().is_some())
+            if let Some((_, tip)) = oplog.range()
+                && self.epoch.is_some()
+                && oplog.broken_end().is_some()
                 && let Some(key) = oplog.heal(tip, touched::keys).await?
             {
                 tracing::error!("damage, repaired: the store had lost {key}; repaired from a second copy");
             }
             oplog.require_intact_end()?;
+
             let opened = Stores {
                 incarnation,
                 oplog,
                 sync: Arc::new(self.repository.sync(incarnation).await?),
             };
-            let newer = cached.as_ref().is_none_or(|s| s.incarnation < incarnation);
-            if newer {
+            let is_newer = cached.as_ref().is_none_or(|stores| stores.incarnation < incarnation);
+            if is_newer {
                 *cached = Some(opened.clone());
             }
             Ok(opened)

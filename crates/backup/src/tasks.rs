@@ -1,4 +1,4 @@
-//! What the children of a deployment do: plain structs with an async step, no actix.
+//! What the actors of a deployment do: plain structs with an async step, no actix.
 
 mod clock_watch;
 mod ddl_in_progress;

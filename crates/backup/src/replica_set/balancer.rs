@@ -30,6 +30,7 @@ impl ReplicaSetContext {
         if balancer::wanted(&state, &self.id).is_none_or(|(step, _)| step != report.step) {
             return Ok(());
         }
+
         let command = Command::ReportBalancer {
             name: self.id.deployment().clone(),
             step: report.step,
@@ -40,9 +41,9 @@ impl ReplicaSetContext {
                 BalancerOutcome::PutBack => BalancerStep::PutBack,
             },
         };
-        if let Err(refusal) = submit(&self.ctx.control, command).await {
+        if let Err(error) = submit(&self.ctx.control, command).await {
             // The agent sends its report again, and an error here would interrupt its stream.
-            tracing::info!(set = %self.id, "a report about the balancer is rejected: {}", refusal.message);
+            tracing::info!(set = %self.id, "a report about the balancer is rejected: {}", error.message);
         }
         Ok(())
     }

@@ -54,7 +54,8 @@ mod tests {
     }
 
     async fn open(objects: &MemoryObjects) -> Arc<PackStore> {
-        let (objects, host) = (Arc::new(objects.clone()), Host::real().unwrap());
+        let objects = Arc::new(objects.clone());
+        let host = Host::real().unwrap();
         let opened = PackStore::open(objects, &host, "p/", Epoch(1), PackSettings::default());
         opened.await.unwrap()
     }
@@ -73,11 +74,9 @@ mod tests {
 
     /// Verifies and counts all records but those of every leaf that `skips` names.
     async fn scan(store: Arc<PackStore>, root: &Root, skips: impl Fn(u32) -> bool) -> Result<u32, HeadError> {
-        let (mut cursor, mut next, mut leaves) = (
-            Cursor::new(store, Some(root), None).reading_ahead(Expected::Some, 4 << 20),
-            0,
-            0,
-        );
+        let mut cursor = Cursor::new(store, Some(root), None).reading_ahead(Expected::Some, 4 << 20);
+        let mut next = 0;
+        let mut leaves = 0;
         loop {
             match cursor.position() {
                 Position::End => return Ok(next),
@@ -103,9 +102,11 @@ mod tests {
     #[tokio::test]
     async fn a_scan_needs_far_fewer_requests_than_blocks_and_may_skip_what_it_has_requested() {
         let (objects, root) = written().await;
-        let (store, before) = (open(&objects).await, objects.calls());
+        let store = open(&objects).await;
+        let before = objects.calls();
         assert_eq!(scan(store.clone(), &root, |_| false).await.unwrap(), RECORDS);
-        let (requests, blocks) = (objects.calls() - before, store.stats().blocks);
+        let requests = objects.calls() - before;
+        let blocks = store.stats().blocks;
         assert!(requests < blocks / 4, "{requests} for {blocks}");
         assert_eq!(scan(store, &root, |leaf| leaf % 70 == 0).await.unwrap(), RECORDS);
     }
@@ -113,7 +114,8 @@ mod tests {
     #[tokio::test]
     async fn a_cursor_with_a_list_requests_those_leaves_and_no_others() {
         let (objects, root) = written().await;
-        let (store, mut leaves) = (open(&objects).await, Vec::new());
+        let store = open(&objects).await;
+        let mut leaves = Vec::new();
         let mut cursor = Cursor::new(store.clone(), Some(&root), None);
         while let Position::Subtree { level, entry } = cursor.position() {
             if level > 0 {
@@ -137,7 +139,8 @@ mod tests {
     #[tokio::test]
     async fn a_batch_that_fails_is_read_again_and_damage_in_one_is_reported() {
         let (objects, root) = written().await;
-        let (store, failing) = (open(&objects).await, objects.calls() + 30);
+        let store = open(&objects).await;
+        let failing = objects.calls() + 30;
         objects.set_hook(move |call| {
             if call.number == failing {
                 Fault::Before(StoreError::unavailable(call.key, "for a moment"))

@@ -13,7 +13,7 @@ use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::live_status::AgentReport;
 
 /// Pause between two looks at the agent's answer and at the tip: a tenth of the time in which an agent gathers a slice.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// An agent that has not reported for so long is not waited for. One whose source is silent reports every five seconds.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(10);
 const NO_AGENT: &str = "no agent reports from the source; start one, or check that it reaches the source";
@@ -52,30 +52,38 @@ impl ReplicaSetContext {
     /// Waits until every confirmed write is stored, and the oplog up to `at_least` too.
     pub async fn catch_up(&self, at_least: Ts, patience: Patience) -> Result<CaughtUp, RequestError> {
         let began = Instant::now();
-        let (mut look, mut confirmed) = (self.looks.ask(at_least), None);
+        let mut probe = self.probes.ask(at_least);
+        let mut confirmed = None;
         loop {
             let (state, record) = self.record()?;
-            if let (None, Some(answer)) = (confirmed, self.looks.answer(look)) {
+            if confirmed.is_none()
+                && let Some(answer) = self.probes.answer(probe)
+            {
                 confirmed = answer.confirmed.filter(|at| *at >= at_least);
                 if confirmed.is_none() {
-                    look = self.looks.ask(at_least);
+                    probe = self.probes.ask(at_least);
                 }
             }
+
             let stored = match record.head_stop() {
                 Some(stop) => Some(stop.after.ts),
                 None => self.tip(record.incarnation).await?.map(|tip| tip.ts),
             };
             let report = self.live_status.last_report();
-            let obstacle = match self.lasting_obstacle(&state, &record, &report, patience) {
-                _ if confirmed.is_some() && stored >= confirmed => {
-                    (record.phase != Phase::Complete).then(|| "an initial sync is in progress".to_owned())
-                }
-                Some(obstacle) => Some(obstacle),
-                None if began.elapsed() >= patience.limit() => Some(why_late(&report, began, confirmed)),
-                None => {
-                    tokio::time::sleep(LOOK_EVERY).await;
-                    continue;
-                }
+            let lasting_obstacle = self.lasting_obstacle(&state, &record, &report, patience);
+            let is_caught_up = confirmed.is_some() && stored >= confirmed;
+
+            let obstacle = if is_caught_up && record.phase == Phase::Complete {
+                None
+            } else if is_caught_up {
+                Some("an initial sync is in progress".to_owned())
+            } else if lasting_obstacle.is_some() {
+                lasting_obstacle
+            } else if began.elapsed() >= patience.limit() {
+                Some(why_late(&report, began, confirmed))
+            } else {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
             };
             return Ok(CaughtUp {
                 stored,
@@ -97,20 +105,20 @@ impl ReplicaSetContext {
             .deployments
             .get(self.id.deployment())
             .is_some_and(|deployment| deployment.active);
+
         if !is_active || member_of(state, &self.id).is_some_and(|member| member.removed) {
             Some("the backup is stopped".to_owned())
         } else if let Some(stop) = record.head_stop() {
             Some(stop.reason.clone())
         } else if let (Some(fault), Patience::Brief) = (&report.fault, patience) {
             Some(fault.to_string())
+        } else if report.received.unwrap_or(self.opened).elapsed() > GONE_AFTER {
+            match &report.fault {
+                Some(fault) => Some(fault.to_string()),
+                None => Some(NO_AGENT.to_owned()),
+            }
         } else {
-            let is_gone = report.received.unwrap_or(self.opened).elapsed() > GONE_AFTER;
-            is_gone.then(|| {
-                report
-                    .fault
-                    .as_ref()
-                    .map_or_else(|| NO_AGENT.to_owned(), ToString::to_string)
-            })
+            None
         }
     }
 }

@@ -20,6 +20,7 @@ impl ReplicaSetContext {
         if checkpoints::wanted_noop(&state, &self.id, Ts::ZERO).is_none() {
             return Ok(None);
         }
+
         let tip = self.tip(record.incarnation).await?.map_or(Ts::ZERO, |tip| tip.ts);
         // Read the state again after the tip, so that the decision is based on a state at least as new as the tip.
         let state = self.state()?;
@@ -39,6 +40,7 @@ impl ReplicaSetContext {
         if wanted.is_none_or(|wanted| wanted.checkpoint != entry.checkpoint || wanted.attempt != entry.attempt) {
             return Ok(());
         }
+
         let command = Command::ReportNoop {
             set: self.id.clone(),
             id: entry.checkpoint,
@@ -47,8 +49,8 @@ impl ReplicaSetContext {
             at: entry.at,
         };
         // The agent sends its report again, and an error here would interrupt its stream.
-        if let Err(refusal) = submit(&self.ctx.control, command).await {
-            tracing::info!(set = %self.id, "the oplog entry of a checkpoint is rejected: {}", refusal.message);
+        if let Err(error) = submit(&self.ctx.control, command).await {
+            tracing::info!(set = %self.id, "the oplog entry of a checkpoint is rejected: {}", error.message);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ struct Open {
 }
 
 impl Open {
-    fn waits(&self) -> bool {
+    fn is_awaited(&self) -> bool {
         !self.outcome.is_closed() && *self.outcome.borrow() == CompareOutcome::Reading
     }
 }
@@ -63,6 +63,7 @@ impl SourceReads {
         });
         self.published.send_replace(Some(order));
         let _until_answered = Published(self);
+
         while let Ok(Ok(())) = tokio::time::timeout(patience, reports.changed()).await {
             let outcome = reports.borrow_and_update().clone();
             if outcome != CompareOutcome::Reading {
@@ -75,7 +76,7 @@ impl SourceReads {
     /// Changes the open order, if it has this number.
     fn answer(&self, number: u64, change: impl FnOnce(&mut Open)) {
         let mut open = self.open.lock();
-        if let Some(open) = open.as_mut().filter(|open| open.number == number && open.waits()) {
+        if let Some(open) = open.as_mut().filter(|open| open.number == number && open.is_awaited()) {
             change(open);
         }
     }
@@ -109,7 +110,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_order_stays_open_while_the_agent_reports_on_it() {
         let (published, ordered) = watch::channel(None);
-        let (reads, patience) = (SourceReads::new(published), Duration::from_secs(10));
+        let reads = SourceReads::new(published);
+        let patience = Duration::from_secs(10);
         let order = |number| CompareOrder {
             number,
             at: Ts::ZERO,

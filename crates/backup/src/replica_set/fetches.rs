@@ -55,6 +55,7 @@ impl Fetches {
         if self.arrived_bytes >= WAITING_BYTES {
             return false;
         }
+
         self.arrived_bytes += fetched.documents.iter().map(Bytes::len).sum::<usize>();
         if !fetched.more {
             self.wanted.remove(&fetched.request);

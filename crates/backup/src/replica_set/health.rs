@@ -54,7 +54,7 @@ pub struct HealthInputs<'a> {
 }
 
 impl HealthInputs<'_> {
-    fn ms(&self, since: Instant) -> i64 {
+    fn wall_clock_ms(&self, since: Instant) -> i64 {
         self.ago_ms(self.silence(since))
     }
 
@@ -88,35 +88,36 @@ impl HealthInputs<'_> {
     /// What keeps an active backup from being protected, except damage.
     pub fn problems(&self) -> Vec<Problem> {
         let mut found = self.of_store.clone();
-        // Work fails, and the backup falls behind, for the store's reason.
-        let is_store_well = found.is_empty();
-        if let Some((span, text)) = self
-            .trouble
-            .as_ref()
-            .filter(|(span, _)| is_store_well && *span >= HINDERED_FOR)
+        // A problem of the store also makes work fail and the backup fall behind, so it is reported as their cause.
+        let is_store_healthy = found.is_empty();
+        if let Some((span, text)) = &self.trouble
+            && is_store_healthy
+            && *span >= HINDERED_FOR
         {
             found.push(Problem::hindered(self.ago_ms(*span), text.clone()));
         }
+
         if self.report.received.is_none() && self.silence(self.owned) < FOUND_WITHIN {
             // No agent has reported yet whether the conditions that were known before this daemon started still hold.
             let by_agent = BackupState::SourceRefuses..=BackupState::NoMajority;
             found.extend(self.open.iter().filter(|open| by_agent.contains(&open.state)).cloned());
             return found;
         }
+
         found.extend(self.of_source());
-        if let Some(lag) = self
-            .lag_s()
-            .filter(|lag| self.is_complete && *lag >= self.behind_s.min(BEHIND_S))
+        if let Some(lag) = self.lag_s()
+            && self.is_complete
+            && lag >= self.behind_s.min(BEHIND_S)
         {
             let tip = self.tip.unwrap_or_default().ts;
-            let cure = match (is_store_well, &self.report.only_secondary) {
+            let fix = match (is_store_healthy, &self.report.only_secondary) {
                 (true, Some(member)) => {
                     format!("the agent reads only {member}; check whether that member lags or is delayed")
                 }
                 (true, None) => "check the load and the network of source, agent and daemon".to_owned(),
                 (false, _) => "the store does not accept them".to_owned(),
             };
-            let reason = format!("the source's changes are stored up to {} only: {cure}", tip.dated());
+            let reason = format!("the source's changes are stored up to {} only: {fix}", tip.dated());
             let since_ms = Some(self.ago_ms(Duration::from_secs(lag)));
             found.push(Problem::new(BackupState::Behind, since_ms, reason));
         }
@@ -136,16 +137,21 @@ impl HealthInputs<'_> {
                 && self.silence(restarted) < FOUND_WITHIN
             {
                 let reason = "the backup has just been restarted, and an agent needs a few seconds to notice";
-                let since_ms = known.and_then(|known| known.since_ms).unwrap_or(self.ms(restarted));
+                let since_ms = known
+                    .and_then(|known| known.since_ms)
+                    .unwrap_or(self.wall_clock_ms(restarted));
                 return Some(Problem::new(BackupState::NoAgent, Some(since_ms), reason.to_owned()));
             }
 
-            let known_ms = known
-                .filter(|_| report.received.is_none())
-                .and_then(|known| known.since_ms);
-            return Some(no_agent(self.host, known_ms.unwrap_or(self.ms(heard))));
+            let known_ms = if report.received.is_none() {
+                known.and_then(|known| known.since_ms)
+            } else {
+                None
+            };
+            return Some(no_agent(self.host, known_ms.unwrap_or(self.wall_clock_ms(heard))));
         }
-        let fault_ms = report.fault_since.map(|since| self.ms(since));
+
+        let fault_ms = report.fault_since.map(|since| self.wall_clock_ms(since));
         if let Some(problem) = report.fault.as_ref().and_then(|fault| of_stream(fault, fault_ms)) {
             return Some(problem);
         }
@@ -153,7 +159,7 @@ impl HealthInputs<'_> {
             let reason = "the source does not answer: check that it runs and that the agent can reach it".to_owned();
             return Some(Problem::new(
                 BackupState::SourceUnreachable,
-                Some(self.ms(heard)),
+                Some(self.wall_clock_ms(heard)),
                 reason,
             ));
         }
@@ -163,6 +169,7 @@ impl HealthInputs<'_> {
         if !is_known && !report.has_lasting_gap() {
             return None;
         }
+
         let reason = format!(
             "no majority of the source's members has acknowledged the writes since {}, so they can still be rolled \
              back and are not backed up: start the members that are down",
@@ -202,13 +209,13 @@ pub fn of_stream(fault: &StreamProblem, since_ms: Option<i64>) -> Option<Problem
 pub fn of(mut problems: Vec<Problem>, is_complete: bool, now_ms: i64) -> Health {
     problems.sort_by(Problem::by_severity);
     problems.dedup();
-    let well = if is_complete {
+    let healthy_state = if is_complete {
         BackupState::Protected
     } else {
         BackupState::Copying
     };
     Health {
-        state: problems.first().map_or(well, |worst| worst.state),
+        state: problems.first().map_or(healthy_state, |worst| worst.state),
         troubles: views(problems, now_ms),
     }
 }
@@ -244,6 +251,7 @@ fn problem(view: &ProblemView, now_ms: i64) -> Problem {
     let lasts_ms = view
         .lasts_seconds
         .map(|lasts| i64::try_from(lasts * 1000).unwrap_or(i64::MAX));
+
     let since_ms = match (reported.map(jiff::Timestamp::as_millisecond), lasts_ms) {
         (Some(reported), Some(lasts)) if (now_ms - lasts - reported).abs() > CLOCKS_AGREE_MS => Some(now_ms - lasts),
         (reported, _) => reported,

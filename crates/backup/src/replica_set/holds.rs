@@ -11,7 +11,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use crate::replica_set::ReplicaSetContext;
 
 impl ReplicaSetContext {
-    /// Places a hold, so that everything up to an instant can still be restored in spite of what happened after it.
+    /// Places a hold, so that everything up to a point in time can still be restored in spite of what happened after it.
     /// Fails only if a retry may help.
     pub async fn place_hold(&self, at: Ts, cause: HoldCause, reason: &str) -> Result<(), RequestError> {
         let name = self.id.deployment();
@@ -29,21 +29,22 @@ impl ReplicaSetContext {
             placed_ms: self.ctx.host.clock.now_ms(),
             released_ms: None,
         };
+
         let command = Command::PlaceHold {
             name: name.clone(),
             hold,
         };
         match submit(&self.ctx.control, command).await {
-            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => Err(refusal),
-            Err(refusal) => {
-                tracing::warn!(set = %self.id, "{reason}, and no hold could be placed: {}", refusal.message);
+            Err(error) if error.kind == RequestErrorKind::Unavailable => Err(error),
+            Err(error) => {
+                tracing::warn!(set = %self.id, "{reason}, and no hold could be placed: {}", error.message);
                 Ok(())
             }
             Ok(_) => Ok(()),
         }
     }
 
-    /// The last instant before a loss that a hold already covers and that may still go on at `at`.
+    /// The last point in time before a loss that a hold already covers and that may still go on at `at`.
     pub(crate) fn known_loss(&self, at: Ts) -> Option<Ts> {
         let state = self.state().ok()?;
         let holds = &state.holds.get(self.id.deployment())?.all;

@@ -32,6 +32,7 @@ impl ReplicaSetContext {
             let message = format!("agent {lease} streams {}; this one is on standby", self.id.deployment());
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let filter = state.filter_of(self.id.deployment()).cloned();
         if filter.is_some() && !request.can_filter {
             let message = format!(
@@ -40,6 +41,7 @@ impl ReplicaSetContext {
             );
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         if self
             .begin_again_if_replaced(&record, request.source_id.as_deref())
             .await?
@@ -47,29 +49,35 @@ impl ReplicaSetContext {
             let message = "the source was replaced, so a new incarnation has begun: open the stream again";
             return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
+
         self.live_status.opened(request.shard);
         let stores = self.stores(record.incarnation).await?;
         let begun = stores.sync.begun().await?;
         let includes =
             |filter: &NamespaceFilter, meta: &CollectionMeta| filter.includes(&Namespace::new(&meta.db, &meta.name));
-        let begun = begun
-            .map(|(header, metas)| Vec::from_iter(metas.into_iter().filter(|meta| includes(&header.filter, meta))));
-        if let Some(filter) = filter.as_ref().filter(|_| record.phase <= Phase::Transferring)
+        let begun = begun.map(|(header, mut collections)| {
+            collections.retain(|meta| includes(&header.filter, meta));
+            collections
+        });
+        if let Some(filter) = &filter
+            && record.phase <= Phase::Transferring
             && begun.iter().flatten().any(|scanned| !includes(filter, scanned))
         {
             self.start_incarnation(record.incarnation).await?;
             let message = "the initial sync begins again without the collections that are excluded now";
             return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
+
         if record.phase == Phase::Starting && begun.is_some() {
             // The process that stored the start of the sync ended before it could change the phase, and no agent sends
             // that again.
             self.advance(&record, Phase::Transferring).await?;
         }
+
         let sync = match (record.phase, begun) {
             (Phase::Starting | Phase::Transferring, Some(metas)) => Some(SyncOrder {
                 begun: Some(SyncBegun {
-                    collections: metas.iter().map(|m| m.uuid).collect(),
+                    collections: metas.iter().map(|meta| meta.uuid).collect(),
                     parts: stores.sync.progress().await?,
                     ended: stores.sync.ended().await?.is_some(),
                 }),
@@ -77,10 +85,15 @@ impl ReplicaSetContext {
             (Phase::Starting | Phase::Transferring, None) => Some(SyncOrder { begun: None }),
             _ => None,
         };
+
         // An agent may have begun the oplog and died before it began the sync. The next agent then begins at another
         // position, so the stored tip does not count.
-        let begun = sync.as_ref().is_none_or(|order| order.begun.is_some());
-        let tail = if begun { stores.oplog.tip().await? } else { None };
+        let has_sync_begun = sync.as_ref().is_none_or(|order| order.begun.is_some());
+        let tail = if has_sync_begun {
+            stores.oplog.tip().await?
+        } else {
+            None
+        };
         let tail = tail.map(|tail| TailOrder {
             slice_age_ms: self.ctx.tuning.oplog_interval_ms.or(tail.slice_age_ms),
             ..tail
@@ -96,16 +109,17 @@ impl ReplicaSetContext {
 
     /// Takes `sync/begin`.
     pub async fn sync_begin(&self, bytes: Bytes) -> Result<Accepted, RequestError> {
-        let frame = self.opened(FrameKind::SyncBegin, bytes).await?;
+        let frame = self.open_frame(FrameKind::SyncBegin, bytes).await?;
         let header: SyncBeginHeader = frame.header().map_err(RequestError::invalid)?;
         let (record, stores) = self.current(header.incarnation).await?;
-        self.same_set(&header.replica_set)?;
+        self.require_same_set(&header.replica_set)?;
         if !matches!(record.phase, Phase::Starting | Phase::Transferring) {
             return Err(RequestError::new(
                 RequestErrorKind::Conflict,
                 "the transfer of this initial sync has ended: open the stream again",
             ));
         }
+
         if let Err(error) = stores.oplog.begin(header.tail_after).await {
             if stores.oplog.origin().is_none_or(|origin| origin == header.tail_after) {
                 return Err(error.into());
@@ -119,6 +133,7 @@ impl ReplicaSetContext {
             let message = format!("the initial sync was begun elsewhere: open the stream again ({error})");
             return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
+
         stores.sync.begin(frame).await?;
         if let Some((_, collections)) = stores.sync.begun().await? {
             let names = collections.iter().map(|meta| Namespace::new(&meta.db, &meta.name));
@@ -133,12 +148,9 @@ impl ReplicaSetContext {
         let (stores, frame) = if FrameKind::SyncLeaves.begins(&bytes) {
             self.store_leaves(bytes).await?
         } else {
-            let frame = self.opened(FrameKind::SyncSlice, bytes).await?;
-            (
-                self.transferring(&frame.header().map_err(RequestError::invalid)?)
-                    .await?,
-                frame,
-            )
+            let frame = self.open_frame(FrameKind::SyncSlice, bytes).await?;
+            let header: SyncSliceHeader = frame.header().map_err(RequestError::invalid)?;
+            (self.transferring(&header).await?, frame)
         };
         stores.sync.put(frame).await?;
         Ok(Accepted {})
@@ -151,6 +163,7 @@ impl ReplicaSetContext {
             let message = "not every daemon can read a slice of leaves: open the stream again";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let slice = LeafSlice::open(bytes).map_err(RequestError::invalid)?;
         let stores = self.transferring(&slice.header).await?;
         let naming = self.repository.blocks().naming();
@@ -162,7 +175,7 @@ impl ReplicaSetContext {
 
     /// The stores, provided that this slice is expected now.
     async fn transferring(&self, header: &SyncSliceHeader) -> Result<Stores, RequestError> {
-        self.same_set(&header.replica_set)?;
+        self.require_same_set(&header.replica_set)?;
         let (record, stores) = self.current(header.incarnation).await?;
         if record.phase != Phase::Transferring {
             return Err(RequestError::new(
@@ -173,13 +186,14 @@ impl ReplicaSetContext {
         Ok(stores)
     }
 
-    /// Takes the end of the scan: from here on the Sync child works.
+    /// Takes the end of the scan: from here on the Sync actor works.
     pub async fn sync_end(&self, end: SyncEnd) -> Result<Accepted, RequestError> {
         let (record, stores) = self.current(end.incarnation).await?;
         if record.phase > Phase::Transferring {
             tracing::trace!(target: "mark", "sync: its end arrived again");
             return Ok(Accepted {});
         }
+
         let stop = stores.sync.end(end).await?.stop;
         self.transferred(&record, stop).await?;
         Ok(Accepted {})
@@ -198,10 +212,11 @@ impl ReplicaSetContext {
 
     /// Takes an oplog slice.
     pub async fn oplog_slice(&self, bytes: Bytes) -> Result<OplogAck, RequestError> {
-        let frame = self.opened(FrameKind::OplogSlice, bytes).await?;
+        let frame = self.open_frame(FrameKind::OplogSlice, bytes).await?;
         let header: headwater_protocol::slices::OplogSliceHeader = frame.header().map_err(RequestError::invalid)?;
-        self.same_set(&header.replica_set)?;
+        self.require_same_set(&header.replica_set)?;
         let (_, stores) = self.current(header.incarnation).await?;
+
         tracing::debug!(set = %self.id, last = %header.last.ts, "oplog slice arrived");
         let tip = stores.oplog.append(frame).await?;
         tracing::debug!(set = %self.id, last = %header.last.ts, "oplog slice stored");
@@ -213,13 +228,14 @@ impl ReplicaSetContext {
 
     /// Checks and opens a frame of documents that the agent has fetched.
     pub async fn documents(&self, bytes: Bytes) -> Result<FetchedDocuments, RequestError> {
-        let frame = self.opened(FrameKind::Documents, bytes).await?;
+        let frame = self.open_frame(FrameKind::Documents, bytes).await?;
         let header: DocumentsHeader = frame.header().map_err(RequestError::invalid)?;
-        self.same_set(&header.replica_set)?;
+        self.require_same_set(&header.replica_set)?;
         self.current(header.incarnation).await?;
+
         let payload = frame.payload().map_err(RequestError::invalid)?;
         let found = documents(&payload)
-            .map(|d| d.map(|d| payload.slice_ref(d)))
+            .map(|document| document.map(|document| payload.slice_ref(document)))
             .collect::<Result<Vec<_>, _>>()
             .map_err(RequestError::invalid)?;
         Ok(FetchedDocuments {
@@ -235,43 +251,43 @@ impl ReplicaSetContext {
     pub async fn poll(&self, request: PollRequest, arrived: Instant) -> Result<PollReply, RequestError> {
         let state = self.ctx.control.state();
         let record = self.record_in(&state)?;
-        let active = state.deployments.get(self.id.deployment()).is_some_and(|d| d.active);
-        let overtaken = self.other_agent(&state, &request.agent).is_some();
+        let active = state
+            .deployments
+            .get(self.id.deployment())
+            .is_some_and(|deployment| deployment.active);
+        let has_lost_lease = self.other_agent(&state, &request.agent).is_some();
+
         // An agent without the lease may have slept while another one streamed: that it lost its place in the oplog
         // does not matter.
         if let Some(StreamProblem::OplogLost { detail }) = &request.fault
             && request.incarnation == record.incarnation
-            && !overtaken
+            && !has_lost_lease
         {
             let reason = format!(
                 "the backup cannot continue from its last stored oplog entry, so a new initial sync began: {detail}"
             );
             self.begin_again(record, &reason).await?;
         }
-        if request.incarnation == record.incarnation && !overtaken {
+        if request.incarnation == record.incarnation && !has_lost_lease {
             self.begin_again_if_replaced(record, request.source_id.as_deref())
                 .await?;
         }
+
         // An agent that only reports a fault has no stream, and so no filter.
         let streams = request.source_last.is_some();
         let has_other_filter = streams && request.filter.as_ref() != state.filter_of(self.id.deployment());
         let is_stale = request.incarnation != self.record_in(&self.ctx.control.state())?.incarnation;
-        let reopen = overtaken || has_other_filter || !active || is_stale;
-        if overtaken {
+        let reopen = has_lost_lease || has_other_filter || !active || is_stale;
+        if has_lost_lease {
             return Ok(PollReply {
                 reopen,
                 ..PollReply::default()
             });
         }
-        let look = (!reopen).then(|| self.looks.exchange(&request)).flatten();
+
+        let look = if reopen { None } else { self.probes.exchange(&request) };
         let sessions = self.searches.exchange(&request);
-        let now_ms = self.ctx.host.clock.now_ms();
-        let clocks = request.clock_ms.map(|agent_ms| ClocksView {
-            agent_ahead_seconds: (agent_ms - now_ms) / 1000,
-            source_ahead_seconds: request
-                .source_ahead_ms
-                .map(|ahead_ms| (agent_ms + ahead_ms - now_ms) / 1000),
-        });
+        let clocks = self.clock_offsets(&request);
         self.live_status.record_agent_report(AgentReport {
             agent: request.agent,
             received: Some(arrived),
@@ -293,6 +309,7 @@ impl ReplicaSetContext {
                 ..PollReply::default()
             });
         }
+
         self.record_source(state.level, record, request.members, request.source_id)
             .await;
         if let Some(entry) = request.written_noop {
@@ -301,7 +318,9 @@ impl ReplicaSetContext {
         if let Some(report) = request.balancer {
             self.record_balancer_outcome(report).await?;
         }
-        let (balancer, noop) = (self.balancer_order()?, self.wanted_noop().await?);
+
+        let balancer = self.balancer_order()?;
+        let noop = self.wanted_noop().await?;
         Ok(PollReply {
             compare: self.live_status.compare_order.borrow().clone(),
             look,
@@ -311,6 +330,18 @@ impl ReplicaSetContext {
             balancer,
             noop,
             batching: self.batching(&state, record),
+        })
+    }
+
+    /// How far the clocks of the agent and the source are ahead of this node's; `None` if the agent does not report its own.
+    fn clock_offsets(&self, request: &PollRequest) -> Option<ClocksView> {
+        let now_ms = self.ctx.host.clock.now_ms();
+        let agent_ms = request.clock_ms?;
+        Some(ClocksView {
+            agent_ahead_seconds: (agent_ms - now_ms) / 1000,
+            source_ahead_seconds: request
+                .source_ahead_ms
+                .map(|ahead_ms| (agent_ms + ahead_ms - now_ms) / 1000),
         })
     }
 
@@ -341,7 +372,7 @@ impl ReplicaSetContext {
         Ok(())
     }
 
-    fn same_set(&self, named: &headwater_model::ReplicaSetId) -> Result<(), RequestError> {
+    fn require_same_set(&self, named: &headwater_model::ReplicaSetId) -> Result<(), RequestError> {
         if *named == self.id {
             return Ok(());
         }
@@ -352,7 +383,11 @@ impl ReplicaSetContext {
     /// The record and the stores, provided that the caller works in the current incarnation.
     async fn current(&self, incarnation: Incarnation) -> Result<(ReplicaSet, Stores), RequestError> {
         let (state, record) = self.record()?;
-        if !state.deployments.get(self.id.deployment()).is_some_and(|d| d.active) {
+        if !state
+            .deployments
+            .get(self.id.deployment())
+            .is_some_and(|deployment| deployment.active)
+        {
             return Err(RequestError::new(RequestErrorKind::Stale, "this deployment is stopped"));
         }
         if record.incarnation != incarnation {
@@ -362,15 +397,14 @@ impl ReplicaSetContext {
             );
             return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
+
         let stores = self.stores(incarnation).await?;
         Ok((record, stores))
     }
 
     /// Opens a frame and validates every document in it. Malformed or malicious bytes get no further than this.
-    async fn opened(&self, kind: FrameKind, bytes: Bytes) -> Result<Frame, RequestError> {
-        let small = Some(&bytes).filter(|bytes| bytes.len() <= SMALL_FRAME_BYTES);
-        let small = small.and_then(|bytes| Frame::open(kind, bytes.clone()).ok());
-        let walk = |frame: Frame| {
+    async fn open_frame(&self, kind: FrameKind, bytes: Bytes) -> Result<Frame, RequestError> {
+        let validate = |frame: Frame| {
             let payload = frame.payload().map_err(RequestError::invalid)?;
             for document in documents(&payload) {
                 let document = document.map_err(RequestError::invalid)?;
@@ -378,13 +412,15 @@ impl ReplicaSetContext {
             }
             Ok(frame)
         };
-        match small.filter(|frame| frame.raw_len() <= SMALL_FRAME_BYTES) {
-            Some(frame) => walk(frame),
-            None => {
-                let opened = move || walk(Frame::open(kind, bytes).map_err(RequestError::invalid)?);
-                self.ctx.host.blocking(opened).await
-            }
+
+        if bytes.len() <= SMALL_FRAME_BYTES
+            && let Ok(frame) = Frame::open(kind, bytes.clone())
+            && frame.raw_len() <= SMALL_FRAME_BYTES
+        {
+            return validate(frame);
         }
+        let open = move || validate(Frame::open(kind, bytes).map_err(RequestError::invalid)?);
+        self.ctx.host.blocking(open).await
     }
 
     /// The newest stored entry of an incarnation.

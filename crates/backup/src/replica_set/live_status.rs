@@ -60,7 +60,8 @@ impl AgentReport {
         self.unreadable.as_ref().is_some_and(|all| all.contains(name))
     }
 
-    /// Whether the backup must have a collection that its filter includes. Accounts and settings count once they are known to be readable.
+    /// Whether the backup must have a collection that its filter includes. Accounts and settings count once they are known
+    /// to be readable.
     pub fn is_expected(&self, name: &Namespace) -> bool {
         !name.is_optional() || self.unreadable.as_ref().is_some_and(|all| !all.contains(name))
     }
@@ -78,7 +79,8 @@ impl AgentReport {
 
     /// The time of the last confirmed entry, in seconds since 1970, if the newest entry is far ahead of it.
     pub fn unconfirmed_since(&self) -> Option<u32> {
-        let (newest, last) = (self.source_newest?.ts.seconds(), self.source_last?.ts.seconds());
+        let newest = self.source_newest?.ts.seconds();
+        let last = self.source_last?.ts.seconds();
         (newest.saturating_sub(last) >= UNCONFIRMED_SECONDS).then_some(last)
     }
 }
@@ -127,7 +129,7 @@ struct Inner {
     unknown_options: BTreeMap<String, Instant>,
 }
 
-/// The live status that the ingest of a replica set, its children and its status pages share.
+/// The live status that the ingest of a replica set, its actors and its status pages share.
 #[derive(Debug, Default)]
 pub struct LiveStatus {
     inner: Mutex<Inner>,
@@ -139,9 +141,9 @@ impl LiveStatus {
     /// Makes a status whose request numbers begin with the epoch, so that an agent's late answer to a former owner
     /// matches no request of this one.
     pub fn of(epoch: Epoch) -> LiveStatus {
-        let board = LiveStatus::default();
-        board.lock().next_request = epoch.0 << 32;
-        board
+        let status = LiveStatus::default();
+        status.lock().next_request = epoch.0 << 32;
+        status
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -153,11 +155,16 @@ impl LiveStatus {
         let mut inner = self.lock();
         let known = &inner.report;
         if report.source_last.is_none() && report.source_newest.is_none() {
-            (report.source_last, report.source_newest) = (known.source_last, known.source_newest);
+            report.source_last = known.source_last;
+            report.source_newest = known.source_newest;
             report.source_heard = known.source_heard;
             report.unreadable.clone_from(&known.unreadable);
         }
-        report.gap_since = report.unconfirmed_since().and(known.gap_since.or(report.source_heard));
+        report.gap_since = if report.unconfirmed_since().is_some() {
+            known.gap_since.or(report.source_heard)
+        } else {
+            None
+        };
 
         let is_same = |a: &StreamProblem, b: &StreamProblem| std::mem::discriminant(a) == std::mem::discriminant(b);
         if let (Some(fault), Some(former)) = (&report.fault, &known.fault)
@@ -168,10 +175,15 @@ impl LiveStatus {
         inner.report = report;
     }
 
-    /// Forgets the last report: another incarnation has begun. The shard stays, since the agent may have opened its stream already.
+    /// Forgets the last report: another incarnation has begun. The shard stays, since the agent may have opened its stream
+    /// already.
     pub fn forget_report(&self) {
         let mut inner = self.lock();
-        inner.report.shard = std::mem::take(&mut inner.report).shard;
+        let shard = inner.report.shard.take();
+        inner.report = AgentReport {
+            shard,
+            ..AgentReport::default()
+        };
         inner.restarted = Some(Instant::now());
     }
 
@@ -207,7 +219,7 @@ impl LiveStatus {
     /// Records a field of a `collMod` that the head ignored.
     pub fn record_unknown_option(&self, name: &str) {
         let known = &mut self.lock().unknown_options;
-        known.retain(|_, met| met.elapsed() < UNKNOWN_OPTION_LASTS);
+        known.retain(|_, last_seen| last_seen.elapsed() < UNKNOWN_OPTION_LASTS);
         if known.len() < limits::UNKNOWN_OPTIONS_MAX {
             // The name becomes a part of an alert's id, so its length is limited.
             known.insert(format!("{name:.64}"), Instant::now());
@@ -217,7 +229,9 @@ impl LiveStatus {
     /// The fields of `collMod` that the head ignored lately.
     pub fn unknown_options(&self) -> Vec<String> {
         let known = &self.lock().unknown_options;
-        let recent = known.iter().filter(|(_, met)| met.elapsed() < UNKNOWN_OPTION_LASTS);
+        let recent = known
+            .iter()
+            .filter(|(_, last_seen)| last_seen.elapsed() < UNKNOWN_OPTION_LASTS);
         recent.map(|(name, _)| name.clone()).collect()
     }
 
@@ -226,7 +240,7 @@ impl LiveStatus {
         self.lock().entries_awaited = Some(Instant::now());
     }
 
-    /// Whether something has done so lately.
+    /// Whether something has waited for an oplog entry lately.
     pub fn awaits_entries(&self) -> bool {
         self.lock().entries_awaited.is_some_and(|at| at.elapsed() < AWAITED_FOR)
     }
@@ -240,7 +254,7 @@ impl LiveStatus {
     pub fn applied(&self, incarnation: Incarnation) -> Option<Optime> {
         self.lock()
             .applied
-            .and_then(|(of, at)| (of == incarnation).then_some(at))
+            .and_then(|(applied_in, at)| (applied_in == incarnation).then_some(at))
     }
 
     /// Records that every loss that shows up to this position has its hold.
@@ -265,14 +279,15 @@ impl LiveStatus {
         self.lock().memtable_bytes
     }
 
-    /// Records the trouble that changes met no document.
+    /// Records the problem that oplog entries changed documents which the head lacks.
     pub fn set_missing(&self, text: String, now_ms: i64) {
         let mut inner = self.lock();
         let since = inner.missing.take().map_or_else(Instant::now, |(since, _)| since);
-        (inner.missing, inner.missing_ms) = (Some((since, text)), now_ms);
+        inner.missing = Some((since, text));
+        inner.missing_ms = now_ms;
     }
 
-    /// Ends that trouble, unless it came again after this time.
+    /// Ends the problem of missing documents, unless it came again after this time.
     pub fn clear_missing(&self, until_ms: i64) {
         let mut inner = self.lock();
         if inner.missing_ms <= until_ms {
@@ -280,7 +295,7 @@ impl LiveStatus {
         }
     }
 
-    /// That trouble, and since when it lasts.
+    /// The problem of missing documents, and since when it lasts.
     pub fn missing(&self) -> Option<(Instant, String)> {
         self.lock().missing.clone()
     }
@@ -292,7 +307,7 @@ impl LiveStatus {
         inner.uncovered = uncovered.map(|uncovered| (since, uncovered));
     }
 
-    /// That trouble, and since when it lasts.
+    /// What the head lacks because of a filter, and since when.
     pub fn uncovered(&self) -> Option<(Instant, Uncovered)> {
         self.lock().uncovered.clone()
     }
@@ -312,7 +327,7 @@ impl LiveStatus {
         self.lock().collections = Some(names);
     }
 
-    /// Those names; `None` until this owner has seen an initial sync begin, or has opened the head.
+    /// The names of the source's collections; `None` until this owner has seen an initial sync begin, or has opened the head.
     pub fn collections(&self) -> Option<Arc<[Namespace]>> {
         self.lock().collections.clone()
     }
@@ -339,7 +354,7 @@ impl LiveStatus {
         self.lock().fetches = fetches;
     }
 
-    /// Those requests.
+    /// The requests for documents that the agent shall answer next.
     pub fn fetches(&self) -> Vec<FetchRequest> {
         self.lock().fetches.clone()
     }
@@ -381,7 +396,8 @@ mod tests {
     /// An agent sends an answer again until a node accepts it, and by then another node may be the owner.
     #[test]
     fn an_answer_to_a_former_owner_is_none_for_its_successor() {
-        let (former, present) = (LiveStatus::of(Epoch(5)), LiveStatus::of(Epoch(6)));
+        let former = LiveStatus::of(Epoch(5));
+        let present = LiveStatus::of(Epoch(6));
         assert_ne!(former.next_request(), present.next_request());
     }
 

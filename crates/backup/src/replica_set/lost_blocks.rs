@@ -15,13 +15,16 @@ pub async fn survey(set: &ReplicaSetContext) -> Result<Survey<impl Fn(BlockId) -
     let state = set.ctx.control.state();
     let known = state.integrity_of(&set.id).into_iter();
     let damaged: BTreeSet<String> = known.flat_map(|known| known.damage.keys().cloned()).collect();
+
     let store = set.repository.blocks().clone();
     store.load_new_packs().await?;
+    // A block that is in no pack here may still be in a second copy.
     let unknown = if set.copies.exist() {
         Known::Doubtful
     } else {
         Known::Lost
     };
+
     Ok(Survey::new(blocks(set), move |id| match store.pack_of(&id) {
         Some(pack) if damaged.contains(&pack) => Known::Doubtful,
         None if store.contains(id) => Known::Whole,

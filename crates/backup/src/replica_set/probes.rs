@@ -4,7 +4,7 @@ use headwater_model::{Epoch, Ts};
 use headwater_protocol::agent::{PollRequest, ProbeOrder, ProbeResult};
 use parking_lot::Mutex;
 
-/// A report of an agent counts as a look if the source had answered within this time before it.
+/// A report of an agent counts as the answer to a probe if the source had answered within this time before it.
 const FRESH_MS: u64 = 1000;
 
 /// The open question to the agent, and its last answer.
@@ -22,14 +22,13 @@ struct Inner {
 impl Probes {
     /// The numbers begin with the epoch, so that an answer to a former owner matches no order of this one.
     pub fn of(epoch: Epoch) -> Probes {
-        let looks = Probes::default();
-        let mut inner = looks.0.lock();
-        (inner.asked.number, inner.answered.number) = (epoch.0 << 32, epoch.0 << 32);
-        drop(inner);
-        looks
+        let mut inner = Inner::default();
+        inner.asked.number = epoch.0 << 32;
+        inner.answered.number = epoch.0 << 32;
+        Probes(Mutex::new(inner))
     }
 
-    /// Orders a look, and returns its number.
+    /// Orders a probe, and returns its number.
     pub fn ask(&self, at_least: Ts) -> u64 {
         let asked = &mut self.0.lock().asked;
         *asked = ProbeOrder {
@@ -41,26 +40,36 @@ impl Probes {
 
     /// The answer to this order or to a later one.
     pub fn answer(&self, number: u64) -> Option<ProbeResult> {
-        Some(self.0.lock().answered).filter(|answered| answered.number >= number)
+        let answered = self.0.lock().answered;
+        if answered.number >= number {
+            Some(answered)
+        } else {
+            None
+        }
     }
 
     /// Takes the answer in a report, and returns the order for the reply to it.
     pub fn exchange(&self, report: &PollRequest) -> Option<ProbeOrder> {
         let mut inner = self.0.lock();
         // An agent before release 0.3.0 reads the position before each report, and so after the last reply.
-        let looked = report.looked.unwrap_or(ProbeResult {
+        let fresh_position = if report.source_silent_ms < FRESH_MS {
+            report.source_last
+        } else {
+            None
+        };
+        let result = report.looked.unwrap_or(ProbeResult {
             number: inner.handed_out,
-            confirmed: report
-                .source_last
-                .filter(|_| report.source_silent_ms < FRESH_MS)
-                .map(|at| at.ts),
+            confirmed: fresh_position.map(|at| at.ts),
         });
-        if (inner.answered.number + 1..=inner.asked.number).contains(&looked.number) {
-            inner.answered = looked;
+        if (inner.answered.number + 1..=inner.asked.number).contains(&result.number) {
+            inner.answered = result;
         }
-        let open = Some(inner.asked).filter(|asked| asked.number > inner.answered.number)?;
-        inner.handed_out = open.number;
-        Some(open)
+
+        if inner.asked.number <= inner.answered.number {
+            return None;
+        }
+        inner.handed_out = inner.asked.number;
+        Some(inner.asked)
     }
 }
 

@@ -13,13 +13,15 @@ use headwater_store::pack::{PackSettings, PackStore};
 
 use crate::replica_set::ReplicaSetContext;
 
-/// A blockstore for the temporary data of a restore, in a folder of its own.
+/// A blockstore for the temporary data of a restore, in a directory of its own.
 pub async fn scratch(set: &ReplicaSetContext, restore: u64) -> Result<Arc<dyn Blocks>, StoreError> {
     let ctx = &set.ctx;
     let objects: Arc<dyn Objects> = match &ctx.tuning.scratch {
         Some(scratch) => {
-            let folder = scratch.join(format!("restore-{restore}"));
-            ctx.scratch_space.open(&ctx.host, set.id.deployment(), folder).await?
+            let directory = scratch.join(format!("restore-{restore}"));
+            ctx.scratch_space
+                .open(&ctx.host, set.id.deployment(), directory)
+                .await?
         }
         None => Arc::new(MemoryObjects::new()),
     };
@@ -44,9 +46,9 @@ async fn scratch_over(set: &ReplicaSetContext, objects: Arc<dyn Objects>) -> Res
     Ok(blocks)
 }
 
-/// Removes the temporary folder of a restore.
+/// Removes the temporary directory of a restore.
 pub async fn remove_scratch(ctx: &NodeContext, restore: u64) {
     let Some(scratch) = &ctx.tuning.scratch else { return };
-    let folder = scratch.join(format!("restore-{restore}"));
-    ctx.scratch_space.remove(&ctx.host, folder).await;
+    let directory = scratch.join(format!("restore-{restore}"));
+    ctx.scratch_space.remove(&ctx.host, directory).await;
 }

@@ -68,7 +68,8 @@ impl SecondCopies {
 
     /// The replica set in each copy that answers now.
     pub async fn answering_now(&self) -> Vec<Repository> {
-        let (mut copies, mut repositories) = (Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut repositories = Vec::new();
         for copy in &self.ctx.tuning.copies {
             let opened = async {
                 ownership::owner(copy.objects(&self.ctx.host).await?.as_ref()).await?;
@@ -83,6 +84,7 @@ impl SecondCopies {
                 Err(error) => tracing::warn!(copy = copy.name, %error, "a copy cannot stand in for damaged data now"),
             }
         }
+
         *self.answering.lock() = Some((Instant::now(), copies));
         repositories
     }
@@ -93,6 +95,7 @@ impl SecondCopies {
         let Some((_, copies)) = known.filter(|(at, _)| at.elapsed() < REMEMBERED_FOR) else {
             return self.answering_now().await;
         };
+
         let mut repositories = Vec::new();
         for copy in &copies {
             repositories.extend(self.open(copy).await);
@@ -116,6 +119,7 @@ impl SecondCopies {
             Err(error) if is_unreadable(&error) => error,
             read => return read,
         };
+
         for copy in self.answering().await {
             if let Ok(manifest) = copy.images(incarnation).get(name).await {
                 self.request_healing(CheckKind::Structure, name);
@@ -131,25 +135,34 @@ impl SecondCopies {
 
     /// The blocks of the first store, with the copies behind them.
     pub fn behind_blocks(self: &Arc<Self>, first: Arc<PackStore>) -> Arc<dyn Blocks> {
-        Arc::new(CopiedBlocks(first, self.clone()))
+        Arc::new(CopiedBlocks {
+            first,
+            copies: self.clone(),
+        })
     }
 
     /// An oplog of the first store, with the copies behind it.
     pub fn behind_oplog(self: &Arc<Self>, first: OplogStore, incarnation: Incarnation) -> Arc<OplogStore> {
-        Arc::new(first.with_others(Arc::new(CopiedOplog(incarnation, self.clone()))))
+        Arc::new(first.with_others(Arc::new(CopiedOplog {
+            incarnation,
+            copies: self.clone(),
+        })))
     }
 }
 
-struct CopiedBlocks(Arc<PackStore>, Arc<SecondCopies>);
+struct CopiedBlocks {
+    first: Arc<PackStore>,
+    copies: Arc<SecondCopies>,
+}
 
 #[async_trait]
 impl Blocks for CopiedBlocks {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
-        self.0.put(raw).await
+        self.first.put(raw).await
     }
 
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {
-        let CopiedBlocks(first, copies) = self;
+        let CopiedBlocks { first, copies } = self;
         let error = match first.get(id).await {
             Err(error) if is_unreadable(&error) => error,
             read => return read,
@@ -174,32 +187,35 @@ impl Blocks for CopiedBlocks {
     }
 
     fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        self.0.read_ahead(ids)
+        self.first.read_ahead(ids)
     }
 
     fn contains(&self, id: BlockId) -> bool {
-        self.0.contains(id)
+        self.first.contains(id)
     }
 
     async fn flush(&self) -> Result<(), StoreError> {
-        self.0.flush().await
+        self.first.flush().await
     }
 }
 
-struct CopiedOplog(Incarnation, Arc<SecondCopies>);
+struct CopiedOplog {
+    incarnation: Incarnation,
+    copies: Arc<SecondCopies>,
+}
 
 #[async_trait]
 impl OtherOplogs for CopiedOplog {
     async fn open(&self) -> Vec<Arc<OplogStore>> {
         let mut oplogs = Vec::new();
-        for copy in self.1.answering().await {
-            oplogs.extend(copy.oplog(self.0).await.map(Arc::new));
+        for copy in self.copies.answering().await {
+            oplogs.extend(copy.oplog(self.incarnation).await.map(Arc::new));
         }
         oplogs
     }
 
     fn note_damage(&self, after: Optime) {
-        let CopiedOplog(incarnation, copies) = self;
+        let CopiedOplog { incarnation, copies } = self;
         suspect_oplog(&copies.ctx, &copies.id, *incarnation, after);
     }
 }

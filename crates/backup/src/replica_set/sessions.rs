@@ -34,9 +34,12 @@ impl Searches {
             open.clear();
             return Vec::new();
         };
+
         for (id, is_known) in answers {
-            // The caller may have stopped waiting.
-            open.remove(id).map(|caller| caller.send(*is_known));
+            if let Some(caller) = open.remove(id) {
+                // The caller may have stopped waiting.
+                let _ = caller.send(*is_known);
+            }
         }
         open.retain(|_, caller| !caller.is_closed());
         open.keys().cloned().collect()
@@ -49,6 +52,7 @@ impl ReplicaSetContext {
         if self.live_status.last_report().received.unwrap_or(self.opened).elapsed() > GONE_AFTER {
             return SessionSearch::default();
         }
+
         let (caller, answer) = oneshot::channel();
         self.searches.0.lock().insert(id, caller);
         let answer = tokio::time::timeout(Patience::Brief.limit(), answer).await;

@@ -1,7 +1,7 @@
 //! Decides whether the source is still the one that this incarnation backs up, and begins the next one if it is not.
 //!
-//! A restored replica set may have the last stored oplog entry and other data. Only its `replicaSetId` shows that: `rs.initiate()`
-//! and a restore to a data directory choose it, and no upgrade, election or reconfiguration changes it.
+//! A restored replica set may have the last stored oplog entry and other data. Only its `replicaSetId` shows that:
+//! `rs.initiate()` and a restore to a data directory choose it, and no upgrade, election or reconfiguration changes it.
 
 use std::time::Duration;
 
@@ -22,14 +22,13 @@ impl ReplicaSetContext {
         record: &ReplicaSet,
         id: Option<&str>,
     ) -> Result<bool, RequestError> {
-        let Some((known, found)) = record
-            .source_id
-            .as_deref()
-            .zip(id)
-            .filter(|(known, found)| known != found)
-        else {
+        let Some((known, found)) = record.source_id.as_deref().zip(id) else {
             return Ok(false);
         };
+        if known == found {
+            return Ok(false);
+        }
+
         let reason = format!(
             "the replica set was restored or replaced, so a new initial sync began: its replicaSetId was {known}, and \
              is {found} now"
@@ -56,20 +55,25 @@ impl ReplicaSetContext {
         members: Vec<String>,
         id: Option<String>,
     ) {
-        let (set, incarnation) = (self.id.clone(), record.incarnation);
-        let command = match id.filter(|_| level.has(Feature::SourceIdentity) && record.source_id.is_none()) {
-            Some(id) => Command::RecordSourceId { set, incarnation, id },
-            None if level.has(Feature::SourceMembers) && !members.is_empty() && members != record.members => {
-                Command::RecordMembers {
-                    set,
-                    incarnation,
-                    members,
-                }
+        let set = self.id.clone();
+        let incarnation = record.incarnation;
+        let command = if let Some(id) = id
+            && level.has(Feature::SourceIdentity)
+            && record.source_id.is_none()
+        {
+            Command::RecordSourceId { set, incarnation, id }
+        } else if level.has(Feature::SourceMembers) && !members.is_empty() && members != record.members {
+            Command::RecordMembers {
+                set,
+                incarnation,
+                members,
             }
-            None => return,
+        } else {
+            return;
         };
-        if let Ok(Err(refusal)) = tokio::time::timeout(RECORDED_WITHIN, submit(&self.ctx.control, command)).await {
-            tracing::debug!(set = %self.id, "what the agent saw of the source was not recorded: {}", refusal.message);
+
+        if let Ok(Err(error)) = tokio::time::timeout(RECORDED_WITHIN, submit(&self.ctx.control, command)).await {
+            tracing::debug!(set = %self.id, "what the agent saw of the source was not recorded: {}", error.message);
         }
     }
 }

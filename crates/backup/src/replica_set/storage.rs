@@ -7,7 +7,7 @@ use headwater_protocol::admin::StorageView;
 use crate::replica_set::ReplicaSetContext;
 
 /// Growth is measured over a week, since that has every kind of day.
-const OVER_MS: i64 = 7 * DAY_MS;
+const MEASURED_OVER_MS: i64 = 7 * DAY_MS;
 const DAY_MS: i64 = 86_400_000;
 /// With less than an hour of data, no growth per day is estimated.
 const LEAST_MS: i64 = 3_600_000;
@@ -21,9 +21,11 @@ struct Written {
 
 impl Written {
     /// The bytes per day at this rate.
-    fn a_day(self) -> Option<u64> {
-        let is_enough = self.span_ms >= LEAST_MS;
-        is_enough.then(|| (u128::from(self.bytes) * DAY_MS as u128 / self.span_ms as u128) as u64)
+    fn per_day(self) -> Option<u64> {
+        if self.span_ms < LEAST_MS {
+            return None;
+        }
+        Some((u128::from(self.bytes) * DAY_MS as u128 / self.span_ms as u128) as u64)
     }
 }
 
@@ -31,14 +33,11 @@ impl Written {
 fn by_snapshots(state: &State, set: &ReplicaSetId, now_ms: i64) -> Written {
     let of_set = state.snapshots_of(set);
     let complete: Vec<(i64, u64, bool)> = of_set
-        .filter_map(|(_, s)| Some((s.completed_ms?, s.stored_bytes, s.reason == "sync")))
+        .filter_map(|(_, snapshot)| Some((snapshot.completed_ms?, snapshot.stored_bytes, snapshot.reason == "sync")))
         .collect();
-    let begin_ms = complete
-        .iter()
-        .map(|(at, ..)| *at)
-        .min()
-        .unwrap_or(now_ms)
-        .max(now_ms - OVER_MS);
+
+    let oldest_ms = complete.iter().map(|(at, ..)| *at).min().unwrap_or(now_ms);
+    let begin_ms = oldest_ms.max(now_ms - MEASURED_OVER_MS);
     let later = complete.iter().filter(|(at, _, is_first)| *at >= begin_ms && !is_first);
     Written {
         bytes: later.map(|(_, bytes, _)| bytes).sum(),
@@ -48,19 +47,22 @@ fn by_snapshots(state: &State, set: &ReplicaSetId, now_ms: i64) -> Written {
 
 impl ReplicaSetContext {
     /// The size of the backup, and its growth per day.
+    /// `oplog` has the start, the tip and the bytes of the stored oplog.
     pub fn storage(&self, state: &State, oplog: Option<(Optime, Optime, u64)>, now_ms: i64) -> StorageView {
-        let (oplog_bytes, oplog_a_day) = match oplog {
+        let (oplog_bytes, oplog_per_day) = match oplog {
             Some((start, tip, bytes)) => {
                 let span_ms = i64::from(tip.ts.seconds().saturating_sub(start.ts.seconds())) * 1000;
-                (bytes, Written { bytes, span_ms }.a_day())
+                (bytes, Written { bytes, span_ms }.per_day())
             }
             None => (0, None),
         };
-        let snapshots_a_day = by_snapshots(state, &self.id, now_ms).a_day();
+        let snapshots_per_day = by_snapshots(state, &self.id, now_ms).per_day();
         StorageView {
             blocks_bytes: self.repository.blocks().stats().stored_bytes,
             oplog_bytes,
-            new_bytes_per_day: snapshots_a_day.zip(oplog_a_day).map(|(blocks, oplog)| blocks + oplog),
+            new_bytes_per_day: snapshots_per_day
+                .zip(oplog_per_day)
+                .map(|(blocks, oplog)| blocks + oplog),
         }
     }
 }
@@ -75,8 +77,8 @@ mod tests {
             bytes: 100,
             span_ms: hours * 3_600_000,
         };
-        assert_eq!(written(48).a_day(), Some(50));
-        assert_eq!(written(1).a_day(), Some(2400));
-        assert_eq!(written(0).a_day(), None);
+        assert_eq!(written(48).per_day(), Some(50));
+        assert_eq!(written(1).per_day(), Some(2400));
+        assert_eq!(written(0).per_day(), None);
     }
 }

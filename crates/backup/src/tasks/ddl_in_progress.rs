@@ -5,8 +5,8 @@
 //! | `config.system.sharding_ddl_coordinators` | primary shard | every operation that needs a history, since a snapshot outlives its oplog |
 //! | `config.shards` | config servers | a shard that is no member of the checkpoint |
 //!
-//! Migrations of chunks and reshardings do not count: the routing tables of the same instant say which documents belong to a
-//! shard.
+//! Migrations of chunks and reshardings do not count: the routing tables of the same point in time say which documents
+//! belong to a shard.
 
 use bson::Document;
 use headwater_head::Head;
@@ -23,6 +23,7 @@ pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, WorkErro
         if name.db != "config" || ![COORDINATORS, SHARDS].contains(&name.coll.as_str()) {
             continue;
         }
+
         let mut scan = head.scan(collection.uuid(), None)?;
         loop {
             let batch = scan.next_batch().await?;
@@ -31,7 +32,7 @@ pub async fn read(head: &Head, members: &[&str]) -> Result<Vec<String>, WorkErro
             }
             for (_, document, _) in batch {
                 let document: Document =
-                    bson::deserialize_from_slice(&document).map_err(|e| WorkError::Blocked(e.to_string()))?;
+                    bson::deserialize_from_slice(&document).map_err(|error| WorkError::Blocked(error.to_string()))?;
                 operations.extend(describe(&name.coll, &document, members));
             }
         }

@@ -12,7 +12,8 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_point::expiry::Expiry;
 
-/// A read can cost a request to the store. So one document stands for as many deletions as make this fraction of all documents.
+/// A read can cost a request to the store, so deletions are sampled: after one read, the next `documents / SAMPLES` get its
+/// result.
 const SAMPLES: u64 = 200;
 /// The server looks for expired documents once a minute.
 const OVERDUE_SECONDS: i64 = 120;
@@ -23,13 +24,15 @@ struct Expiring {
     expiry: Expiry,
     /// The documents that it had when the watch began, less the deletions since.
     inherited: u64,
-    /// The same for the last change of its rule.
+    /// The documents that it had when its rule last changed, less the deletions since.
     older_than_rule: u64,
-    /// The updates that made a document due soon, and the time by which the server has deleted those.
+    /// The updates that made a document due soon. As many deletions count as lost.
     hastened: u64,
+    /// The second by which the server has deleted those documents.
     hastened_until: i64,
-    /// Whether the last document that was read had expired, and for how many more deletions it stands.
+    /// Whether the last document that was read had expired.
     was_expired: bool,
+    /// For how many more deletions `was_expired` stands.
     unread: u64,
 }
 
@@ -71,6 +74,7 @@ impl ExpiryWatch {
         if let Some(uuid) = self.redefined.take() {
             self.follow_rule(uuid, head);
         }
+
         let Some(entry) = self.of_interest(entry) else {
             return 0;
         };
@@ -99,7 +103,7 @@ impl ExpiryWatch {
         expired
     }
 
-    /// Most entries need not be read a second time.
+    /// Parses an entry only if it can concern expiry, which most cannot.
     fn of_interest<'a>(&self, entry: &'a [u8]) -> Option<Entry<'a>> {
         match raw::find(entry, "op").ok()??.text()? {
             b"c" => Entry::read(entry).ok(),
@@ -154,7 +158,7 @@ impl ExpiryWatch {
         let is_counted = head.collection(uuid).is_some_and(|found| found.live_documents() > 0);
         if !is_counted
             || take_one(&mut known.older_than_rule)
-            || now <= known.hastened_until && take_one(&mut known.hastened)
+            || (now <= known.hastened_until && take_one(&mut known.hastened))
         {
             return false;
         }

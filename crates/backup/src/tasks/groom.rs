@@ -1,4 +1,4 @@
-//! The Groom child: removes what nothing refers to any more. Unreferenced image manifests and sync slices go in every round
+//! The Groom actor: removes what nothing refers to any more. Unreferenced image manifests and sync slices go in every round
 //! ([`leftovers`]). Packs of blocks go when it is worth the work ([`when`]), after their live blocks were counted ([`packs`]).
 //!
 //! It can be interrupted anywhere: unfinished work is in the control state, or is found again.
@@ -35,7 +35,7 @@ const WHOLE_LISTING_EVERY: Duration = Duration::from_secs(24 * 3600);
 pub struct GroomActor {
     set: Arc<ReplicaSetContext>,
     head: Arc<dyn HeadOwner>,
-    next: Instant,
+    next_round: Instant,
     /// The ended incarnations whose sync slices are gone.
     emptied: BTreeSet<Incarnation>,
     /// When condemned packs are deleted next. They rest after the store has rejected a deletion.
@@ -57,11 +57,16 @@ struct InUse {
 impl GroomActor {
     /// Begins without memory. `is_retry`: the former work failed, so a round is due at once.
     pub fn new(set: Arc<ReplicaSetContext>, head: Arc<dyn HeadOwner>, is_retry: bool) -> Self {
-        let next = Instant::now() + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
+        let delay = if is_retry {
+            Duration::ZERO
+        } else {
+            set.ctx.tuning.maintenance_interval()
+        };
+        let next_round = Instant::now() + delay;
         GroomActor {
             set,
             head,
-            next,
+            next_round,
             emptied: BTreeSet::new(),
             next_removal: Instant::now(),
             next_whole_listing: Instant::now(),
@@ -69,12 +74,13 @@ impl GroomActor {
         }
     }
 
-    /// Deletes condemned packs that are still there: a former owner, or this child before it was interrupted, did not get to it.
+    /// Deletes condemned packs that are still there: a former owner, or this actor before it was interrupted, did not get to it.
     async fn remove_condemned(&mut self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let is_due = |grooming: &&Grooming| grooming.asked.is_some() || self.next_removal <= Instant::now();
         let Some(grooming) = state.grooms.get(&self.set.id).filter(is_due) else {
             return Ok(());
         };
+
         let condemned: Vec<String> = grooming.condemned.iter().cloned().collect();
         for packs in condemned.chunks(PACKS_PER_COMMAND) {
             remove_known(&self.set, record, packs).await?;
@@ -114,11 +120,11 @@ impl GroomActor {
         if record.window_images.is_empty() || asked.is_some_and(|asked| asked.dry_run) {
             return Ok(None);
         }
-        let why = window_images::why_unwanted(&self.set);
-        if let Some(why) = why {
-            window_images::drop_all(&self.set, why).await?;
+        let reason = window_images::why_unwanted(&self.set);
+        if let Some(reason) = reason {
+            window_images::drop_all(&self.set, reason).await?;
         }
-        Ok(why)
+        Ok(reason)
     }
 
     fn decide(&self, state: &State, record: &ReplicaSet, asked: Option<Asked>) -> Decision {
@@ -129,6 +135,7 @@ impl GroomActor {
             );
             return Decision::Wait { why };
         }
+
         when::decide(
             &self.set.ctx.tuning.groom,
             &GroomInputs {
@@ -153,6 +160,7 @@ impl GroomActor {
             dry_run: asked.is_some_and(|asked| asked.dry_run),
             ..GroomReport::default()
         };
+
         let thresholds = if asked.is_some() || self.set.ctx.store_health.is_full() {
             Thresholds::all_dead_blocks()
         } else {
@@ -165,6 +173,7 @@ impl GroomActor {
             Err(WorkError::Fenced(message)) => return Err(WorkError::Fenced(message)),
             Err(WorkError::Retry(message) | WorkError::Blocked(message)) => Some(message),
         };
+
         tracing::info!(
             packs = report.packs_removed,
             before = report.bytes_before,
@@ -174,6 +183,7 @@ impl GroomActor {
             error = report.error,
             "groom ended"
         );
+
         let command = Command::ReportGroom {
             set: self.set.id.clone(),
             epoch: record.epoch,
@@ -209,15 +219,18 @@ impl Work for GroomActor {
         let (state, record) = self.set.record()?;
         let asked = state.grooms.get(&self.set.id).and_then(|grooming| grooming.asked);
         let now = Instant::now();
-        if now < self.next && asked.is_none_or(|_| record.phase != Phase::Complete) {
-            return Ok(NextStep::After(self.next - now));
+        let is_asked_now = asked.is_some() && record.phase == Phase::Complete;
+        if now < self.next_round && !is_asked_now {
+            return Ok(NextStep::After(self.next_round - now));
         }
+
         self.remove_condemned(&state, &record).await?;
         let given_up = self.give_up_window_images(&record, asked).await?;
         self.remove_leftovers(asked.is_some()).await?;
-        self.next = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
+        self.next_round = now + self.set.ctx.tuning.maintenance_interval() * self.set.ctx.upkeep_intervals();
+
         let decision = match given_up {
-            // The last count took their blocks for living ones.
+            // The last count took the blocks of the dropped window images for living ones.
             Some(why) if asked.is_none() && record.phase == Phase::Complete => Decision::Run { why: why.to_owned() },
             _ => self.decide(&state, &record, asked),
         };
@@ -232,17 +245,20 @@ impl Work for GroomActor {
                 }
             }
         }
-        Ok(NextStep::After(self.next.saturating_duration_since(Instant::now())))
+        Ok(NextStep::After(
+            self.next_round.saturating_duration_since(Instant::now()),
+        ))
     }
 
     fn gauge(&self) -> Option<Gauge> {
         let blocks = self.set.block_gauge();
         // The head writes blocks too, so only fewer packs show that a groom works.
-        let (set, least) = (self.set.clone(), Cell::new(u64::MAX));
+        let set = self.set.clone();
+        let fewest_packs = Cell::new(u64::MAX);
         Some(Box::new(move || {
-            least.set(least.get().min(set.repository.blocks().stats().packs));
+            fewest_packs.set(fewest_packs.get().min(set.repository.blocks().stats().packs));
             Progress {
-                achieved: least.get(),
+                achieved: fewest_packs.get(),
                 ..blocks()
             }
         }))

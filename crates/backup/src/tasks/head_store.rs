@@ -29,9 +29,9 @@ const CAPPED_SLACK_PERCENT: u64 = 50;
 pub struct HeadStore {
     set: Arc<ReplicaSetContext>,
     pub(super) incarnation: Incarnation,
-    _alive: OwnedMutexGuard<()>,
-    /// The head. Code that applies entries must call [`HeadStore::flush_if_needed`] regularly, which keeps `memtable_bytes` within
-    /// its budget.
+    _head_lock: OwnedMutexGuard<()>,
+    /// The head. Code that applies entries must call [`HeadStore::flush_if_needed`] regularly, which keeps `memtable_bytes`
+    /// within its budget.
     pub head: Head,
     memtable_share: PoolShare,
     flush: Option<Running<FlushResult>>,
@@ -58,32 +58,32 @@ struct Compaction {
 }
 
 /// The result of background work that has ended; `None` while it runs.
-fn ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
+fn take_if_ended<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
     let result = task.as_mut()?.now_or_never()?;
     *task = None;
-    Some(settled(result))
+    Some(flatten_errors(result))
 }
 
-async fn awaited<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
+async fn wait_for<T>(task: &mut Option<Running<T>>) -> Option<Result<T, WorkError>> {
     let result = task.as_mut()?.await;
     *task = None;
-    Some(settled(result))
+    Some(flatten_errors(result))
 }
 
-fn settled<T>(result: Result<Result<T, HeadError>, TaskEnded>) -> Result<T, WorkError> {
+fn flatten_errors<T>(result: Result<Result<T, HeadError>, TaskEnded>) -> Result<T, WorkError> {
     Ok(result??)
 }
 
 impl HeadStore {
     /// Takes over a head, once no other task of the replica set has one.
     pub async fn new(set: Arc<ReplicaSetContext>, incarnation: Incarnation, head: Head) -> Self {
-        let alive = set.head.clone().lock_owned().await;
+        let head_lock = set.head.clone().lock_owned().await;
         let written_at_last_snapshot = set.repository.blocks().stats().stored_bytes_written;
         HeadStore {
             memtable_share: set.ctx.memtables.join(),
             set,
             incarnation,
-            _alive: alive,
+            _head_lock: head_lock,
             head,
             flush: None,
             compactions: Vec::new(),
@@ -112,25 +112,28 @@ impl HeadStore {
         let budget = self.set.ctx.tuning.memtable_bytes.min(allowance);
 
         let flushed = if self.head.memtable_bytes() > 2 * budget {
-            awaited(&mut self.flush).await
+            wait_for(&mut self.flush).await
         } else {
-            ended(&mut self.flush)
+            take_if_ended(&mut self.flush)
         };
         if let Some(done) = flushed {
             self.head.finish_flush(done?);
         }
+
         let tasks = self.compactions.iter_mut().map(|compaction| &mut compaction.task);
-        let results: Vec<_> = tasks.filter_map(ended).collect();
+        let results: Vec<_> = tasks.filter_map(take_if_ended).collect();
         self.compactions.retain(|compaction| compaction.task.is_some());
         for done in results {
             self.finish_compaction(done?);
         }
+
         if self.flush.is_none()
             && self.head.memtable_bytes() > budget
             && let Some(job) = self.head.begin_flush()
         {
             self.flush = Some(self.start_flush(job));
         }
+
         if self.compactions.len() < limits::COMPACTIONS_AT_ONCE && self.flush.is_none() {
             let running = self.compactions.iter().flat_map(|compaction| &compaction.jobs);
             if let Some(jobs) = CompactionJob::batches(self.head.plan_compaction_beside(running)).next() {
@@ -168,7 +171,8 @@ impl HeadStore {
 
     fn start_compaction(&mut self, jobs: Vec<CompactionJob>) {
         tracing::debug!("compaction begins");
-        let (blocks, to_run) = (blocks(&self.set), jobs.clone());
+        let blocks = blocks(&self.set);
+        let to_run = jobs.clone();
         let task = self.set.ctx.host.spawn_watched(async move {
             let done = stream::iter(to_run)
                 .map(move |job| job.run(blocks.clone()))
@@ -178,6 +182,7 @@ impl HeadStore {
             tracing::debug!("compaction ended");
             done
         });
+
         self.compactions.push(Compaction {
             number: self.compactions_begun,
             jobs,
@@ -192,7 +197,7 @@ impl HeadStore {
     }
 
     async fn wait_for_flush(&mut self) -> Result<(), WorkError> {
-        if let Some(done) = awaited(&mut self.flush).await {
+        if let Some(done) = wait_for(&mut self.flush).await {
             self.head.finish_flush(done?);
         }
         Ok(())
@@ -202,7 +207,7 @@ impl HeadStore {
     async fn wait_for_background_work(&mut self) -> Result<(), WorkError> {
         self.wait_for_flush().await?;
         while let Some(oldest) = self.compactions.first_mut() {
-            let done = awaited(&mut oldest.task).await;
+            let done = wait_for(&mut oldest.task).await;
             self.compactions.remove(0);
             self.finish_compaction(done.transpose()?.unwrap_or_default());
         }
@@ -223,6 +228,7 @@ impl HeadStore {
         if healed.is_empty() {
             return Ok(());
         }
+
         self.flush().await?;
         for job in self.head.plan_compaction() {
             if healed.contains(&job.collection()) {
@@ -256,6 +262,7 @@ impl HeadStore {
     pub async fn image(&mut self, consistent_from: Option<Optime>) -> Result<WrittenImage, WorkError> {
         self.wait_for_flush().await?;
         self.head.trim_capped(CAPPED_SLACK_PERCENT).await?;
+
         tracing::debug!("image begins");
         let (state, record) = self.set.record()?;
         let epoch = record.epoch;
@@ -265,15 +272,18 @@ impl HeadStore {
         if let Some(at) = consistent_from {
             self.head.set_consistent_from(at);
         }
+
         self.last_image_at = Some(self.head.applied());
         let job = self.head.begin_image(&self.set.id, self.incarnation)?;
         let (image, flushed) = job.run(blocks(&self.set)).await?;
         self.head.finish_flush(flushed);
         self.set.repository.blocks().flush().await?;
+
         // Taken before the check for lost blocks: a check that finds damage meanwhile waits for this lock, and then
         // sees this image.
         let unsettled = self.set.images.clone().read_owned().await;
         self.require_intact(&image).await?;
+
         let name = images::name(image.applied.ts, epoch, self.set.ctx.host.entropy.number());
         let manifest = image.encode()?;
         self.set.image_started(self.incarnation, &name);
@@ -282,6 +292,7 @@ impl HeadStore {
         // From now on a command that publishes the image may be on its way.
         self.set.image_started(self.incarnation, &name);
         tracing::debug!(name, "image ended");
+
         let written = self.set.repository.blocks().stats().stored_bytes_written - self.written_at_last_snapshot;
         let mut described = reference(name, &image);
         if state.has(Feature::SnapshotCoverage) {
@@ -314,18 +325,21 @@ impl HeadStore {
         // Only the control state shows whether the last attempt became a snapshot: the leader publishes checkpoints.
         if let Some((name, count)) = &self.last_snapshot_attempt {
             let state = self.set.state()?;
-            let mut published = state.snapshots_of(&self.set.id).filter_map(|(_, s)| s.image.as_ref());
+            let mut published = state
+                .snapshots_of(&self.set.id)
+                .filter_map(|(_, snapshot)| snapshot.image.as_ref());
             if published.any(|image| image.name == *name) {
                 self.written_at_last_snapshot = *count;
             }
         }
+
         let written = self.image(consistent_from).await?;
         let count = self.set.repository.blocks().stats().stored_bytes_written;
         self.last_snapshot_attempt = Some((written.image.name.clone(), count));
         Ok(written)
     }
 
-    /// Refuses an image that needs lost blocks. Blocks that were damaged before any image needed them are rebuilt when
+    /// Rejects an image that needs lost blocks. Blocks that were damaged before any image needed them are rebuilt when
     /// the head starts again from its last image. If that image itself is damaged, the new one is accepted: it is
     /// recorded as damaged, too.
     async fn require_intact(&self, image: &Image) -> Result<(), WorkError> {
@@ -334,17 +348,19 @@ impl HeadStore {
         if lost.is_empty() || state.damage_of_head(&self.set.id).is_some() {
             return Ok(());
         }
+
         let known = |id| if lost.contains(&id) { Known::Lost } else { Known::Whole };
         tracing::trace!(target: "mark", "integrity: an image was checked for lost blocks");
-        match !Survey::new(blocks(&self.set), known).image(image).await?.is_nothing() {
-            true if record.phase == Phase::Building => Err(WorkError::Retry(
-                "blocks of the initial sync are lost; if this error persists, resync this deployment".to_owned(),
-            )),
-            true => Err(WorkError::Retry(
-                "blocks that only the head needed are lost; it is rebuilt from its last image".to_owned(),
-            )),
-            false => Ok(()),
+        if Survey::new(blocks(&self.set), known).image(image).await?.is_nothing() {
+            return Ok(());
         }
+
+        let message = if record.phase == Phase::Building {
+            "blocks of the initial sync are lost; if this error persists, resync this deployment"
+        } else {
+            "blocks that only the head needed are lost; it is rebuilt from its last image"
+        };
+        Err(WorkError::Retry(message.to_owned()))
     }
 }
 
@@ -363,7 +379,8 @@ fn coverage(head: &Head, report: &AgentReport) -> Coverage {
 impl HeadStore {
     /// Keeps the oldest running compaction from ending until the result is dropped.
     pub(super) fn hold_compaction(&mut self) -> tokio::sync::oneshot::Sender<()> {
-        let (task, (hold, released)) = (self.compactions[0].task.take(), tokio::sync::oneshot::channel());
+        let task = self.compactions[0].task.take();
+        let (hold, released) = tokio::sync::oneshot::channel();
         self.compactions[0].task = Some(self.set.ctx.host.spawn_watched(async move {
             let _ = released.await;
             task.unwrap().await.unwrap()

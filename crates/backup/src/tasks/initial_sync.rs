@@ -1,4 +1,4 @@
-//! The Sync child: builds a head from the sync slices, and verifies that it is complete.
+//! The Sync actor: builds a head from the sync slices, and verifies that it is complete.
 //!
 //! Each phase ends with a command, and begins from the control state and the stores. After a crash the phase that was
 //! running starts again.
@@ -31,20 +31,22 @@ pub struct SyncActor {
     stores: Stores,
     merge: Option<InitialSyncMerge>,
     head: Option<HeadStore>,
-    asked: Option<Asked>,
+    fetch_state: Option<FetchState>,
     fetches: Fetches,
     /// How often doubtful documents were requested.
     doubtful_rounds: u32,
 }
 
 /// The state of the requests for missing documents.
-struct Asked {
+struct FetchState {
+    /// The latest position at which the agent has read one of them.
     observed: Optime,
+    /// Whether all requests are answered.
     has_arrived: bool,
 }
 
-impl Asked {
-    const NOTHING_YET: Asked = Asked {
+impl FetchState {
+    const NOTHING_YET: FetchState = FetchState {
         observed: Optime::ZERO,
         has_arrived: false,
     };
@@ -61,6 +63,7 @@ impl SyncActor {
             }
             _ => None,
         };
+
         if record.phase < Phase::Complete {
             // Logged after a restart too, because the phase was announced in the log of the former process.
             tracing::info!("initial sync: {} (resumed)", record.phase.text());
@@ -72,7 +75,7 @@ impl SyncActor {
             stores,
             merge: None,
             head,
-            asked: None,
+            fetch_state: None,
             fetches: Fetches::default(),
             doubtful_rounds: 0,
         })
@@ -91,11 +94,12 @@ impl SyncActor {
         if let Some(end) = self.stores.sync.ended().await? {
             tracing::trace!(target: "mark", "sync: its stored end was not recorded");
             let moved = self.set.transferred(record, end.stop).await;
-            // Retried even if the command is stale: the supervisor ends this child once it sees why.
-            moved.map_err(|refusal| WorkError::Retry(refusal.message))?;
+            // Retried even if the command is stale: the supervisor ends this actor once it sees why.
+            moved.map_err(|error| WorkError::Retry(error.message))?;
             return Ok(NextStep::Again);
         }
-        if let Some(merge) = self.initial_sync().await? {
+
+        if let Some(merge) = self.open_merge().await? {
             merge.start_runs(false).await?;
             if merge.is_busy() {
                 return Ok(NextStep::Soon);
@@ -104,7 +108,7 @@ impl SyncActor {
         Ok(NextStep::Idle)
     }
 
-    async fn initial_sync(&mut self) -> Result<Option<&mut InitialSyncMerge>, WorkError> {
+    async fn open_merge(&mut self) -> Result<Option<&mut InitialSyncMerge>, WorkError> {
         if self.merge.is_none() {
             self.merge = InitialSyncMerge::open(&self.set, &self.stores.sync).await?;
         }
@@ -115,11 +119,12 @@ impl SyncActor {
     async fn build_head(&mut self, record: &ReplicaSet) -> Result<(), WorkError> {
         let set = self.set.clone();
         self.stores.sync.reload().await?;
-        let Some(merge) = self.initial_sync().await? else {
+        let Some(merge) = self.open_merge().await? else {
             return Err(WorkError::Blocked(
                 "the sync slices are gone; resync this replica set".into(),
             ));
         };
+
         let head = merge.finish(&set).await?;
         self.merge = None;
         self.head = None;
@@ -164,6 +169,7 @@ impl SyncActor {
         if !self.apply_until(stop).await? {
             return Ok(NextStep::Soon);
         }
+
         self.require_dropped().await?;
         self.ask_for_documents().await?;
         self.advance(record, Phase::FetchingMissing).await?;
@@ -174,10 +180,10 @@ impl SyncActor {
     /// optime either.
     async fn require_dropped(&self) -> Result<(), WorkError> {
         let head = &self.head.as_ref().ok_or_else(no_head)?.head;
-        let named = self.stores.sync.ended().await?.map(|end| end.dropped);
-        let there = |uuid: &CollectionUuid| head.collection(*uuid).map(|there| there.namespace());
-        match brought_back(&named.unwrap_or_default(), there) {
-            Some(fault) => Err(fault),
+        let dropped = self.stores.sync.ended().await?.map(|end| end.dropped);
+        let name_in_head = |uuid: &CollectionUuid| head.collection(*uuid).map(|collection| collection.namespace());
+        match brought_back(&dropped.unwrap_or_default(), name_in_head) {
+            Some(error) => Err(error),
             None => Ok(()),
         }
     }
@@ -187,10 +193,12 @@ impl SyncActor {
         let head = self.head.as_mut().ok_or_else(no_head)?;
         let missing = head.compact_all().await?;
         let mut doubtful = head.head.take_doubtful();
+
         // A copy as of the head's own position needs no replay, however busy its document is. But it may contain a prepared
         // transaction whose commit entry comes later.
         let position = head.head.applied();
         let at = (head.head.source_reads_the_past() && head.head.replay_from() == position).then_some(position);
+
         let gives_up = !doubtful.is_empty() && self.doubtful_rounds == limits::DOUBTFUL_ROUNDS_MAX;
         if gives_up || head.head.has_unlisted_doubts() {
             tracing::warn!(
@@ -201,6 +209,7 @@ impl SyncActor {
         if gives_up {
             doubtful.clear();
         }
+
         if !missing.is_empty() {
             tracing::info!(
                 documents = missing.len(),
@@ -216,17 +225,22 @@ impl SyncActor {
             self.doubtful_rounds += 1;
             self.request(&doubtful, at);
         }
-        self.asked = Some(Asked::NOTHING_YET);
+
+        self.fetch_state = Some(FetchState::NOTHING_YET);
         Ok(!missing.is_empty() || !doubtful.is_empty())
     }
 
     fn request(&mut self, documents: &[MissingDocument], at: Option<Optime>) {
         let mut by_collection: BTreeMap<CollectionUuid, Vec<String>> = BTreeMap::new();
-        for m in documents {
-            if let Some(id) = &m.id {
-                by_collection.entry(m.collection).or_default().push(hex::encode(id));
+        for document in documents {
+            if let Some(id) = &document.id {
+                by_collection
+                    .entry(document.collection)
+                    .or_default()
+                    .push(hex::encode(id));
             }
         }
+
         for (collection, ids) in by_collection {
             for ids in batches(ids) {
                 let request = self.set.live_status.next_request();
@@ -248,45 +262,48 @@ impl SyncActor {
             epoch: record.epoch,
             phase,
         };
-        let (set, sync, began) = (self.set.clone(), self.stores.sync.clone(), self.began);
+
+        let set = self.set.clone();
+        let sync = self.stores.sync.clone();
+        let began = self.began;
         // Detached, since this actor is stopped as soon as the phase is complete, often before the command is answered.
-        let advancing = self
-            .set
-            .ctx
-            .host
-            .spawn_watched(async move {
-                submit(&set.ctx.control, command).await?;
-                let (_, record) = set.record()?;
-                let Some(image) = record.recovery_image.as_ref().filter(|_| phase == Phase::Complete) else {
+        let task = async move {
+            submit(&set.ctx.control, command).await?;
+            let (_, record) = set.record()?;
+            let image = match &record.recovery_image {
+                Some(image) if phase == Phase::Complete => image,
+                _ => {
                     tracing::info!("initial sync: {}", phase.text());
                     return Ok(());
-                };
-                tracing::info!(
-                    documents = image.documents,
-                    bytes = image.logical_bytes,
-                    seconds = began.elapsed().as_secs(),
-                    "initial sync: complete"
-                );
-                // Never earlier: until the recovery image is published, the slices are the only copy.
-                tidied("the slices of the initial sync", sync.remove_all().await);
-                Ok(())
-            })
-            .detach();
-        advancing.await?
+                }
+            };
+
+            tracing::info!(
+                documents = image.documents,
+                bytes = image.logical_bytes,
+                seconds = began.elapsed().as_secs(),
+                "initial sync: complete"
+            );
+            // Never earlier: until the recovery image is published, the slices are the only copy.
+            tidied("the slices of the initial sync", sync.remove_all().await);
+            Ok::<(), WorkError>(())
+        };
+        self.set.ctx.host.spawn_watched(task).detach().await?
     }
 
     /// Waits for the requested documents, puts them into the head, and applies the oplog up to the optime of the last read.
     async fn fetch_missing(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
-        let Some(asked) = self.asked.as_mut() else {
+        let Some(fetch_state) = self.fetch_state.as_mut() else {
             // After a restart the head is the recovery image from before the oplog was applied, so apply it again. This leads
             // back to this phase from any later one, and nothing is validated before the missing documents were fetched.
             return self.apply_oplog(record).await;
         };
+
         let head = self.head.as_mut().ok_or_else(no_head)?;
-        if !asked.has_arrived {
+        if !fetch_state.has_arrived {
             let (arrived, is_all) = self.fetches.take_arrived();
             for fetched in arrived {
-                asked.observed = asked.observed.max(fetched.observed);
+                fetch_state.observed = fetch_state.observed.max(fetched.observed);
                 for document in fetched.documents {
                     head.head
                         .put_document(fetched.collection, document, fetched.observed)
@@ -297,9 +314,10 @@ impl SyncActor {
             if !is_all {
                 return Ok(NextStep::Soon);
             }
-            asked.has_arrived = true;
+            fetch_state.has_arrived = true;
         }
-        let observed = asked.observed;
+
+        let observed = fetch_state.observed;
         if !self.apply_until(observed).await? {
             return Ok(NextStep::Soon);
         }
@@ -310,14 +328,11 @@ impl SyncActor {
     /// Verifies the stored head; only then may the first snapshot exist.
     async fn validate(&mut self, record: &ReplicaSet) -> Result<NextStep, WorkError> {
         // The phase alone says nothing about this head, because the command that sets it may arrive late or twice.
-        let Some(observed) = self
-            .asked
-            .as_ref()
-            .filter(|asked| asked.has_arrived)
-            .map(|asked| asked.observed)
-        else {
-            return self.fetch_missing(record).await;
+        let observed = match &self.fetch_state {
+            Some(fetch_state) if fetch_state.has_arrived => fetch_state.observed,
+            _ => return self.fetch_missing(record).await,
         };
+
         // An earlier attempt may have recorded a later position.
         let stop = record.sync_stop.unwrap_or(Optime::ZERO);
         let from = observed.max(stop).max(record.consistent_from.unwrap_or(Optime::ZERO));
@@ -329,6 +344,7 @@ impl SyncActor {
             self.advance(record, Phase::FetchingMissing).await?;
             return Ok(NextStep::Again);
         }
+
         validate_head(&self.head.as_ref().ok_or_else(no_head)?.head).await?;
         let command = Command::SetConsistentFrom {
             set: self.set.id.clone(),
@@ -343,12 +359,13 @@ impl SyncActor {
     }
 }
 
+/// The error for a collection that the scan saw as dropped, and that the head still has.
 fn brought_back<'a>(
     dropped: &[CollectionUuid],
-    there: impl Fn(&CollectionUuid) -> Option<&'a Namespace>,
+    name_in_head: impl Fn(&CollectionUuid) -> Option<&'a Namespace>,
 ) -> Option<WorkError> {
-    let mut there = dropped.iter().filter_map(there);
-    let namespace = there.find(|namespace| namespace.is_backed_up())?;
+    let mut names = dropped.iter().filter_map(name_in_head);
+    let namespace = names.find(|namespace| namespace.is_backed_up())?;
     Some(WorkError::Blocked(format!(
         "the scan found {namespace} dropped, but the source's oplog still has it at the end of the scan: a rollback brought it \
          back, and documents of it are missing. Resync this deployment"
@@ -379,14 +396,25 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 async fn validate_head(head: &Head) -> Result<(), WorkError> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
-    let audits = stream::iter(head.collections().filter(|one| !one.is_partial()).zip(0..))
-        .map(|(one, offset)| async move { (one, head.audit(one.uuid(), Sample { one_in, offset }).await) });
+    let audits = stream::iter(
+        head.collections()
+            .filter(|collection| !collection.is_partial())
+            .zip(0..),
+    )
+    .map(|(collection, offset)| async move {
+        (
+            collection,
+            head.audit(collection.uuid(), Sample { one_in, offset }).await,
+        )
+    });
     let mut audits = audits.buffered(limits::VALIDATE_COLLECTIONS_AT_ONCE);
+
     while let Some((collection, audited)) = audits.next().await {
         let audited = audited?;
         if audited.records != collection.documents() {
             let namespace = collection.namespace();
-            let (found, counted) = (audited.records, collection.documents());
+            let found = audited.records;
+            let counted = collection.documents();
             return Err(WorkError::Blocked(format!(
                 "{namespace} holds {found} documents where its catalog counts {counted}: resync this deployment"
             )));
@@ -403,9 +431,10 @@ impl Work for SyncActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let (_, record) = self.set.record()?;
         if record.incarnation != self.incarnation {
-            // The phase is not that of these stores. The supervisor is about to replace this child.
+            // The phase is not that of these stores. The supervisor is about to replace this actor.
             return Ok(NextStep::Idle);
         }
+
         match record.phase {
             Phase::Building => {
                 self.build_head(&record).await?;
@@ -441,7 +470,8 @@ mod tests {
 
     #[test]
     fn a_collection_reported_as_dropped_that_exists_blocks_the_initial_sync() {
-        let (gone, back) = (CollectionUuid([1; 16]), CollectionUuid([2; 16]));
+        let gone = CollectionUuid([1; 16]);
+        let back = CollectionUuid([2; 16]);
         for (name, blocks) in [("shop.orders", true), ("shop.system.drop.1i2.orders", false)] {
             let namespace = Namespace::parse(name).unwrap();
             let there = |uuid: &CollectionUuid| (*uuid == back).then_some(&namespace);

@@ -97,6 +97,7 @@ impl InitialSyncMerge {
         while let Some(Some(run)) = self.building.next().now_or_never() {
             self.store_run(run)?;
         }
+
         while let Some(group) = self.waiting.pop_front() {
             if self.building.len() >= limits::BUILD_RUNS_AT_ONCE
                 && let Some(run) = self.building.next().await
@@ -118,7 +119,8 @@ impl InitialSyncMerge {
         let Some(meta) = self.metas.get(&group.collection).cloned() else {
             return;
         };
-        let (builder, sync) = (self.builder.clone(), self.sync.clone());
+        let builder = self.builder.clone();
+        let sync = self.sync.clone();
         let run = async move { Ok((group, runs_of(group, &meta, &sync, &builder).await?)) };
         let task = self.host.spawn_watched(run);
         self.building.push(task);
@@ -140,12 +142,14 @@ impl InitialSyncMerge {
         while let Some(run) = self.building.next().await {
             self.store_run(run)?;
         }
+
         let begin_at = Begin {
             tail_after: self.begin.tail_after,
             begin_applying: self.begin.begin_applying,
         };
         let mut head = Head::new(blocks(set), &self.begin.server_version, begin_at)?;
         head.set_filter(self.begin.filter.clone());
+
         let mut runs: BTreeMap<CollectionUuid, Vec<SortedRun>> = BTreeMap::new();
         for (group, run) in std::mem::take(&mut self.runs) {
             runs.entry(group.collection).or_default().extend(run);
@@ -153,16 +157,32 @@ impl InitialSyncMerge {
         runs.extend(self.small_collections().await?);
         let mut unscanned = self.unscanned(&runs);
         unscanned.extend(self.sync.ended().await?.into_iter().flat_map(|end| end.left_out));
+
+        self.merge_into(&mut head, runs).await?;
+        for uuid in unscanned {
+            head.leave_out(uuid);
+        }
+        Ok(head)
+    }
+
+    /// Merges the runs of each collection, several at once, and adds the collections to the head.
+    async fn merge_into(
+        &self,
+        head: &mut Head,
+        mut runs: BTreeMap<CollectionUuid, Vec<SortedRun>>,
+    ) -> Result<(), WorkError> {
         let mut merging: Running<(Arc<CollectionMeta>, Built)> = FuturesUnordered::new();
         for meta in self.metas.values() {
-            let (meta, builder) = (meta.clone(), self.builder.clone());
+            let meta = meta.clone();
+            let builder = self.builder.clone();
             let runs = runs.remove(&meta.uuid).unwrap_or_default();
-            // There is nothing to merge then, so a task would only cost time.
+            // With at most one run there is nothing to merge, so a task would only cost time.
             if runs.len() <= 1 {
                 head.add_collection(&meta, builder.merge(runs).await?);
                 continue;
             }
-            let runs = untangled(&self.host, &builder, runs).await?;
+
+            let runs = merge_interleaved(&self.host, &builder, runs).await?;
             if merging.len() >= limits::BUILD_RUNS_AT_ONCE
                 && let Some(built) = merging.next().await
             {
@@ -174,14 +194,12 @@ impl InitialSyncMerge {
                 .spawn_watched(async move { Ok((meta, builder.merge(runs).await?)) });
             merging.push(merge);
         }
+
         while let Some(built) = merging.next().await {
             let (meta, built) = built??;
             head.add_collection(&meta, built);
         }
-        for uuid in unscanned {
-            head.leave_out(uuid);
-        }
-        Ok(head)
+        Ok(())
     }
 
     /// The collections that the filter may include although no agent was asked to scan them, because daemons before 0.5.0 did not
@@ -203,6 +221,7 @@ impl InitialSyncMerge {
         let end = self.sync.ended().await?;
         let end =
             end.ok_or_else(|| WorkError::Blocked("the end of the scan is gone; resync this replica set".into()))?;
+
         let mut runs = BTreeMap::new();
         for number in 0..end.small_slices {
             let slice = SliceRef {
@@ -226,13 +245,15 @@ impl InitialSyncMerge {
 }
 
 /// Merges runs that interleave, in a task for each range of keys.
-async fn untangled(host: &Host, builder: &Builder, runs: Vec<SortedRun>) -> Result<Vec<SortedRun>, WorkError> {
+async fn merge_interleaved(host: &Host, builder: &Builder, runs: Vec<SortedRun>) -> Result<Vec<SortedRun>, WorkError> {
     let ranges = builder.ranges(&runs).await?;
     if ranges.len() == 1 {
         return Ok(runs);
     }
+
     let tasks = Vec::from_iter(ranges.into_iter().map(|range| {
-        let (builder, runs) = (builder.clone(), runs.clone());
+        let builder = builder.clone();
+        let runs = runs.clone();
         host.spawn_watched(async move { builder.merge_range(runs, range).await })
     }));
     let mut merged = Vec::new();
@@ -242,35 +263,37 @@ async fn untangled(host: &Host, builder: &Builder, runs: Vec<SortedRun>) -> Resu
     Ok(merged)
 }
 
-/// The runs of a group, in the order of its slices. These have both forms if the agent was upgraded between them.
+/// The runs of a group, in the order of its slices. Some have documents and some have leaves if the agent was upgraded
+/// between them.
 async fn runs_of(
     group: Group,
     meta: &CollectionMeta,
     sync: &SyncStore,
     builder: &Builder,
 ) -> Result<Vec<SortedRun>, HeadError> {
-    let (mut runs, mut plain, mut leaves) = (Vec::new(), Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut documents = Vec::new();
+    let mut leaves = Vec::new();
     let Group { collection, part, .. } = group;
     for number in group.from..group.to {
-        match sync
-            .read(&SliceRef {
-                collection,
-                part,
-                number,
-            })
-            .await?
-        {
+        let slice = SliceRef {
+            collection,
+            part,
+            number,
+        };
+        match sync.read(&slice).await? {
             SliceContent::Documents(payload) => {
                 runs.extend(builder.adopt(meta, &std::mem::take(&mut leaves)).await?);
-                plain.push(SlicePayload { number, payload });
+                documents.push(SlicePayload { number, payload });
             }
             SliceContent::Leaves(more) => {
-                runs.push(builder.run(meta, &std::mem::take(&mut plain)).await?);
+                runs.push(builder.run(meta, &std::mem::take(&mut documents)).await?);
                 leaves.extend(more.into_iter().flat_map(|(_, leaves)| leaves));
             }
         }
     }
-    runs.push(builder.run(meta, &plain).await?);
+
+    runs.push(builder.run(meta, &documents).await?);
     runs.extend(builder.adopt(meta, &leaves).await?);
     Ok(runs)
 }

@@ -20,7 +20,7 @@ const GROWTH_PERCENT: u64 = 10;
 /// Data that disappeared at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The last instant before the loss.
+    /// The last point in time before the loss.
     pub before: Ts,
     /// What disappeared, for users.
     pub reason: String,
@@ -49,6 +49,7 @@ impl Peaks {
         while self.values.back().is_some_and(|known| known.value <= value) {
             self.values.pop_back();
         }
+
         let second = at.ts.seconds();
         if let Some(higher) = self.values.back_mut() {
             higher.fell_s = higher.fell_s.or(Some(second));
@@ -58,6 +59,8 @@ impl Peaks {
             let fell_s = None;
             self.values.push_back(Peak { at, value, fell_s });
         }
+
+        // Forget the peaks from which the count fell before the span.
         let begin = second.saturating_sub(within_s);
         while self
             .values
@@ -92,9 +95,9 @@ impl Peaks {
         self.now = self.now.saturating_add_signed(by);
     }
 
-    fn text(&self, one: &str, many: &str) -> String {
+    fn text(&self, singular: &str, plural: &str) -> String {
         let (_, peak) = self.peak();
-        let what = if peak == 1 { one } else { many };
+        let what = if peak == 1 { singular } else { plural };
         format!("{} of {peak} {what}", peak.saturating_sub(self.now))
     }
 }
@@ -108,7 +111,7 @@ pub struct LossWatch {
     databases: Peaks,
     /// Documents that arrived from other shards since the last [`LossWatch::take`], minus those that moved there or expired.
     moved: i64,
-    /// The continuing loss: the last instant before it, and the percentage that was reported.
+    /// The continuing loss: the last point in time before it, and the percentage that was reported.
     reported: Option<(Ts, u64)>,
 }
 
@@ -141,10 +144,12 @@ impl LossWatch {
 
     /// Allows for collections that have left or entered the backup, before the counts that show it are observed.
     pub fn shift(&mut self, by: Counts) {
-        let all = [&mut self.documents, &mut self.collections, &mut self.databases]
-            .into_iter()
-            .zip(by);
-        all.filter(|(_, by)| *by != 0).for_each(|(peaks, by)| peaks.shift(by));
+        let all_peaks = [&mut self.documents, &mut self.collections, &mut self.databases];
+        for (peaks, change) in all_peaks.into_iter().zip(by) {
+            if change != 0 {
+                peaks.shift(change);
+            }
+        }
     }
 
     /// A loss that is new, or that has grown much since it was reported.
@@ -156,30 +161,32 @@ impl LossWatch {
         if self.limits.percent == 0 {
             return None;
         }
+
         let watched = [
             // A source without documents may be a queue, which is empty at times. One without any collection is a loss.
             (&self.documents, DOCUMENTS_LEAST, false, "document", "documents"),
             (&self.collections, NAMES_LEAST, true, "collection", "collections"),
             (&self.databases, NAMES_LEAST, true, "database", "databases"),
         ];
-        let gone = watched.map(|(peaks, least, or_all, one, many)| {
+        let gone = watched.map(|(peaks, least, or_all, singular, plural)| {
             let percent = peaks.loss_percent(least, or_all, self.limits)?;
-            Some((percent, peaks.peak().0.ts, peaks.text(one, many)))
+            Some((percent, peaks.peak().0.ts, peaks.text(singular, plural)))
         });
         let gone: Vec<_> = gone.into_iter().flatten().collect();
         let Some(before) = gone.iter().map(|(_, before, _)| *before).min() else {
             self.reported = None;
             return None;
         };
-        let most = gone.iter().map(|(percent, ..)| *percent).max().unwrap_or_default();
-        // During a continuing loss the span moves on, but the instant before it began stays the right one.
-        let (before, reported) = self
-            .reported
-            .map_or((before, None), |(first, percent)| (first, Some(percent)));
-        if reported.is_some_and(|reported| most < reported + GROWTH_PERCENT) {
-            return None;
-        }
-        self.reported = Some((before, most));
+
+        let worst_percent = gone.iter().map(|(percent, ..)| *percent).max().unwrap_or_default();
+        // During a continuing loss the span moves on, but the point in time before it began stays the right one.
+        let before = match self.reported {
+            Some((_, reported_percent)) if worst_percent < reported_percent + GROWTH_PERCENT => return None,
+            Some((first, _)) => first,
+            None => before,
+        };
+        self.reported = Some((before, worst_percent));
+
         let what: Vec<String> = gone.into_iter().map(|(_, _, text)| text).collect();
         Some(Loss {
             before,

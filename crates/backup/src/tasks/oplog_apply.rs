@@ -1,4 +1,4 @@
-//! The OplogApply child: once the initial sync is complete, it owns the head, applies the stored oplog, writes images
+//! The OplogApply actor: once the initial sync is complete, it owns the head, applies the stored oplog, writes images
 //! on request, and publishes recovery images and repairs.
 //!
 //! A slice is read before the control state. A slice that was there earlier has no entry that must wait for a
@@ -49,8 +49,8 @@ pub struct OplogApplyActor {
     has_repairs_until: Optime,
     oplog: Arc<OplogStore>,
     /// When to look for slices of a former owner.
-    next_look: Instant,
-    looks: Backoff,
+    next_adoption: Instant,
+    adoption_backoff: Backoff,
     /// Whether the former head failed, and this one has not published a recovery image yet.
     is_retry: bool,
     /// The requests for images that wait for the head, each with the number of compactions that must have ended.
@@ -64,10 +64,10 @@ pub struct OplogApplyActor {
 /// The pause between two looks for slices that a former owner may still store. It doubles while there are none, since each
 /// look is a request to the store.
 const LOOK_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
-/// After so many empty looks the pause is the longest, and new slices are no backlog, but come from the agent…
+/// After so many looks that found nothing, new slices are taken to come from the agent, and not from a former owner.
 const LOOKS_UNTIL_SETTLED: u32 = 5;
-/// …so the next look waits until they stop for longer than the ten seconds between the no-ops of an idle server. It grows
-/// with the cluster, since a large agent sends several no-ops at once.
+/// While the agent's slices arrive, the next look waits until they stop for this long: longer than the ten seconds between the
+/// no-ops of an idle server. The wait grows with the cluster, since a large agent sends several no-ops at once.
 const AGENT_GONE_AFTER: Duration = Duration::from_secs(15);
 
 /// Opens the head from its recovery image. If damage has left nothing of that, the newest snapshot and more oplog give the same.
@@ -79,10 +79,11 @@ async fn open_head(set: &Arc<ReplicaSetContext>, recovery_image: &ImageRef) -> R
         .filter_map(|((_, id), snapshot)| Some((id, snapshot.image.as_ref()?)));
     let usable =
         snapshots.filter(|(id, image)| image.incarnation == recovery_image.incarnation && is_usable(Some(id), image));
-    let instead = usable.map(|(_, image)| image).max_by_key(|image| image.at);
-    match (HeadStore::open(set.clone(), recovery_image).await, instead) {
-        (Err(fault), Some(image)) if !is_usable(None, recovery_image) => {
-            tracing::warn!(set = %set.id, "the head begins with a snapshot, since its recovery image is damaged: {fault}");
+    let fallback = usable.map(|(_, image)| image).max_by_key(|image| image.at);
+
+    match (HeadStore::open(set.clone(), recovery_image).await, fallback) {
+        (Err(error), Some(image)) if !is_usable(None, recovery_image) => {
+            tracing::warn!(set = %set.id, "the head begins with a snapshot, since its recovery image is damaged: {error}");
             HeadStore::open(set.clone(), image).await
         }
         (opened, _) => opened,
@@ -97,6 +98,7 @@ impl OplogApplyActor {
             .recovery_image
             .clone()
             .ok_or_else(|| WorkError::Retry("no recovery image yet".into()))?;
+
         let stores = set.stores(record.incarnation).await?;
         let mut head = open_head(&set, &recovery_image).await?;
         let watch = SourceWatch::new(set.clone(), head.incarnation, &mut head.head);
@@ -104,6 +106,7 @@ impl OplogApplyActor {
         set.live_status.set_applied(head.incarnation, applied);
         let reader = stores.oplog.read(applied);
         let recovery_image_ms = set.ctx.host.clock.now_ms();
+
         Ok(OplogApplyActor {
             window: WindowImages::new(&set, &stores.oplog, recovery_image.incarnation, applied),
             set,
@@ -116,8 +119,8 @@ impl OplogApplyActor {
             backlog: ReplayBacklog::default(),
             has_repairs_until: applied,
             oplog: stores.oplog,
-            next_look: Instant::now(),
-            looks: Backoff::new(LOOK_PAUSE.start, LOOK_PAUSE.end),
+            next_adoption: Instant::now(),
+            adoption_backoff: Backoff::new(LOOK_PAUSE.start, LOOK_PAUSE.end),
             is_retry,
             images: Vec::new(),
             read: None,
@@ -154,48 +157,46 @@ impl OplogApplyActor {
         Ok(())
     }
 
-    /// Applies a slice, and records in the control state whether an entry stops the head: no later instant can be restored then.
+    /// Applies a slice, and records in the control state whether an entry stops the head: no later point in time can be
+    /// restored then.
     async fn apply(&mut self, slice: &OplogSlice, until: Ts) -> Result<(), WorkError> {
         self.backlog.add(&slice.payload);
         let outcome = self.apply_watched(slice, until).await;
-        let ((state, record), applied) = (self.set.record()?, self.head.head.applied());
+
+        let (state, record) = self.set.record()?;
+        let applied = self.head.head.applied();
         let known = record.head_stop().map(|stop| stop.after);
         let stop = match &outcome {
-            Err(WorkError::Blocked(why)) if known != Some(applied) && state.has(Feature::HeadStops) => {
-                Some((applied, why.clone()))
+            Err(WorkError::Blocked(reason)) if known != Some(applied) && state.has(Feature::HeadStops) => {
+                Some((applied, reason.clone()))
             }
             // A newer release knows the entry.
             Ok(()) if known.is_some_and(|after| applied > after) => None,
             _ => return outcome,
         };
-        let (set, incarnation, epoch) = (self.set.id.clone(), self.head.incarnation, record.epoch);
-        let recorded = submit(
-            &self.set.ctx.control,
-            Command::SetHeadStop {
-                set,
-                incarnation,
-                epoch,
-                stop,
-            },
-        )
-        .await;
+
+        let command = Command::SetHeadStop {
+            set: self.set.id.clone(),
+            incarnation: self.head.incarnation,
+            epoch: record.epoch,
+            stop,
+        };
+        let recorded = submit(&self.set.ctx.control, command).await;
         outcome.and(recorded.map(drop).map_err(WorkError::from))
     }
 
     /// Records the filter of the head if the control state has none: a recovery without the newest catalog has lost it.
     async fn recover_filter(&self) -> Result<(), WorkError> {
-        let (control, name, filter) = (&self.set.ctx.control, self.set.id.deployment(), self.head.head.filter());
+        let control = &self.set.ctx.control;
+        let name = self.set.id.deployment();
+        let filter = self.head.head.filter();
         if !filter.is_empty() && control.state().filter_of(name).is_none() {
-            let (name, filter) = (name.clone(), filter.clone());
-            submit(
-                control,
-                Command::SetFilter {
-                    name,
-                    filter,
-                    leaving: None,
-                },
-            )
-            .await?;
+            let command = Command::SetFilter {
+                name: name.clone(),
+                filter: filter.clone(),
+                leaving: None,
+            };
+            submit(control, command).await?;
         }
         Ok(())
     }
@@ -237,13 +238,15 @@ impl OplogApplyActor {
             submit(&self.set.ctx.control, command).await?;
             return Ok(None);
         }
+
         let is_there = applied.ts == at || self.held.as_ref().is_some_and(|slice| slice.header.last.ts > at);
         if !is_there {
             return Ok(None);
         }
-        let Some(commits) = self.decided(at).await? else {
+        let Some(commits) = self.later_commits(at).await? else {
             return Ok(None);
         };
+
         self.head.head.commit_early(&commits)?;
         let written = self.head.snapshot_image(record.consistent_from).await?;
         let open = checkpoints::open_of(&state, self.set.id.deployment());
@@ -264,30 +267,32 @@ impl OplogApplyActor {
                 completed_ms: self.set.ctx.host.clock.now_ms(),
             },
         };
-        let known = submit(&self.set.ctx.control, command).await;
-        if known
+
+        let submitted = submit(&self.set.ctx.control, command).await;
+        if submitted
             .as_ref()
-            .is_err_and(|refusal| refusal.kind == RequestErrorKind::Unavailable)
+            .is_err_and(|error| error.kind == RequestErrorKind::Unavailable)
         {
             // The command may still be applied, so the image is kept for as long as that can take.
-            return known.map(|_| None).map_err(WorkError::from);
+            return submitted.map(|_| None).map_err(WorkError::from);
         }
+
         self.set.image_published(&written.image);
         drop(written.unsettled);
-        match known {
+        match submitted {
             Ok(_) => Ok(Some(NextStep::Again)),
-            Err(refusal) if refusal.kind == RequestErrorKind::Stale => Err(WorkError::Fenced(refusal.message)),
+            Err(error) if error.kind == RequestErrorKind::Stale => Err(WorkError::Fenced(error.message)),
             // The checkpoint has failed meanwhile.
-            Err(refusal) => {
-                let why = refusal.message;
-                tracing::info!("an image for checkpoint {id} was not taken: {why}");
+            Err(error) => {
+                let reason = error.message;
+                tracing::info!("an image for checkpoint {id} was not taken: {reason}");
                 Ok(None)
             }
         }
     }
 
     /// The later commits that belong to the checkpoint; `None` while a transaction that was prepared by then is undecided.
-    async fn decided(&self, at: Ts) -> Result<Option<Vec<Bytes>>, WorkError> {
+    async fn later_commits(&self, at: Ts) -> Result<Option<Vec<Bytes>>, WorkError> {
         let mut outlook = self.head.head.lookahead(at);
         let read = look_ahead(&mut outlook, self.oplog.read(self.head.head.applied()), at).await;
         read.map_err(|error| match error {
@@ -319,7 +324,8 @@ impl OplogApplyActor {
     /// own position, since a busy shard may never be without one.
     async fn answer_comparison(&mut self) -> Result<(), WorkError> {
         let head = &mut self.head.head;
-        let (applied, is_asked) = (head.applied(), self.read.is_some() || self.repair.is_some());
+        let applied = head.applied();
+        let is_asked = self.read.is_some() || self.repair.is_some();
         if !is_asked || head.is_ahead() {
             return Ok(());
         }
@@ -333,19 +339,18 @@ impl OplogApplyActor {
         }
 
         let state = self.set.state()?;
-        let may_repair = || {
-            matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)
-                && self.head.last_image_at < Some(applied)
-                && state.may_repair_at(&self.set.id, applied.ts)
-        };
-        match self
-            .repair
-            .take_if(|_| may_repair())
-            .filter(|request| !request.answer.is_closed())
+        let may_repair = self.repair.is_some()
+            && matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)
+            && self.head.last_image_at < Some(applied)
+            && state.may_repair_at(&self.set.id, applied.ts);
+        if may_repair
+            && let Some(request) = self.repair.take()
+            && !request.answer.is_closed()
+            && self.head.head.is_followed_by(&request.repair)
         {
-            Some(request) if self.head.head.is_followed_by(&request.repair) => self.repair(request).await,
-            _ => Ok(()),
+            self.repair(request).await?;
         }
+        Ok(())
     }
 
     /// Lets a repair take effect, and publishes the image that preserves it. After a fault the head is opened again, so
@@ -363,6 +368,7 @@ impl OplogApplyActor {
                 return Ok(());
             }
         };
+
         let written = self.head.snapshot_image(record.consistent_from).await?;
         let now_ms = self.set.ctx.host.clock.now_ms();
         let command = Command::PublishRepair {
@@ -379,7 +385,9 @@ impl OplogApplyActor {
         };
         submit(&self.set.ctx.control, command).await?;
         self.set.image_published(&written.image);
-        (self.recovery_image_at, self.recovery_image_ms) = (written.image.at, now_ms);
+
+        self.recovery_image_at = written.image.at;
+        self.recovery_image_ms = now_ms;
         self.has_repairs_until = written.image.at;
         if !is_copy {
             self.head.take_missing();
@@ -408,8 +416,10 @@ impl OplogApplyActor {
         // An image of a head that is ahead shows more than its position says. Only its checkpoint takes that into account.
         // No-ops count as news too, since snapshots age by the position of this image.
         let has_news = head.applied() > self.recovery_image_at && !head.is_ahead();
+
         // A new image also replaces a damaged one, and spares a new owner damaged oplog.
-        let (ctx, state) = (&self.set.ctx, self.set.ctx.control.state());
+        let ctx = &self.set.ctx;
+        let state = self.set.ctx.control.state();
         let is_sound = state
             .integrity_of(&self.set.id)
             .is_none_or(|known| known.damage.is_empty());
@@ -419,35 +429,98 @@ impl OplogApplyActor {
             1
         };
         let due_ms = self.recovery_image_ms + i64::from(intervals) * ctx.tuning.recovery_image_seconds as i64 * 1000;
+
         // The image may be what failed, so the head has recovered only once it has written one.
         let is_urgent =
-            self.is_retry && is_caught_up || self.window.is_due(&self.set, self.head.incarnation, head.applied());
+            (self.is_retry && is_caught_up) || self.window.is_due(&self.set, self.head.incarnation, head.applied());
         let was_set_back = headwater_cluster::times::is_misdated(self.recovery_image_ms, ctx.now_ms());
-        has_news.then(|| {
-            if is_urgent || was_set_back {
-                0
-            } else {
-                due_ms - self.set.ctx.now_ms()
-            }
-        })
+        if !has_news {
+            None
+        } else if is_urgent || was_set_back {
+            Some(0)
+        } else {
+            Some(due_ms - self.set.ctx.now_ms())
+        }
     }
 
     /// Looks for slices that a former owner has stored, if it is time to. Returns whether there are any.
     async fn adopt_slices(&mut self, is_waited_for: bool) -> Result<bool, WorkError> {
         let now = Instant::now();
         if is_waited_for {
-            self.looks.reset();
-            self.next_look = self.next_look.min(now + LOOK_PAUSE.start);
+            self.adoption_backoff.reset();
+            self.next_adoption = self.next_adoption.min(now + LOOK_PAUSE.start);
         }
-        if now < self.next_look {
+        if now < self.next_adoption {
             return Ok(false);
         }
+
         let is_found = self.held.is_none() && self.oplog.adopt_next().await?;
         if is_found {
-            self.looks.reset();
+            self.adoption_backoff.reset();
         }
-        self.next_look = now + self.looks.next_pause();
+        self.next_adoption = now + self.adoption_backoff.next_pause();
         Ok(is_found)
+    }
+
+    /// Applies up to [`SLICES_A_STEP`] slices. Returns whether more may be waiting, and the limit that a checkpoint sets.
+    async fn apply_next_slices(&mut self) -> Result<(NextStep, ApplyLimit), WorkError> {
+        let mut next_step = NextStep::Idle;
+        let mut has_applied = false;
+        let mut bound = ApplyLimit::Free;
+        for _ in 0..SLICES_A_STEP {
+            let next = match self.held.take() {
+                None => self.reader.next().await?,
+                held => held,
+            };
+            let Some(slice) = next else {
+                next_step = NextStep::Idle;
+                break;
+            };
+
+            // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
+            // here, so a slice from before that has nothing that must wait.
+            bound = self.bound()?;
+            let limit = self.limit(&bound);
+            self.apply(&slice, limit.unwrap_or(Ts::MAX)).await?;
+            if limit.is_some_and(|limit| slice.header.last.ts > limit) {
+                self.held = Some(slice);
+                break;
+            }
+
+            self.head.flush_if_needed().await?;
+            self.window.count(&slice);
+            next_step = NextStep::Again;
+            has_applied = true;
+        }
+
+        if next_step == NextStep::Idle {
+            bound = self.bound()?;
+        }
+        if has_applied && self.adoption_backoff.failures() >= LOOKS_UNTIL_SETTLED {
+            self.next_adoption = Instant::now() + AGENT_GONE_AFTER * self.set.ctx.upkeep_intervals();
+        }
+        Ok((next_step, bound))
+    }
+
+    /// Writes an image for each request that the head can fulfil at this position.
+    async fn answer_image_requests(&mut self, applied: Optime) -> Result<(), WorkError> {
+        let is_exact = !self.head.head.is_ahead();
+        let is_ready = |(request, compactions): &mut (ImageRequest, u64)| {
+            is_exact && request.at_least <= applied.ts && self.head.has_ended_compactions(*compactions)
+        };
+        let ready: Vec<_> = self.images.extract_if(.., is_ready).collect();
+
+        for (request, _) in ready {
+            let (_, record) = self.set.record()?;
+            let image = if request.is_snapshot {
+                self.head.snapshot_image(record.consistent_from).await?
+            } else {
+                self.head.image(record.consistent_from).await?
+            };
+            // If the receiver has stopped waiting, a groom removes the image.
+            let _ = request.answer.send(image);
+        }
+        Ok(())
     }
 }
 
@@ -462,80 +535,45 @@ pub fn apply_slice(head: &mut HeadStore, slice: &OplogSlice, until: Ts) -> Resul
 impl Work for OplogApplyActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.require_repairs()?;
-        let (mut pace, mut has_applied) = (NextStep::Idle, false);
-        let mut bound = ApplyLimit::Free;
-        for _ in 0..SLICES_A_STEP {
-            let next = match self.held.take() {
-                None => self.reader.next().await?,
-                held => held,
-            };
-            let Some(slice) = next else {
-                pace = NextStep::Idle;
-                break;
-            };
-            // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
-            // here, so a slice from before that has nothing that must wait.
-            bound = self.bound()?;
-            let limit = self.limit(&bound);
-            self.apply(&slice, limit.unwrap_or(Ts::MAX)).await?;
-            if limit.is_some_and(|limit| slice.header.last.ts > limit) {
-                self.held = Some(slice);
-                break;
-            }
-            self.head.flush_if_needed().await?;
-            self.window.count(&slice);
-            (pace, has_applied) = (NextStep::Again, true);
-        }
-        if pace == NextStep::Idle {
-            bound = self.bound()?;
-        }
-        if has_applied && self.looks.failures() >= LOOKS_UNTIL_SETTLED {
-            self.next_look = Instant::now() + AGENT_GONE_AFTER * self.set.ctx.upkeep_intervals();
-        }
+        let (mut next_step, bound) = self.apply_next_slices().await?;
         if let ApplyLimit::CheckpointTime(id, attempt, at) = bound {
-            pace = self.write_checkpoint_image(&id, attempt, at).await?.unwrap_or(pace);
+            next_step = self
+                .write_checkpoint_image(&id, attempt, at)
+                .await?
+                .unwrap_or(next_step);
         }
+
         self.images.retain(|(request, _)| !request.answer.is_closed());
         let is_waited_for = !self.images.is_empty() || !matches!(self.bound()?, ApplyLimit::Free);
-        if pace == NextStep::Idle && self.adopt_slices(is_waited_for).await? {
-            pace = NextStep::Again;
+        if next_step == NextStep::Idle && self.adopt_slices(is_waited_for).await? {
+            next_step = NextStep::Again;
         }
+
         let applied = self.head.head.applied();
         self.set.live_status.set_applied(self.head.incarnation, applied);
         self.head.flush_if_needed().await?;
         self.report_missing();
         self.recover_filter().await?;
         self.watch.report(&mut self.head.head).await;
+
         self.answer_comparison().await?;
         if self.read.is_some() || self.repair.is_some() || self.head.head.is_ahead() {
             self.set.live_status.expect_entries();
         }
-        let is_exact = !self.head.head.is_ahead();
-        let is_ready = |(request, compactions): &mut (ImageRequest, u64)| {
-            is_exact && request.at_least <= applied.ts && self.head.has_ended_compactions(*compactions)
-        };
-        let ready: Vec<_> = self.images.extract_if(.., is_ready).collect();
-        for (request, _) in ready {
-            let (_, record) = self.set.record()?;
-            let image = if request.is_snapshot {
-                self.head.snapshot_image(record.consistent_from).await?
-            } else {
-                self.head.image(record.consistent_from).await?
-            };
-            // If the receiver has stopped waiting, a groom removes the image.
-            let _ = request.answer.send(image);
-        }
+
+        self.answer_image_requests(applied).await?;
         if self
-            .recovery_image_in_ms(pace == NextStep::Idle)
+            .recovery_image_in_ms(next_step == NextStep::Idle)
             .is_some_and(|ms| ms <= 0)
         {
             self.publish_recovery_image().await?;
         }
-        let look_in_ms = self.next_look.saturating_duration_since(Instant::now()).as_millis() as i64 + 1;
-        Ok(match pace {
+
+        let look_in_ms = self.next_adoption.saturating_duration_since(Instant::now()).as_millis() as i64 + 1;
+        Ok(match next_step {
             NextStep::Idle if self.head.is_busy() => NextStep::Soon,
             NextStep::Idle => NextStep::after_ms(self.recovery_image_in_ms(true).unwrap_or(i64::MAX).min(look_in_ms)),
-            pace => pace,
+            next_step => next_step,
         })
     }
 

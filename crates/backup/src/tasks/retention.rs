@@ -1,7 +1,7 @@
-//! The Retention child: removes what no retention rule protects any more: expired snapshots, oplog before the
+//! The Retention actor: removes what no retention rule protects any more: expired snapshots, oplog before the
 //! point-in-time window, ended incarnations, and archives that no client fetched. It also merges small slices of oplog.
 //!
-//! Write order: command, then deletion. In the other order, an instant would be offered that is gone already.
+//! Write order: command, then deletion. In the other order, a point in time would be offered that is gone already.
 //! `headwater_cluster::retention` decides, and decides again when the command is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ const ARCHIVE_MAX_SILENCE: Duration = Duration::from_hours(24);
 /// The actor that removes expired snapshots and oplog.
 pub struct RetentionActor {
     set: Arc<ReplicaSetContext>,
-    oplog: Instant,
+    next_oplog_round: Instant,
     /// How many more rounds on the oplog may be skipped to save requests.
     skips_left: u32,
     /// How many bytes of each archive were read, and when that number was first seen.
@@ -47,32 +47,35 @@ impl RetentionActor {
     /// Begins without memory. `is_retry`: the former work failed, so everything is due at once.
     pub fn new(set: Arc<ReplicaSetContext>, is_retry: bool) -> Self {
         let now = Instant::now();
-        let oplog = now + set.ctx.tuning.maintenance_interval() * u32::from(!is_retry);
+        let delay = if is_retry {
+            Duration::ZERO
+        } else {
+            set.ctx.tuning.maintenance_interval()
+        };
+        let next_oplog_round = now + delay;
         RetentionActor {
             set,
-            oplog,
+            next_oplog_round,
             skips_left: 0,
             archives: BTreeMap::new(),
             removed: BTreeSet::new(),
         }
     }
 
-    /// Submits a command; returns `false` if it is refused because the state has changed. The next round decides again.
+    /// Submits a command; returns `false` if it is rejected because the state has changed. The next round decides again.
     async fn submit(&self, command: Command) -> Result<bool, WorkError> {
         match submit(&self.set.ctx.control, command).await {
             Ok(_) => Ok(true),
-            Err(refusal) if matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound) => {
-                Ok(false)
-            }
-            Err(refusal) => Err(refusal.into()),
+            Err(error) if matches!(error.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound) => Ok(false),
+            Err(error) => Err(error.into()),
         }
     }
 
     async fn expire(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
         let now_ms = self.set.ctx.expiry_time_ms();
         let plan = retention::plan(state, &self.set.id, now_ms).unwrap_or_default();
-        let goes = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
-        for id in plan.dropped.into_iter().filter(goes) {
+        let may_expire = |id: &SnapshotId| retention::may_expire(state, &self.set.id, id, now_ms);
+        for id in plan.dropped.into_iter().filter(may_expire) {
             let command = Command::ExpireSnapshot {
                 set: self.set.id.clone(),
                 id: id.clone(),
@@ -96,18 +99,21 @@ impl RetentionActor {
         let open = state.restores.iter().filter(|(_, restore)| is_open(restore));
         let open: Vec<_> = open.collect();
         self.archives.retain(|id, _| open.iter().any(|(open, _)| *open == id));
+
         for (id, restore) in open {
-            let seen = self.archives.entry(*id).or_insert((restore.done_bytes, Instant::now()));
-            if seen.0 != restore.done_bytes {
-                *seen = (restore.done_bytes, Instant::now());
+            let (seen_bytes, seen_since) = self.archives.entry(*id).or_insert((restore.done_bytes, Instant::now()));
+            if *seen_bytes != restore.done_bytes {
+                *seen_bytes = restore.done_bytes;
+                *seen_since = Instant::now();
             }
             let silence = match restore.done_bytes {
                 0 => Duration::from_millis((now_ms - restore.created_ms).try_into().unwrap_or_default()),
-                _ => seen.1.elapsed(),
+                _ => seen_since.elapsed(),
             };
             if silence <= ARCHIVE_MAX_SILENCE {
                 continue;
             }
+
             let progress = RestoreProgress {
                 state: RestoreState::Failed,
                 ended_ms: end_time(state, self.set.ctx.now_ms()),
@@ -137,13 +143,13 @@ impl RetentionActor {
     /// keep the others from their turn.
     async fn trim_oplog(&mut self) -> Result<(), WorkError> {
         let (state, record) = self.set.record()?;
-        let mut tended = self.trim_current(&state, &record).await;
+        let mut outcome = self.trim_current(&state, &record).await;
         for incarnation in (1..record.incarnation.0).map(Incarnation) {
             if !self.removed.contains(&incarnation) {
-                tended = tended.and(self.remove_ended(&state, &record, incarnation).await);
+                outcome = outcome.and(self.remove_ended(&state, &record, incarnation).await);
             }
         }
-        tended
+        outcome
     }
 
     async fn trim_current(&self, state: &State, record: &ReplicaSet) -> Result<(), WorkError> {
@@ -151,7 +157,7 @@ impl RetentionActor {
         let Some((start, _)) = oplog.range() else {
             return Ok(());
         };
-        // Damaged slices are reported by the oplog itself, and fail nothing here. That leaves its manifest.
+        // Damaged slices are reported by the oplog itself, and fail nothing here. So an error here concerns its manifest.
         let report = |error: &StoreError| suspect(&self.set.ctx, &self.set.id, error, CheckKind::Structure);
 
         let plan = retention::plan(state, &self.set.id, self.set.ctx.expiry_time_ms()).unwrap_or_default();
@@ -164,6 +170,7 @@ impl RetentionActor {
         if let Some(floor) = floor.filter(|floor| start < *floor) {
             oplog.trim(floor).await.inspect_err(report)?;
         }
+
         let merge = MergeSettings {
             // Daemons below level 2 cannot read a segment with a key index.
             keys_of: state.has(Feature::OplogKeyIndex).then_some(touched::keys),
@@ -175,6 +182,7 @@ impl RetentionActor {
             Vec::new()
         };
         while oplog.merge_past(merge, &lost).await.inspect_err(report)?.slices > 0 {}
+
         let gaps = gaps(state, &self.set.id, &oplog, &plan.oplog_unneeded);
         self.trim_after_holds(record, &oplog, gaps).await
     }
@@ -209,7 +217,9 @@ impl RetentionActor {
         record: &ReplicaSet,
         incarnation: Incarnation,
     ) -> Result<(), WorkError> {
-        if retention::is_expired(state, &self.set.id, incarnation) || self.end(state, record, incarnation).await? {
+        if retention::is_expired(state, &self.set.id, incarnation)
+            || self.release_ended(state, record, incarnation).await?
+        {
             // Also if it was removed before: part of it may have been left, or a write that took effect late may have
             // restored some. A bucket is searched only while it has a manifest.
             let removed = self.set.repository.oplog_without_scan(incarnation).remove_all().await;
@@ -228,11 +238,17 @@ impl RetentionActor {
     }
 
     /// Releases the oplog of an ended incarnation once nothing needs it; returns whether it did.
-    async fn end(&self, state: &State, record: &ReplicaSet, incarnation: Incarnation) -> Result<bool, WorkError> {
+    async fn release_ended(
+        &self,
+        state: &State,
+        record: &ReplicaSet,
+        incarnation: Incarnation,
+    ) -> Result<bool, WorkError> {
         let range = match self.set.oplog_to_read(incarnation).await {
             Err(StoreError::Damaged { .. }) => None,
             oplog => oplog?.range(),
         };
+
         // Without an oplog, the incarnation is over when its last image is.
         let images = state
             .snapshots_of(&self.set.id)
@@ -242,6 +258,7 @@ impl RetentionActor {
             .map(|image| image.at)
             .max();
         let tip = range.map(|(_, tip)| tip).or(last_image).unwrap_or(Optime::ZERO);
+
         if retention::is_over(state, &self.set.id, incarnation, tip, self.set.ctx.expiry_time_ms()) {
             self.release_oplog(record, incarnation, tip).await
         } else {
@@ -275,8 +292,9 @@ impl Work for RetentionActor {
             self.expire(&state, &record).await?;
         }
         self.end_forgotten_archives(&state, &record).await?;
-        if now >= self.oplog {
-            self.oplog = now + self.set.ctx.tuning.maintenance_interval();
+
+        if now >= self.next_oplog_round {
+            self.next_oplog_round = now + self.set.ctx.tuning.maintenance_interval();
             if self.may_skip_round(&record).await? {
                 self.skips_left -= 1;
             } else if history::agrees(&self.set.ctx, history::RECENT).await? {
@@ -284,7 +302,7 @@ impl Work for RetentionActor {
                 self.skips_left = QUIET_INTERVALS - 1;
             }
         }
-        Ok(NextStep::After(self.oplog - now))
+        Ok(NextStep::After(self.next_oplog_round - now))
     }
 
     fn gauge(&self) -> Option<Gauge> {

@@ -1,4 +1,4 @@
-//! The Snapshot child: requests an image when a snapshot is due or was asked for, and publishes it.
+//! The Snapshot actor: requests an image when a snapshot is due or was asked for, and publishes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,28 +46,26 @@ impl SnapshotActor {
         let Some(deployment) = state.deployments.get(self.set.id.deployment()) else {
             return Ok(());
         };
-        let of_this_incarnation = state
-            .snapshots_of(&self.set.id)
-            .filter(|(_, s)| s.incarnation == record.incarnation);
-        let of_this_incarnation = of_this_incarnation.fold(Asked::default(), |asked, (_, snapshot)| Asked {
-            all: asked.all + 1,
-            waiting: asked.waiting + usize::from(snapshot.image.is_none()),
-        });
-        let due = due(
-            of_this_incarnation,
-            record.next_snapshot_ms,
-            &deployment.schedule.timetable,
-            now_ms,
-        );
+
+        let mut asked = Asked::default();
+        for (_, snapshot) in state.snapshots_of(&self.set.id) {
+            if snapshot.incarnation == record.incarnation {
+                asked.all += 1;
+                asked.waiting += usize::from(snapshot.image.is_none());
+            }
+        }
+        let due = due(asked, record.next_snapshot_ms, &deployment.schedule.timetable, now_ms);
         if due.reason == Some(SCHEDULED) && !self.has_news(&state, record.incarnation).await? {
             // The snapshot stays due, and is taken as soon as there is a new entry.
             return Ok(());
         }
+
         // The members of a sharded cluster get their snapshots together, at checkpoints.
         let together = checkpoints::has_shared_checkpoints(&state, &self.set.id);
         if let Some(reason) = due.reason.filter(|reason| *reason == FIRST || !together) {
             request(&self.set, record.incarnation, reason).await?;
         }
+
         if Some(due.next_ms) != record.next_snapshot_ms {
             let command = Command::ScheduleSnapshot {
                 set: self.set.id.clone(),
@@ -96,14 +94,15 @@ impl SnapshotActor {
 
     /// Whether collections that have entered the backup are being copied, and the snapshot may still wait for them.
     fn awaits_copy(&self, asked: &Snapshot) -> bool {
-        let (live, waited_ms) = (&self.set.live_status, self.set.ctx.now_ms() - asked.asked_ms);
+        let live = &self.set.live_status;
+        let waited_ms = self.set.ctx.now_ms() - asked.asked_ms;
         live.uncovered()
             .is_some_and(|(_, uncovered)| matches!(uncovered, Uncovered::Missing(_)))
             && live.last_report().is_streamed()
             && waited_ms.abs() < limits::SNAPSHOT_AWAITS_COPY_MS
     }
 
-    /// Whether anything was stored since the newest snapshot. Without that, another one would show the same instant and
+    /// Whether anything was stored since the newest snapshot. Without that, another one would show the same point in time and
     /// only look newer.
     async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, WorkError> {
         let of_incarnation = state
@@ -135,7 +134,7 @@ pub struct Due {
 }
 
 /// Decides from the snapshots of this incarnation, the time at which the next was due, and the present time. One snapshot makes
-/// up for any number that were missed. Requested snapshots come first, because another request is refused when too many wait.
+/// up for any number that were missed. Requested snapshots come first, because another request is rejected when too many wait.
 pub fn due(asked: Asked, next_ms: Option<i64>, timetable: &Timetable, now_ms: i64) -> Due {
     let overdue = next_ms.filter(|next_ms| *next_ms <= now_ms);
     // Computed again each time, because a changed schedule or clock must not delay the next snapshot.
@@ -143,9 +142,9 @@ pub fn due(asked: Asked, next_ms: Option<i64>, timetable: &Timetable, now_ms: i6
     let (reason, next_ms) = match (asked, overdue) {
         (Asked { all: 0, .. }, _) => (Some(FIRST), next),
         (Asked { waiting: 0, .. }, Some(_)) => (Some(SCHEDULED), next),
-        (_, Some(still)) => {
+        (_, Some(overdue_ms)) => {
             tracing::trace!(target: "mark", "snapshot: the scheduled one waited for requested ones");
-            (None, still)
+            (None, overdue_ms)
         }
         (_, None) => (None, next),
     };
@@ -171,15 +170,18 @@ pub fn new_id(host: &Host) -> Result<SnapshotId, WorkError> {
     let mut random = [0; 2];
     host.entropy.fill(&mut random);
     SnapshotId::new(&format!("{second}-{:02x}{:02x}", random[0], random[1]))
-        .map_err(|e| WorkError::Retry(e.to_string()))
+        .map_err(|error| WorkError::Retry(error.to_string()))
 }
 
 impl Work for SnapshotActor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         self.request_due().await?;
         self.request_after_damage().await?;
+
         let (state, record) = self.set.record()?;
-        let wanted = state.snapshots_of(&self.set.id).find(|(_, s)| s.image.is_none());
+        let wanted = state
+            .snapshots_of(&self.set.id)
+            .find(|(_, snapshot)| snapshot.image.is_none());
         let Some(((_, id), asked)) = wanted else {
             let due_in_ms = record
                 .next_snapshot_ms
@@ -193,9 +195,11 @@ impl Work for SnapshotActor {
         if self.awaits_copy(asked) {
             return Ok(NextStep::after_ms(NEWS_WITHIN_MS));
         }
+
         let stores = self.set.stores(record.incarnation).await?;
         let at_least = stores.oplog.tip().await?.map(|tip| tip.after.ts).unwrap_or_default();
-        let (began, gauge) = (Instant::now(), self.set.block_gauge());
+        let began = Instant::now();
+        let gauge = self.set.block_gauge();
         let before = gauge().achieved;
         let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least, true)).await {
             Ok(Some(written)) => written,
@@ -211,20 +215,22 @@ impl Work for SnapshotActor {
                 )));
             }
         };
-        // The head had not seen the collection when it was asked.
+
+        // The image lacks a collection that entered the backup only while the head was being asked. Wait for its copy.
         if written.image.coverage.missing > 0 && self.awaits_copy(asked) {
             self.set.image_published(&written.image);
             return Ok(NextStep::after_ms(NEWS_WITHIN_MS));
         }
+
         // The blocks of the initial sync were stored before its snapshot was requested, so the first snapshot counts
         // everything stored.
-        let first = asked.reason == FIRST;
+        let is_first = asked.reason == FIRST;
         let command = Command::CompleteSnapshot {
             set: self.set.id.clone(),
             id: id.clone(),
             epoch: record.epoch,
             image: written.image.clone(),
-            stored_bytes: if first {
+            stored_bytes: if is_first {
                 self.set.repository.blocks().stats().stored_bytes
             } else {
                 written.stored_bytes
@@ -233,6 +239,7 @@ impl Work for SnapshotActor {
         };
         submit(&self.set.ctx.control, command).await?;
         self.set.image_published(&written.image);
+
         tracing::info!(
             snapshot = %id, reason = asked.reason, documents = written.image.documents,
             stored_bytes = written.stored_bytes, seconds = began.elapsed().as_secs(), "a snapshot is complete"

@@ -24,7 +24,7 @@ use crate::tasks::head_losses::HeadLosses;
 const MANY_COLLECTIONS: usize = 1000;
 const NAMES_EVERY: Duration = Duration::from_secs(1);
 
-/// Something that the user must know, with the last instant before it.
+/// Something that the user must know, with the last point in time before it.
 #[derive(Clone, Debug)]
 struct Event {
     before: Ts,
@@ -47,7 +47,7 @@ pub struct SourceWatch {
     /// Events that are not recorded yet.
     events: Vec<Event>,
     /// When the names of the collections were last published.
-    named: Option<Instant>,
+    names_published: Option<Instant>,
 }
 
 impl SourceWatch {
@@ -64,7 +64,7 @@ impl SourceWatch {
             is_shard: false,
             has_unlogged: false,
             events: Vec::new(),
-            named: None,
+            names_published: None,
         };
         if let Ok((state, _)) = watch.set.record() {
             watch.follow(&state, head);
@@ -76,6 +76,7 @@ impl SourceWatch {
     fn follow(&mut self, state: &State, head: &mut Head) {
         let deployment = state.deployments.get(self.set.id.deployment());
         self.is_shard = deployment.is_some_and(|deployment| deployment.sharding.is_some());
+
         let purges = self.set.purges(state);
         if purges != self.purges {
             head.expect_purges(Box::new(matcher(&purges)));
@@ -84,6 +85,7 @@ impl SourceWatch {
             head.take_coverage_change();
             self.losses.begin_again(head);
         }
+
         let everything = NamespaceFilter::default();
         let filter = state.filter_of(self.set.id.deployment()).unwrap_or(&everything);
         let live = &self.set.live_status;
@@ -99,11 +101,12 @@ impl SourceWatch {
 
     fn publish_names(&mut self, head: &Head) {
         let known = self.set.live_status.collections();
-        let is_recent = self.named.is_some_and(|at| at.elapsed() < NAMES_EVERY);
+        let is_recent = self.names_published.is_some_and(|at| at.elapsed() < NAMES_EVERY);
         if is_recent && known.as_ref().is_some_and(|known| known.len() > MANY_COLLECTIONS) {
             return;
         }
-        self.named = Some(Instant::now());
+
+        self.names_published = Some(Instant::now());
         let names = || head.collections().map(Collection::namespace);
         if !known.is_some_and(|known| known.iter().eq(names())) {
             self.set.live_status.set_collections(names().cloned().collect());
@@ -120,6 +123,7 @@ impl SourceWatch {
         let is_move = self.is_shard && is_true(raw::find(entry, "fromMigrate").ok().flatten());
         self.losses.after(outlook, entry, head, is_move);
         self.clock.observe(entry, head.applied().ts);
+
         let unknown = head.take_unknown();
         if !unknown.is_empty() && !self.has_unlogged {
             let mut named = unknown.into_values().filter_map(|unknown| unknown.namespace);
@@ -139,6 +143,7 @@ impl SourceWatch {
         if std::mem::replace(&mut self.has_unlogged, true) {
             return;
         }
+
         let reason = format!(
             "{what}: the source was changed while it ran without its replica set. `headwater verify source {} --full` repairs the backup",
             self.set.id.deployment()
@@ -158,24 +163,27 @@ impl SourceWatch {
         for name in head.take_unknown_options() {
             self.set.live_status.record_unknown_option(&name);
         }
+
         if let Some(loss) = self.losses.take(head) {
             tracing::warn!(before = %loss.before, "{}", loss.reason);
             self.events.retain(|event| event.cause != HoldCause::Loss);
-            // If the head was opened during a loss, it has seen only the rest of it, so the instant of the first report counts.
-            let begun = self.set.known_loss(loss.before).filter(|_| loss.before == self.began);
+            // If the head was opened during a loss, it has seen only the rest of it, so the point in time of the first
+            // report counts.
+            let begun = if loss.before == self.began {
+                self.set.known_loss(loss.before)
+            } else {
+                None
+            };
             self.events.push(Event {
                 before: begun.unwrap_or(loss.before),
                 cause: HoldCause::Loss,
                 reason: loss.reason,
             });
         }
+
         while let Some(event) = self.events.first() {
-            if self
-                .set
-                .place_hold(event.before, event.cause, &event.reason)
-                .await
-                .is_err()
-            {
+            let placed = self.set.place_hold(event.before, event.cause, &event.reason).await;
+            if placed.is_err() {
                 break;
             }
             self.events.remove(0);
@@ -206,22 +214,25 @@ fn uncovered(
             .map(Collection::namespace)
             .filter(|name| report.is_expected(name))
     };
-    if let count @ 1.. = missing().count() {
+    let count = missing().count();
+    if count > 0 {
         let named = some_of(missing(), count);
         return Some(Uncovered::Missing(format!(
             "these collections have entered the backup, and are missing until they are copied: {named}"
         )));
     }
+
     let mut of_users = head
         .collections()
-        .map(|one| one.namespace())
+        .map(|collection| collection.namespace())
         .filter(|name| is_users(name))
         .peekable();
-    // That is a typing error, unless other shards have the wanted collections.
-    (!is_shard && of_users.peek().is_some() && !of_users.any(|name| filter.includes(name))).then(|| {
-        Uncovered::Everything(format!(
-            "no collection is backed up, since the filter keeps {filter}; fix it with \
-             `headwater deployment update {deployment} --ns-include PATTERN`"
-        ))
-    })
+    // A filter that keeps no collection of users is a typing error, unless other shards have the wanted collections.
+    if is_shard || of_users.peek().is_none() || of_users.any(|name| filter.includes(name)) {
+        return None;
+    }
+    Some(Uncovered::Everything(format!(
+        "no collection is backed up, since the filter keeps {filter}; fix it with \
+         `headwater deployment update {deployment} --ns-include PATTERN`"
+    )))
 }

@@ -16,7 +16,7 @@ struct Shrinkage {
     last: Ts,
 }
 
-/// By the names that the oplog has.
+/// The collections that have shrunk, by the names that the oplog has.
 #[derive(Debug, Default)]
 pub(super) struct Vanished(BTreeMap<Vec<u8>, Shrinkage>);
 
@@ -62,17 +62,25 @@ impl Vanished {
 
     /// The collections that have shrunk after a position, the greatest loss first.
     pub fn names(&self, after: Ts) -> Option<String> {
-        let mut shrunk = Vec::from_iter(self.0.iter().filter(|(_, one)| one.documents > 0 && one.last > after));
+        let mut shrunk = Vec::from_iter(
+            self.0
+                .iter()
+                .filter(|(_, shrinkage)| shrinkage.documents > 0 && shrinkage.last > after),
+        );
         shrunk.sort_by_key(|(_, shrinkage)| Reverse(shrinkage.documents));
 
         let names = shrunk
             .iter()
             .filter_map(|(name, _)| Namespace::parse(&String::from_utf8_lossy(name)));
         let names = Vec::from_iter(names.filter(is_users));
-        (!names.is_empty()).then(|| some_of(names.iter().map(Namespace::as_users_see), names.len()))
+        if names.is_empty() {
+            return None;
+        }
+        Some(some_of(names.iter().map(Namespace::as_users_see), names.len()))
     }
 }
 
+/// The namespace that a command drops. A rename does so only if `dropTarget` has the UUID of a collection that it replaces.
 fn dropped_by(entry: &Entry<'_>) -> Option<Vec<u8>> {
     let command = entry.command().ok()?;
     match command.name {

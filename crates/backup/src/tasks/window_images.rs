@@ -64,6 +64,7 @@ impl WindowImages {
         if self.entries < tuning.window_image_entries || why_unwanted(set).is_some() {
             return false;
         }
+
         let state = set.ctx.control.state();
         let last = newest(&state, &set.id, incarnation).unwrap_or(Optime::ZERO);
         let seconds = u64::from(at.ts.seconds().saturating_sub(last.ts.seconds()));
@@ -105,10 +106,10 @@ pub async fn drop_after_damage(set: &ReplicaSetContext) -> Result<(), WorkError>
     drop_all(set, "damage").await
 }
 
-pub(super) async fn drop_all(set: &ReplicaSetContext, why: &str) -> Result<(), WorkError> {
+pub(super) async fn drop_all(set: &ReplicaSetContext, reason: &str) -> Result<(), WorkError> {
     if !set.record()?.1.window_images.is_empty() {
         submit_drop(set, None).await?;
-        tracing::warn!(set = %set.id, "{why}: the window images are dropped, so restores replay more oplog");
+        tracing::warn!(set = %set.id, "{reason}: the window images are dropped, so restores replay more oplog");
     }
     Ok(())
 }

@@ -25,7 +25,8 @@ pub(crate) fn at(n: u32) -> Optime {
 
 /// A replica set that was registered just now, on a node in memory.
 pub(crate) async fn registered() -> Arc<ReplicaSetContext> {
-    let (host, node) = (Host::real().unwrap(), NodeId(1));
+    let host = Host::real().unwrap();
+    let node = NodeId(1);
     let kv = Arc::new(MemoryDisk::new().open());
     let control = Control::start(&host, kv, node, Settings::single(node)).await.unwrap();
     let id: ReplicaSetId = "shop/rs0".parse().unwrap();
@@ -122,7 +123,8 @@ pub(crate) fn slice(set: &ReplicaSetContext) -> Bytes {
 
 /// A slice of leaves with as many documents of the collection as the header says.
 pub(crate) fn leaves(header: SyncSliceHeader) -> Bytes {
-    let (mut window, mut writer) = (Window::default(), LeafWriter::default());
+    let mut window = Window::default();
+    let mut writer = LeafWriter::default();
     let documents = (0..header.count).flat_map(|n| rawdoc! { "_id": n.to_string() }.into_bytes());
     window.push(documents.collect()).unwrap();
     writer.add(&window.take_all());
@@ -135,7 +137,8 @@ pub(crate) fn leaves(header: SyncSliceHeader) -> Bytes {
 }
 
 pub(crate) async fn raise_level(set: &ReplicaSetContext, level: Level) {
-    let (cluster, nodes) = ("test".to_owned(), Default::default());
+    let cluster = "test".to_owned();
+    let nodes = Default::default();
     submit(&set.ctx.control, Command::BeginCluster { cluster, nodes })
         .await
         .unwrap();
@@ -149,7 +152,8 @@ pub(crate) async fn raise_level(set: &ReplicaSetContext, level: Level) {
 async fn leaves_are_taken_once_every_daemon_can_read_them_and_stored_once() {
     let set = registered().await;
     set.sync_begin(begin(&set).bytes().clone()).await.unwrap();
-    let (slice, packs) = (leaves(header(&set)), || set.repository.blocks().stats().packs);
+    let slice = leaves(header(&set));
+    let packs = || set.repository.blocks().stats().packs;
     let refusal = set.sync_slice(slice.clone()).await.unwrap_err();
     assert_eq!((refusal.kind, packs()), (RequestErrorKind::Conflict, 0));
     raise_level(&set, Level::SECOND).await;

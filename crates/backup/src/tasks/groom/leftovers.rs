@@ -29,18 +29,18 @@ pub type ImageName = (Incarnation, String);
 /// The images of each incarnation.
 pub type Listings = BTreeMap<Incarnation, ImageListing>;
 
-/// A listing then passes the markers of 60 recovery images, which takes two milliseconds.
+/// How often a listing is saved. A later one then passes the markers of 60 recovery images at most, which takes two milliseconds.
 const SAVE_EVERY_SECONDS: u32 = 3600;
 
 /// The images that may be removed: listed, not known to the control state, and not about to be published. An image that
-/// a former owner wrote is never about to be published, since a command with its epoch is refused.
+/// a former owner wrote is never about to be published, since a command with its epoch is rejected.
 pub fn plan(
     listed: &BTreeSet<ImageName>,
     known: &BTreeSet<ImageName>,
     on_their_way: &BTreeSet<ImageName>,
 ) -> Vec<ImageName> {
-    let wanted = |image: &&ImageName| !known.contains(*image) && !on_their_way.contains(*image);
-    listed.iter().filter(wanted).cloned().collect()
+    let is_unreferenced = |image: &&ImageName| !known.contains(*image) && !on_their_way.contains(*image);
+    listed.iter().filter(is_unreferenced).cloned().collect()
 }
 
 /// The images that the control state names.
@@ -70,11 +70,12 @@ pub async fn listings(set: &ReplicaSetContext, extent: Extent) -> Result<Listing
 /// The listed images that this owner may remove. Images with a later epoch belong to a successor, even if this process
 /// has not heard of it yet.
 pub fn ours(set: &ReplicaSetContext, listings: &Listings) -> Result<BTreeSet<ImageName>, WorkError> {
-    let (own, mut ours) = (set.record()?.1.epoch, BTreeSet::new());
+    let own_epoch = set.record()?.1.epoch;
+    let mut ours = BTreeSet::new();
     for (incarnation, listing) in listings {
         let names = listing
             .names()
-            .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= own));
+            .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= own_epoch));
         ours.extend(names.map(|name| (*incarnation, name.to_owned())));
     }
     Ok(ours)
@@ -96,20 +97,23 @@ async fn save(
     deleted: &[ImageName],
 ) -> Result<(), WorkError> {
     for (incarnation, mut listing) in listings {
-        let own = || {
-            deleted
-                .iter()
-                .filter(|(of, _)| *of == incarnation)
-                .map(|(_, name)| name)
-        };
-        own().for_each(|name| listing.remove(name));
+        let deleted_here: Vec<&String> = deleted
+            .iter()
+            .filter(|image| image.0 == incarnation)
+            .map(|(_, name)| name)
+            .collect();
+        for name in &deleted_here {
+            listing.remove(name);
+        }
+
         // No head goes back before its recovery image.
         let settled = if incarnation == record.incarnation {
             record.recovery_image.as_ref().map(|image| image.at.ts)
         } else {
             Some(listing.names().filter_map(position_of).max().unwrap_or(Ts::ZERO))
         };
-        if let Some((first, settled)) = own().find_map(|name| position_of(name)).zip(settled)
+        if let Some(first) = deleted_here.iter().find_map(|name| position_of(name))
+            && let Some(settled) = settled
             && should_save(listing.saved_before(), first, settled)
         {
             let images = set.repository.images(incarnation);
@@ -128,7 +132,8 @@ fn is_of_own_history(state: &State, name: &str) -> bool {
 
 /// Removes unreferenced images.
 pub async fn remove_images(set: &ReplicaSetContext, extent: Extent) -> Result<(), WorkError> {
-    let ((state, record), mut deleted) = (set.record()?, Vec::new());
+    let (state, record) = set.record()?;
+    let mut deleted = Vec::new();
     let listings = {
         // No image is between its writing and its publishing while this lock is held, so an image is either known by
         // now or not needed.
@@ -142,6 +147,7 @@ pub async fn remove_images(set: &ReplicaSetContext, extent: Extent) -> Result<()
             let state = set.state()?;
             Ok(plan(&listed, &known(&state, &set.id), &on_their_way))
         };
+
         if !left_over()?.is_empty() {
             wait_for_raft_commit(set).await?;
             let agrees = history::agrees(&set.ctx, Duration::ZERO).await?;
@@ -157,6 +163,7 @@ pub async fn remove_images(set: &ReplicaSetContext, extent: Extent) -> Result<()
         }
         listings
     };
+
     if state.has(Feature::SavedListings) {
         save(set, &record, listings, &deleted).await?;
     }
@@ -179,6 +186,7 @@ pub async fn remove(
             emptied.insert(incarnation);
         }
     }
+
     if record.phase == Phase::Complete {
         is_removed(set.stores(record.incarnation).await?.sync.remove_all().await)?;
     }

@@ -123,11 +123,12 @@ fn optional_images(set: &ReplicaSetContext) -> Result<Vec<ImageName>, WorkError>
     ))
 }
 
-/// Orders images, each given with its second, so that every beginning of the list is evenly spread between the seconds in `taken`.
+/// Orders images, each given with its second. The next one is always the farthest from those before it and from the seconds in
+/// `taken`, so the list can be cut anywhere and stays evenly spread.
 fn spread<T>(mut images: Vec<(u32, T)>, mut taken: Vec<u32>) -> Vec<T> {
     let mut ordered = Vec::new();
     loop {
-        let distance = |place: &usize| taken.iter().map(|second| second.abs_diff(images[*place].0)).min();
+        let distance = |index: &usize| taken.iter().map(|second| second.abs_diff(images[*index].0)).min();
         let Some(farthest) = (0..images.len()).max_by_key(distance) else {
             return ordered;
         };

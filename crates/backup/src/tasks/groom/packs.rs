@@ -6,11 +6,11 @@
 //! Therefore an image is requested after the count has begun: it waits for the compactions that run by then, and so includes
 //! everything that the head had written before.
 //!
-//! A stopped deployment has no head. The groom then locks the place of the head (`ReplicaSetContext::head`), so that no head is still
-//! being closed, and none is opened meanwhile.
+//! A stopped deployment has no head. The groom then takes the lock of the head (`ReplicaSetContext::head`), so that no head
+//! is still being closed, and none is opened meanwhile.
 //!
-//! In a full store the head cannot write that image, and fails. The groom then takes its place too, and begins with the packs that
-//! have no live block, which needs no write. For the others, a directory keeps a reserve.
+//! In a full store the head cannot write that image, and fails. The groom then takes that lock too, and begins with the
+//! packs that have no live block, which needs no write. For the others, a directory keeps a reserve.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use headwater_model::{Feature, Phase, Ts, limits};
 use headwater_node::history::require_agreement;
 use headwater_node::submit::submit;
 use headwater_node::work::WorkError;
-use headwater_store::pack::groom::{self, Thresholds};
+use headwater_store::pack::groom::{self, GroomPlan, LiveBlockScan, Thresholds};
 use tokio::sync::OwnedMutexGuard;
 
 use super::marks::{mark_needed, mark_window_images};
@@ -47,16 +47,16 @@ pub async fn groom(
 ) -> Result<(), WorkError> {
     require_agreement(&set.ctx).await?;
     let store = set.repository.blocks();
-    let live_bytes = store.begin_live_scan().await?;
-    let mut live_bytes =
-        live_bytes.ok_or_else(|| WorkError::Retry("another count of live blocks is running".to_owned()))?;
+    let scan = store.begin_live_scan().await?;
+    let mut scan = scan.ok_or_else(|| WorkError::Retry("another count of live blocks is running".to_owned()))?;
     // No image refers to the leaves of an initial sync. Those that arrive from now on count as alive.
     if set.record()?.1.phase != Phase::Complete {
         return Err(WorkError::Retry("a new initial sync has begun".to_owned()));
     }
+
     // The image is protected until its manifest is marked, so that it is not removed as unreferenced.
     let head = image_of_head(set, head).await?;
-    let window_images = mark_needed(set, &mut live_bytes).await?;
+    let window_images = mark_needed(set, &mut scan).await?;
     let _no_head = match head {
         HeadSeen::Image(written) => {
             // This image is never published.
@@ -71,14 +71,14 @@ pub async fn groom(
         }
     };
 
-    let window_bytes = Box::pin(mark_window_images(set, &mut live_bytes, window_images, report.dry_run)).await?;
+    let window_bytes = Box::pin(mark_window_images(set, &mut scan, window_images, report.dry_run)).await?;
     if set.state()?.has(Feature::WindowImageBudget) {
         report.window_image_bytes = Some(window_bytes);
     }
 
     (report.packs, report.bytes_before) = store.stored_size().await?;
     report.bytes_after = report.bytes_before;
-    let plan = groom::plan(&live_bytes.weigh().await?, thresholds);
+    let plan = groom::plan(&scan.weigh().await?, thresholds);
     report.living_bytes = plan.living_bytes;
     report.dead_bytes = plan.dead_bytes;
     if report.dry_run {
@@ -87,10 +87,23 @@ pub async fn groom(
         report.bytes_after = report.bytes_before.saturating_sub(plan.freed_bytes);
         return Ok(());
     }
+    carry_out(set, record, &scan, &plan, report).await
+}
+
+/// Empties and deletes the packs of a plan, batch by batch.
+async fn carry_out(
+    set: &Arc<ReplicaSetContext>,
+    record: &ReplicaSet,
+    scan: &LiveBlockScan,
+    plan: &GroomPlan,
+    report: &mut GroomReport,
+) -> Result<(), WorkError> {
+    let store = set.repository.blocks();
     let mut undeleted = 0;
-    for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
+    for batch in groom::batches(plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
         let packs: Vec<String> = batch.iter().map(|pack| pack.key.clone()).collect();
-        report.copied_bytes += live_bytes.condemn(&batch).await?;
+        report.copied_bytes += scan.condemn(&batch).await?;
+
         require_agreement(&set.ctx).await?;
         let condemn = Command::CondemnPacks {
             set: set.id.clone(),
@@ -98,7 +111,8 @@ pub async fn groom(
             packs: packs.clone(),
         };
         submit(&set.ctx.control, condemn).await?;
-        let gone = live_bytes.remove(&batch).await?;
+
+        let gone = scan.remove(&batch).await?;
         report_removed(set, record, &gone).await?;
         report.packs_removed += gone.len() as u64;
         undeleted += packs.len() - gone.len();
@@ -106,14 +120,19 @@ pub async fn groom(
             break;
         }
     }
+
     (_, report.bytes_after) = store.stored_size().await?;
     if report.packs_removed > 0 && set.state()?.has(Feature::SavedListings) {
         store.save_listing(&[]).await?;
     }
-    match set.ctx.store_health.rejection().filter(|_| undeleted > 0) {
-        Some(why) => Err(WorkError::Retry(format!("{undeleted} packs stay in the store: {why}"))),
-        None => Ok(()),
+    if undeleted > 0
+        && let Some(reason) = set.ctx.store_health.rejection()
+    {
+        return Err(WorkError::Retry(format!(
+            "{undeleted} packs stay in the store: {reason}"
+        )));
     }
+    Ok(())
 }
 
 /// How a groom learns which blocks only the head has.
@@ -131,13 +150,14 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
     let deployment = state.deployments.get(set.id.deployment());
     if !deployment.is_some_and(|deployment| deployment.active) {
         // The task that had the head may not have noticed yet that the deployment was stopped.
-        let none = set.head.clone().try_lock_owned();
-        return none.map(HeadSeen::None).map_err(|_| {
+        let guard = set.head.clone().try_lock_owned();
+        return guard.map(HeadSeen::None).map_err(|_| {
             WorkError::Retry(
                 "the deployment was stopped, and its head is still being closed; groom again later".to_owned(),
             )
         });
     }
+
     let has_failed = AtomicBool::new(false);
     let written = async {
         // A head that has failed is rebuilt, and the next request waits for that.
@@ -149,6 +169,7 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
             tokio::time::sleep(ASK_AGAIN_AFTER).await;
         }
     };
+
     let failed = async {
         while !set.ctx.store_health.is_full() {
             tokio::time::sleep(ASK_AGAIN_AFTER).await;
@@ -159,9 +180,11 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
         tokio::select! {
             biased;
             written = written => HeadSeen::Image(written),
-            place = failed => HeadSeen::Failed(place),
+            guard = failed => HeadSeen::Failed(guard),
         }
     });
+
+    // Keep waiting for as long as the head writes blocks, and has not failed.
     let written_bytes = || set.repository.blocks().stats().stored_bytes_written;
     loop {
         let before = written_bytes();

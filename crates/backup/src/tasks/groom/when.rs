@@ -41,14 +41,14 @@ pub struct Figures {
 }
 
 /// The figures of a replica set.
-pub fn figures(rules: &GroomRules, seen: &GroomInputs<'_>) -> Figures {
+pub fn figures(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Figures {
     Figures {
-        dead_bytes_max: seen
+        dead_bytes_max: inputs
             .packs_bytes
-            .saturating_sub(seen.last.map_or(0, |last| last.living_bytes)),
+            .saturating_sub(inputs.last.map_or(0, |last| last.living_bytes)),
         dead_bytes_threshold: rules.thresholds.dead_min_bytes,
         dead_percent_threshold: 100 - rules.thresholds.living_percent.min(100),
-        count_due_ms: seen.last.map(|last| last.ended_ms + rules.count_max_age_ms),
+        count_due_ms: inputs.last.map(|last| last.ended_ms + rules.count_max_age_ms),
     }
 }
 
@@ -68,31 +68,34 @@ pub enum Decision {
 }
 
 /// Decides whether to groom now.
-pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
+pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
     let run = |why: &str| Decision::Run { why: why.to_owned() };
     let wait = |why: String| Decision::Wait { why };
-    if seen.asked {
+    if inputs.asked {
         return run("a user asked for it");
     }
-    let has_rested = |last: &GroomReport| !(0..FULL_REST_MS).contains(&(seen.now_ms - last.ended_ms));
-    if seen.is_full && seen.last.is_none_or(has_rested) {
+
+    let has_rested = |last: &GroomReport| !(0..FULL_REST_MS).contains(&(inputs.now_ms - last.ended_ms));
+    if inputs.is_full && inputs.last.is_none_or(has_rested) {
         return run("the store is full");
     }
-    let least = rules.thresholds.dead_min_bytes;
-    let Some(last) = seen.last else {
-        return if seen.packs_bytes > least {
+
+    let dead_min_bytes = rules.thresholds.dead_min_bytes;
+    let Some(last) = inputs.last else {
+        return if inputs.packs_bytes > dead_min_bytes {
             run("unused data was never counted")
         } else {
             wait(format!(
                 "{} are stored; unused data is counted once there are {}",
-                bytes(seen.packs_bytes),
-                bytes(least)
+                bytes(inputs.packs_bytes),
+                bytes(dead_min_bytes)
             ))
         };
     };
-    let age_ms = seen.now_ms - last.ended_ms;
+
+    let age_ms = inputs.now_ms - last.ended_ms;
     // A clock that was set back must not delay the groom permanently.
-    let rest_ms = if seen.is_full {
+    let rest_ms = if inputs.is_full {
         FULL_REST_MS.min(rules.rest_ms)
     } else {
         rules.rest_ms
@@ -105,25 +108,27 @@ pub fn decide(rules: &GroomRules, seen: &GroomInputs<'_>) -> Decision {
         let left = until(rest_ms - age_ms);
         return wait(format!("the last one {outcome}; next check in {left}"));
     }
+
     if last.error.is_some() {
         return run("the last one failed");
     }
     if !(0..rules.count_max_age_ms).contains(&age_ms) {
         return run("the last count is too old");
     }
+
     let Figures {
         dead_bytes_max: may_be_dead,
         dead_percent_threshold: percent,
         ..
-    } = figures(rules, seen);
-    if may_be_dead >= least.max(1) && may_be_dead * 100 > seen.packs_bytes * percent {
+    } = figures(rules, inputs);
+    if may_be_dead >= dead_min_bytes.max(1) && may_be_dead * 100 > inputs.packs_bytes * percent {
         return run("much may be unused since the last count");
     }
     wait(format!(
         "at most {} of {} are unused; a groom starts at {} and {percent} %, next count in {}",
         bytes(may_be_dead),
-        bytes(seen.packs_bytes),
-        bytes(least),
+        bytes(inputs.packs_bytes),
+        bytes(dead_min_bytes),
         until(rules.count_max_age_ms - age_ms)
     ))
 }

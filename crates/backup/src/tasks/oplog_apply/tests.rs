@@ -61,7 +61,8 @@ async fn store_entry(work: &OplogApplyActor, mut entry: RawDocumentBuf) {
 }
 
 fn request_image(work: &mut OplogApplyActor, is_snapshot: bool) -> oneshot::Receiver<WrittenImage> {
-    let (at_least, (answer, image)) = (at(6).ts, oneshot::channel());
+    let at_least = at(6).ts;
+    let (answer, image) = oneshot::channel();
     work.request_image(ImageRequest {
         at_least,
         is_snapshot,
@@ -82,7 +83,8 @@ async fn requested_image(work: &mut OplogApplyActor, is_snapshot: bool) -> Writt
 }
 
 async fn publish_snapshot(set: &ReplicaSetContext, written: WrittenImage) {
-    let (record, id) = (set.record().unwrap().1, snapshot::new_id(&set.ctx.host).unwrap());
+    let record = set.record().unwrap().1;
+    let id = snapshot::new_id(&set.ctx.host).unwrap();
     let request = Command::RequestSnapshot {
         set: set.id.clone(),
         id: id.clone(),
@@ -195,7 +197,8 @@ async fn a_hung_compaction_fails_the_head_and_the_next_one_answers_a_groom() {
 #[tokio::test]
 async fn a_former_head_gives_the_next_incarnation_neither_its_position_nor_its_stop() {
     let mut work = after_initial_sync().await;
-    let (set, former) = (work.set.clone(), work.head.incarnation);
+    let set = work.set.clone();
+    let former = work.head.incarnation;
     let unknown = rawdoc! { "op": "c", "ns": "shop.$cmd", "o": { "ofTheFuture": "c" } };
     store_entry(&work, unknown).await;
     assert!(matches!(work.step().await, Err(WorkError::Blocked(_))));
