@@ -1,4 +1,4 @@
-//! The actors of a deployment: its supervisor, and the children that it runs for each replica set that this node owns.
+//! The actors of a deployment: its supervisor, and the actors that it runs for each replica set that this node owns.
 
 mod check;
 mod follow;

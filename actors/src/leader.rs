@@ -54,8 +54,10 @@ impl Leadership {
 
     /// For how long this node has been the leader; `None` if it is not.
     pub(crate) fn leads_for(&self) -> Option<Duration> {
-        let leads = self.member.ctx.control.is_leader() && !self.member.is_leaving();
-        self.since.borrow().filter(|_| leads).map(|since| since.elapsed())
+        if !self.member.ctx.control.is_leader() || self.member.is_leaving() {
+            return None;
+        }
+        self.since.borrow().map(|since| since.elapsed())
     }
 
     /// Grants the leases that are due, if this node leads.

@@ -83,8 +83,14 @@ impl Node {
     pub fn new(ctx: NodeContext) -> Node {
         let member = Arc::new(Member::new(ctx.clone()));
         let leadership = Arc::new(Leadership::new(member.clone()));
-        let (name, role) = (NodeSupervisor::NAME, NodeSupervisor::ROLE);
-        let tree = ActorSlot::new(&ctx.host, &ctx.tuning.metrics, name, role, Subject::Node);
+        let tree = ActorSlot::new(
+            &ctx.host,
+            &ctx.tuning.metrics,
+            NodeSupervisor::NAME,
+            NodeSupervisor::ROLE,
+            Subject::Node,
+        );
+
         Node {
             own_alerts: Arc::default(),
             peers: Arc::new(Peers::new(member.clone(), tree.clone())),

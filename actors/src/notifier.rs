@@ -1,8 +1,8 @@
 //! Notifies people of alerts, through every configured channel.
 //!
-//! A channel gets the difference between what it was told and the present, and no history. So of an episode that it missed it
-//! gets only the end, which pages nobody. The control state records what each channel was told; below feature level 3 only
-//! what all were told, and a new leader may repeat the rest.
+//! An *episode* is one occurrence of an alert, from its start to its end. A channel gets the difference between what it was told
+//! and the present, and no history. So of an episode that it missed it gets only the end, which pages nobody. The control state
+//! records what each channel was told; below feature level 3 only what all were told, and a new leader may repeat the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use headwater_protocol::redact;
 use tokio::time::{Instant, timeout_at};
 
 /// The most notifications that one channel gets in one round; a burst is spread over several rounds.
-const AT_ONCE: usize = 16;
+const NOTICES_PER_ROUND: usize = 16;
 /// How long a round waits for the channels. A slower one goes on by itself, and a later round takes its results.
-const TURN: Duration = Duration::from_secs(1);
+const ROUND_WAIT: Duration = Duration::from_secs(1);
 /// The pause after a first failure; it doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest pause, so that notifications arrive soon after a channel works again.
@@ -38,19 +38,20 @@ struct Notice {
 }
 
 /// A notice that some channel may lack.
-struct Open<'a> {
+struct PendingNotice<'a> {
     notice: Notice,
     episode: &'a Alert,
     /// The present episode of the same alert, if that is another one and open.
     successor: Option<&'a Alert>,
 }
 
-impl Open<'_> {
+impl PendingNotice<'_> {
     fn is_owed_to(&self, recipient: &str, now_ms: i64) -> bool {
         let knows_start = |episode: &Alert| episode.begin_delivered || episode.told.contains_key(recipient);
         let Some(ended_ms) = self.episode.ended_ms else {
             return !knows_start(self.episode);
         };
+
         // All episodes have one id, so this end would resolve the incident of the successor.
         self.episode.told.get(recipient) != Some(&true)
             && !self.successor.is_some_and(knows_start)
@@ -59,9 +60,10 @@ impl Open<'_> {
 }
 
 /// The notices that not every channel is known to have. Open alerts come first, each after the ends of its earlier episodes.
-fn open_notices(state: &State) -> Vec<Open<'_>> {
+fn pending_notices(state: &State) -> Vec<PendingNotice<'_>> {
     let mut alerts: Vec<_> = state.alerts.iter().collect();
     alerts.sort_by_key(|(_, alert)| (alert.ended_ms, alert.begun_ms));
+
     let mut all = Vec::new();
     for (id, alert) in alerts {
         let earlier = alert
@@ -69,9 +71,11 @@ fn open_notices(state: &State) -> Vec<Open<'_>> {
             .iter()
             .map(|episode| (episode, alert.ended_ms.is_none().then_some(alert)));
         for (episode, successor) in earlier.chain([(alert, None)]) {
-            let (begun_ms, is_end) = (episode.begun_ms, episode.ended_ms.is_some());
-            if !(episode.end_delivered || episode.begin_delivered && !is_end) {
-                all.push(Open {
+            let begun_ms = episode.begun_ms;
+            let is_end = episode.ended_ms.is_some();
+            let is_delivered = episode.end_delivered || (episode.begin_delivered && !is_end);
+            if !is_delivered {
+                all.push(PendingNotice {
                     notice: Notice {
                         id: id.clone(),
                         begun_ms,
@@ -99,15 +103,16 @@ async fn send(channel: Arc<dyn Channel>, due: Vec<(Notice, AlertView)>) -> Resul
             ))
         };
         let result = caught(channel.send(&alert)).await.unwrap_or_else(panicked);
-        if let Err(unsent) = &result {
+        if let Err(error) = &result {
             tracing::warn!(
                 alert = notice.id,
                 channel = channel.name(),
                 "a notification was not sent: {}",
-                unsent.why
+                error.why
             );
         }
-        let is_failing = result.as_ref().is_err_and(|unsent| !unsent.is_rejection);
+
+        let is_failing = result.as_ref().is_err_and(|error| !error.is_rejection);
         results.push((notice, result));
         if is_failing {
             break;
@@ -137,16 +142,18 @@ impl Progress {
         match result {
             Ok(()) => {
                 self.taken.insert(notice);
-                (self.failure, self.backoff, self.next_try) = (None, None, None);
+                self.failure = None;
+                self.backoff = None;
+                self.next_try = None;
             }
-            Err(unsent) if unsent.is_rejection => _ = self.rejected.insert(notice, unsent.why),
-            Err(unsent) => {
+            Err(error) if error.is_rejection => _ = self.rejected.insert(notice, error.why),
+            Err(error) => {
                 let backoff = self
                     .backoff
                     .get_or_insert_with(|| Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
-                let asked = unsent.pause.unwrap_or_default().min(BACKOFF_MAX);
+                let asked = error.pause.unwrap_or_default().min(BACKOFF_MAX);
                 self.next_try = Some(now + backoff.next_pause().max(asked));
-                self.failure = Some(unsent.why);
+                self.failure = Some(error.why);
             }
         }
     }
@@ -160,7 +167,9 @@ impl Progress {
 /// Joins the reasons of failing channels. The control state truncates longer texts, so each gets an equal part.
 fn joined(reasons: &BTreeSet<String>) -> Option<String> {
     let max_bytes = FINDING_MAX_BYTES.checked_div(reasons.len())?.saturating_sub("; ".len());
-    let short = reasons.iter().map(|why| &why[..why.floor_char_boundary(max_bytes)]);
+    let short = reasons
+        .iter()
+        .map(|reason| &reason[..reason.floor_char_boundary(max_bytes)]);
     Some(short.collect::<Vec<_>>().join("; "))
 }
 
@@ -182,33 +191,51 @@ impl Notifier {
 
     /// Sends what is owed, and returns the commands that record the results.
     pub async fn round(&mut self, state: &State) -> Vec<Command> {
-        let (mut open, now, now_ms) = (open_notices(state), Instant::now(), self.host.clock.now_ms());
+        let mut open = pending_notices(state);
+        let now = Instant::now();
+        let now_ms = self.host.clock.now_ms();
         // A channel that is configured later gets what is open by then.
-        open.retain(|one| !self.channels.is_empty() || one.episode.undelivered.is_some());
-        let waiting: BTreeSet<_> = open.iter().map(|one| &one.notice).collect();
+        open.retain(|pending| !self.channels.is_empty() || pending.episode.undelivered.is_some());
+
+        self.start_sending(state, &open, now, now_ms);
+        self.collect_results(now + ROUND_WAIT).await;
+        open.iter()
+            .flat_map(|pending| self.records(pending, state.level, now_ms))
+            .collect()
+    }
+
+    /// Starts a task for each channel that has notices due, unless its last task still runs.
+    fn start_sending(&mut self, state: &State, open: &[PendingNotice<'_>], now: Instant, now_ms: i64) {
+        let waiting: BTreeSet<_> = open.iter().map(|pending| &pending.notice).collect();
+
         for (channel, progress) in &mut self.channels {
             progress.taken.retain(|notice| waiting.contains(notice));
             progress.rejected.retain(|notice, _| waiting.contains(notice));
-            let due = open
-                .iter()
-                .filter(|one| one.is_owed_to(channel.recipient(), now_ms) && progress.is_due(&one.notice, now));
-            let message = |one: &Open<'_>| {
+
+            let due = open.iter().filter(|pending| {
+                pending.is_owed_to(channel.recipient(), now_ms) && progress.is_due(&pending.notice, now)
+            });
+            let message = |pending: &PendingNotice<'_>| {
                 (
-                    one.notice.clone(),
+                    pending.notice.clone(),
                     AlertView {
                         undelivered: None,
-                        ..view(state, &one.notice.id, one.episode)
+                        ..view(state, &pending.notice.id, pending.episode)
                     },
                 )
             };
-            let due: Vec<_> = due.take(AT_ONCE).map(message).collect();
+            let due: Vec<_> = due.take(NOTICES_PER_ROUND).map(message).collect();
             if progress.sending.is_none() && !due.is_empty() {
                 progress.sending = Some(self.host.spawn_watched(send(channel.clone(), due)));
             }
         }
+    }
+
+    /// Takes the results of the tasks that end before the deadline.
+    async fn collect_results(&mut self, deadline: Instant) {
         for (_, progress) in &mut self.channels {
             if let Some(sending) = &mut progress.sending
-                && let Ok(results) = timeout_at(now + TURN, sending).await
+                && let Ok(results) = timeout_at(deadline, sending).await
             {
                 progress.sending = None;
                 for (notice, result) in results.unwrap_or_default() {
@@ -216,30 +243,34 @@ impl Notifier {
                 }
             }
         }
-        open.iter()
-            .flat_map(|one| self.records(one, state.level, now_ms))
-            .collect()
     }
 
     /// The commands that record which channels have a notice, and why the others have not.
-    fn records(&self, one: &Open<'_>, level: Level, now_ms: i64) -> Vec<Command> {
+    fn records(&self, pending: &PendingNotice<'_>, level: Level, now_ms: i64) -> Vec<Command> {
         let Notice {
             id,
             begun_ms,
             is_end: end,
-        } = one.notice.clone();
+        } = pending.notice.clone();
+
         let owed = self
             .channels
             .iter()
-            .filter(|(channel, _)| one.is_owed_to(channel.recipient(), now_ms));
-        let (told, missing): (Vec<_>, Vec<_>) = owed.partition(|(_, progress)| progress.taken.contains(&one.notice));
+            .filter(|(channel, _)| pending.is_owed_to(channel.recipient(), now_ms));
+        let (notified, missing): (Vec<_>, Vec<_>) =
+            owed.partition(|(_, progress)| progress.taken.contains(&pending.notice));
         let reasons = missing.iter().filter_map(|(channel, progress)| {
-            let why = progress.rejected.get(&one.notice).or(progress.failure.as_ref())?;
-            Some(format!("{}: {why}", channel.name()))
+            let reason = progress.rejected.get(&pending.notice).or(progress.failure.as_ref())?;
+            Some(format!("{}: {reason}", channel.name()))
         });
-        let (failure, mut commands) = (joined(&reasons.collect()), Vec::new());
-        if !missing.is_empty() && !told.is_empty() && level.has(Feature::AlertDelivery) {
-            let recipients = told.iter().map(|(channel, _)| channel.recipient().to_owned()).collect();
+
+        let failure = joined(&reasons.collect());
+        let mut commands = Vec::new();
+        if !missing.is_empty() && !notified.is_empty() && level.has(Feature::AlertDelivery) {
+            let recipients = notified
+                .iter()
+                .map(|(channel, _)| channel.recipient().to_owned())
+                .collect();
             commands.push(Command::AlertReached {
                 id: id.clone(),
                 begun_ms,
@@ -247,7 +278,9 @@ impl Notifier {
                 recipients,
             });
         }
-        if missing.is_empty() || failure.is_some() && failure != one.episode.undelivered {
+
+        let is_new_failure = failure.is_some() && failure != pending.episode.undelivered;
+        if missing.is_empty() || is_new_failure {
             commands.push(Command::AlertDelivered {
                 id,
                 begun_ms,
@@ -317,7 +350,7 @@ mod tests {
     }
 
     fn owed(state: &State, recipient: &str, now_ms: i64) -> Vec<(i64, bool)> {
-        let all = open_notices(state)
+        let all = pending_notices(state)
             .into_iter()
             .filter(|one| one.is_owed_to(recipient, now_ms));
         all.map(|one| (one.notice.begun_ms, one.notice.is_end)).collect()

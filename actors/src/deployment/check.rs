@@ -28,7 +28,7 @@ impl Supervised for CheckActor {
     const NAME: &'static str = "check";
     const ROLE: Role = Role::OfDeployment;
     type Args = Arc<Owned>;
-    /// The running step waits there for the agent.
+    /// Where the running step waits for the agent's answers. The handlers put them there without waiting for the end of the step.
     type Shared = Option<Arc<SourceReads>>;
 
     async fn build(owned: Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
@@ -39,6 +39,8 @@ impl Supervised for CheckActor {
 
     fn started(&self, source: &mut Self::Shared, ctx: &mut Context<Runner<Self>>) {
         *source = Some(self.source_reads());
+
+        // A reader that meets a damaged block wakes this actor at once.
         ctx.add_message_stream(stream::unfold(self.read_errors(), async |mut errors| {
             errors.changed().await.ok().map(|()| (Wake, errors))
         }));

@@ -1,4 +1,4 @@
-//! The replica sets that this node owns, with the ways to their actors. Whoever needs one first opens it: a request, or the
+//! The replica sets that this node owns, with the addresses of their actors. Whoever needs one first opens it: a request, or the
 //! supervisor of its deployment. So a request gets the reason if that fails, and never waits for a busy actor.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,26 +74,19 @@ impl Owned {
 
     /// Hands documents to the actor that asked for them. An answer to no open request is dropped.
     pub async fn documents_fetched(&self, fetched: FetchedDocuments) -> Result<Accepted, RequestError> {
-        let is_taken = if self
-            .compare_order()
-            .is_some_and(|order| order.number == fetched.request)
-        {
+        let request = fetched.request;
+        let is_taken = if self.is_compare_order_open(request) {
             self.check
                 .ask(TAKEN_WITHIN, |reply| SourceDocuments(fetched, reply))
                 .await
-        } else if self
-            .set
-            .live_status
-            .fetches()
-            .iter()
-            .any(|open| open.request == fetched.request)
-        {
+        } else if self.is_fetch_open(request) {
             self.sync
                 .ask(TAKEN_WITHIN, |reply| DocumentsFetched(fetched, reply))
                 .await
         } else {
             Some(true)
         };
+
         let message = "the head is still applying the previous batch of documents: retry in a moment";
         match is_taken {
             Some(true) => Ok(Accepted {}),
@@ -104,8 +97,10 @@ impl Owned {
     /// Hands the agent's report to the comparison that waits for it, and returns the order that is open then.
     pub async fn source_reported(&self, report: CompareReport) -> Option<CompareOrder> {
         let mut orders = self.set.live_status.compare_order.subscribe();
-        let (number, is_last) = (report.number, report.outcome != CompareOutcome::Reading);
-        if self.compare_order().is_some_and(|order| order.number == number) {
+        let number = report.number;
+        let is_last = report.outcome != CompareOutcome::Reading;
+
+        if self.is_compare_order_open(number) {
             self.check.hint(SourceReport(report));
             if is_last {
                 let next = orders.wait_for(|order| order.as_ref().is_some_and(|order| order.number != number));
@@ -115,26 +110,36 @@ impl Owned {
         self.compare_order()
     }
 
+    fn is_compare_order_open(&self, number: u64) -> bool {
+        self.compare_order().is_some_and(|order| order.number == number)
+    }
+
+    fn is_fetch_open(&self, request: u64) -> bool {
+        self.set
+            .live_status
+            .fetches()
+            .iter()
+            .any(|open| open.request == request)
+    }
+
     fn compare_order(&self) -> Option<CompareOrder> {
         self.set.live_status.compare_order.borrow().clone()
     }
 
-    /// The troubles of all its actors as one text, and for how long there has been one.
+    /// The problems of all its actors as one text, and for how long there has been one.
     pub fn problem(&self) -> Option<(Duration, String)> {
-        let mut all: Vec<_> = self
+        let mut problems: Vec<_> = self
             .slots
             .lock()
             .iter()
             .filter_map(|slot| slot.upgrade()?.problem())
             .collect();
-        all.extend(
-            self.set
-                .live_status
-                .missing()
-                .map(|(since, text)| (since, format!("oplog: {text}"))),
-        );
-        let since = all.iter().map(|(since, _)| *since).min()?;
-        let texts: BTreeSet<String> = all.into_iter().map(|(_, text)| text).collect();
+        if let Some((since, text)) = self.set.live_status.missing() {
+            problems.push((since, format!("oplog: {text}")));
+        }
+
+        let since = problems.iter().map(|(since, _)| *since).min()?;
+        let texts: BTreeSet<String> = problems.into_iter().map(|(_, text)| text).collect();
         Some((since.elapsed(), Vec::from_iter(texts).join("; ")))
     }
 }
@@ -144,7 +149,7 @@ pub struct Ownership {
     pub(crate) member: Arc<Member>,
     open: Mutex<BTreeMap<ReplicaSetId, Arc<Owned>>>,
     /// How many were opened: they are dealt to the threads in turn.
-    turn: AtomicUsize,
+    times_opened: AtomicUsize,
 }
 
 impl Ownership {
@@ -152,7 +157,7 @@ impl Ownership {
         Ownership {
             member,
             open: Mutex::default(),
-            turn: AtomicUsize::new(0),
+            times_opened: AtomicUsize::new(0),
         }
     }
 
@@ -177,10 +182,11 @@ impl Ownership {
             let message = format!("{id} is owned by node {} now, or it is being taken over", record.node);
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
+
         Ok(self.opened(id, record.epoch).await?)
     }
 
-    /// The same without its actors.
+    /// Like [`Ownership::owned`], but without the addresses of the actors.
     pub async fn set(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, RequestError> {
         Ok(self.owned(id).await?.set.clone())
     }
@@ -188,7 +194,7 @@ impl Ownership {
     /// A replica set to read from: the opened one if this node owns it, otherwise its stores as they are now.
     pub async fn to_read(&self, id: &ReplicaSetId) -> Result<Arc<ReplicaSetContext>, RequestError> {
         match self.set(id).await {
-            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => {
+            Err(error) if error.kind == RequestErrorKind::Unavailable => {
                 Ok(ReplicaSetContext::open_to_read(self.member.ctx.clone(), id.clone()).await?)
             }
             answer => answer,
@@ -203,17 +209,20 @@ impl Ownership {
         if let Some(found) = self.open_at(id, epoch) {
             return Ok(found);
         }
+
         let ctx = &self.member.ctx;
         let set = ReplicaSetContext::open(ctx.clone(), id.clone(), epoch).await?;
+
         let mut open = self.open.lock();
         // Another task may have opened it meanwhile. Then one of the two is dropped before it was used.
         if let Some(found) = open.get(id).filter(|found| found.epoch >= epoch) {
             return Ok(found.clone());
         }
+
         let owned = Arc::new(Owned {
             set,
             epoch,
-            lane: Lane::Data(self.turn.fetch_add(1, Ordering::Relaxed)),
+            lane: Lane::Data(self.times_opened.fetch_add(1, Ordering::Relaxed)),
             sync: ActorRef::new(&ctx.host),
             oplog_apply: ActorRef::new(&ctx.host),
             snapshot: ActorRef::new(&ctx.host),
@@ -228,13 +237,13 @@ impl Ownership {
     }
 
     pub(crate) fn times_opened(&self) -> usize {
-        self.turn.load(Ordering::Relaxed)
+        self.times_opened.load(Ordering::Relaxed)
     }
 
     /// Closes the replica sets that this process no longer owns.
     pub(crate) fn close_lost(&self) {
         let mut open = self.open.lock();
-        // Read under the lock, so that it is at least as new as the one by which any of them was opened.
+        // The state is read under the lock, so that it is at least as new as the one by which any of them was opened.
         let state = self.member.ctx.control.state();
         open.retain(|id, owned| {
             let record = state.replica_sets.get(id);

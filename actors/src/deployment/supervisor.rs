@@ -1,4 +1,4 @@
-//! The supervisor of a deployment on this node. For each replica set of it that the node owns, it runs the children that the
+//! The supervisor of a deployment on this node. For each replica set of it that the node owns, it runs the actors that the
 //! phase requires. Raft assigns single replica sets, so the shards of a cluster may have a supervisor on each of several nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +21,14 @@ use tokio::time::Instant;
 
 use crate::deployment::follow::Followers;
 use crate::deployment::ownership::{Owned, Ownership};
-use crate::deployment::wanted::{ChildKind, wanted};
+use crate::deployment::wanted::{ActorKind, wanted};
 use crate::tree::{ActorRef, ActorSlot, Child, ControlChanged, Role, Runner, Subject, Supervised};
 
 /// How long a step waits for replica sets that are being opened, before it looks at the others again.
 const OPENED_WITHIN: Duration = Duration::from_millis(250);
 /// The pause before a replica set that could not be opened is tried again.
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How long the control state may take to show why a child was rejected as stale.
+/// How long the control state may take to show why an actor was rejected as stale.
 const FENCING_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 
 /// The replica sets of the deployment that this node owns.
@@ -38,11 +38,12 @@ pub(crate) struct DeploymentSupervisor {
     sources: Arc<dyn Sources>,
     slot: Arc<ActorSlot>,
     running: BTreeMap<ReplicaSetId, Running>,
+    /// The replica sets that are being opened, and the tasks that do so.
     opening: BTreeSet<ReplicaSetId>,
-    opened: FuturesUnordered<BoxFuture<'static, Opened>>,
+    open_tasks: FuturesUnordered<BoxFuture<'static, Opened>>,
     /// Why replica sets could not be opened, and when.
     failures: BTreeMap<ReplicaSetId, (Instant, String)>,
-    /// Whether the children have yet to hear of a change of the control state.
+    /// Whether the actors have yet to hear of a change of the control state.
     is_changed: bool,
     /// The followers whose temporary files are yet to be removed.
     ended_followers: Vec<u64>,
@@ -62,7 +63,7 @@ impl Supervised for DeploymentSupervisor {
             slot: slot.clone(),
             running: BTreeMap::new(),
             opening: BTreeSet::new(),
-            opened: FuturesUnordered::new(),
+            open_tasks: FuturesUnordered::new(),
             failures: BTreeMap::new(),
             is_changed: false,
             ended_followers: Vec::new(),
@@ -80,58 +81,60 @@ impl Handler<ControlChanged> for Runner<DeploymentSupervisor> {
 
 type Opened = (ReplicaSetId, Epoch, Result<Result<Arc<Owned>, StoreError>, TaskEnded>);
 
-/// The children of one replica set.
+/// The actors of one replica set.
 struct Running {
     owned: Arc<Owned>,
     incarnation: Incarnation,
-    children: BTreeMap<ChildKind, Child>,
+    actors: BTreeMap<ActorKind, Child>,
     followers: Followers,
 }
 
 impl Running {
-    /// Starts and stops children, as the record requires.
+    /// Starts and stops actors, as the record requires.
     fn follow(&mut self, record: &ReplicaSet, is_active: bool, parent: &ActorSlot) {
         let owned = &self.owned;
         owned.set.live_status.set_active(is_active);
         if self.incarnation != record.incarnation {
-            // A child that works on the head of another incarnation must end before its successor begins.
-            self.children.clear();
+            // An actor that works on the head of another incarnation must end before its successor begins.
+            self.actors.clear();
             tracing::trace!(target: "mark", "actor: children stopped for a new incarnation");
             owned.set.live_status.forget_report();
             self.incarnation = record.incarnation;
         }
+
         let wanted = wanted(record.phase, is_active);
-        if wanted.len() == self.children.len() && wanted.iter().all(|kind| self.children.contains_key(kind)) {
+        if wanted.len() == self.actors.len() && wanted.iter().all(|kind| self.actors.contains_key(kind)) {
             return;
         }
-        self.children.retain(|kind, _| wanted.contains(kind));
+
+        self.actors.retain(|kind, _| wanted.contains(kind));
         for kind in wanted {
-            self.children.entry(kind).or_insert_with(|| start(kind, owned, parent));
+            self.actors.entry(kind).or_insert_with(|| start(kind, owned, parent));
         }
-        *owned.slots.lock() = self
-            .children
-            .values()
-            .map(|child| Arc::downgrade(&child.slot))
-            .collect();
+        *owned.slots.lock() = self.actors.values().map(|child| Arc::downgrade(&child.slot)).collect();
     }
 }
 
-fn start(kind: ChildKind, owned: &Arc<Owned>, parent: &ActorSlot) -> Child {
-    let (lane, set, args) = (owned.lane, Subject::Set(owned.set.id.clone()), owned.clone());
+fn start(kind: ActorKind, owned: &Arc<Owned>, parent: &ActorSlot) -> Child {
+    let lane = owned.lane;
+    let set = Subject::Set(owned.set.id.clone());
+    let args = owned.clone();
+
     match kind {
-        ChildKind::Sync => parent.supervise(lane, set, &owned.sync, args),
-        ChildKind::OplogApply => parent.supervise(lane, set, &owned.oplog_apply, args),
-        ChildKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, args),
-        ChildKind::Groom => parent.supervise(lane, set, &owned.groom, args),
-        ChildKind::Restore => parent.supervise(lane, set, &owned.restore, owned.set.clone()),
-        ChildKind::Retention => {
+        ActorKind::Sync => parent.supervise(lane, set, &owned.sync, args),
+        ActorKind::OplogApply => parent.supervise(lane, set, &owned.oplog_apply, args),
+        ActorKind::Snapshot => parent.supervise(lane, set, &owned.snapshot, args),
+        ActorKind::Groom => parent.supervise(lane, set, &owned.groom, args),
+        ActorKind::Restore => parent.supervise(lane, set, &owned.restore, owned.set.clone()),
+        ActorKind::Retention => {
             parent.supervise::<RetentionActor>(lane, set, &ActorRef::new(&owned.set.ctx.host), args)
         }
-        ChildKind::Check => parent.supervise(lane, set, &owned.check, args),
+        ActorKind::Check => parent.supervise(lane, set, &owned.check, args),
     }
 }
 
 impl DeploymentSupervisor {
+    /// Makes the running actors match the replica sets that this node owns now.
     fn reconcile(&mut self) {
         let state = self.ownership.member.ctx.control.state();
         let is_active = state
@@ -142,9 +145,11 @@ impl DeploymentSupervisor {
         let own: BTreeMap<_, _> = of_deployment
             .filter(|(_, record)| self.ownership.owns(record))
             .collect();
+
         self.running
             .retain(|id, running| own.get(id).is_some_and(|record| record.epoch == running.owned.epoch));
         self.failures.retain(|id, _| own.contains_key(id));
+
         for (id, record) in own {
             let Some(owned) = self.ownership.open_at(id, record.epoch) else {
                 self.open(id, record.epoch);
@@ -154,10 +159,11 @@ impl DeploymentSupervisor {
             if self.is_changed {
                 owned.control_changed();
             }
+
             let new = || Running {
                 owned,
                 incarnation: record.incarnation,
-                children: BTreeMap::new(),
+                actors: BTreeMap::new(),
                 followers: Followers::default(),
             };
             let running = self.running.entry(id.clone()).or_insert_with(new);
@@ -173,27 +179,31 @@ impl DeploymentSupervisor {
 
     /// Opens a replica set in a task, since reading its index takes long.
     fn open(&mut self, id: &ReplicaSetId, epoch: Epoch) {
-        let is_rested = self
+        let may_retry = self
             .failures
             .get(id)
             .is_none_or(|(at, _)| at.elapsed() >= OPEN_AGAIN_AFTER);
-        if is_rested && self.opening.insert(id.clone()) {
-            let (ownership, own, id) = (self.ownership.clone(), id.clone(), id.clone());
-            let task = self
-                .ownership
-                .member
-                .ctx
-                .host
-                .spawn_watched(async move { ownership.opened(&own, epoch).await });
-            self.opened.push(task.map(move |opened| (id, epoch, opened)).boxed());
+        if !may_retry || !self.opening.insert(id.clone()) {
+            return;
         }
+
+        let ownership = self.ownership.clone();
+        let set = id.clone();
+        let host = &self.ownership.member.ctx.host;
+        let task = host.spawn_watched(async move { ownership.opened(&set, epoch).await });
+
+        let id = id.clone();
+        self.open_tasks
+            .push(task.map(move |opened| (id, epoch, opened)).boxed());
     }
 
-    async fn take_opened(&mut self, (id, epoch, opened): Opened) {
+    async fn take_opened(&mut self, result: Opened) {
+        let (id, epoch, opened) = result;
         self.opening.remove(&id);
         if let Ok(Err(error @ StoreError::Fenced { .. })) = &opened {
             self.end_if_owner(&id, epoch, &error.to_string()).await;
         }
+
         if let Err(error) = opened.map_err(WorkError::from).and_then(|opened| Ok(opened?)) {
             let text = format!("cannot open replica set {id}; trying again: {error}");
             self.failures.insert(id, (Instant::now(), text));
@@ -202,19 +212,20 @@ impl DeploymentSupervisor {
 
     /// Ends the process if the whole cluster agrees that it is the owner, while the store rejects its epoch: two clusters write
     /// to one store.
-    async fn end_if_owner(&self, id: &ReplicaSetId, epoch: Epoch, why: &str) {
+    async fn end_if_owner(&self, id: &ReplicaSetId, epoch: Epoch, reason: &str) {
         let member = &self.ownership.member;
         // The leader answers this, so the state that is read next is current.
         if member.confirm().await.is_err() {
             return;
         }
+
         let state = member.ctx.control.state();
         if state
             .replica_sets
             .get(id)
             .is_some_and(|record| record.epoch == epoch && member.owns(record))
         {
-            let text = format!("this node owns {id} at epoch {epoch}, but the store disagrees: {why}");
+            let text = format!("this node owns {id} at epoch {epoch}, but the store disagrees: {reason}");
             member.ctx.host.exit.exit(ExitReason::Fenced(text));
         }
     }
@@ -226,27 +237,30 @@ impl Work for DeploymentSupervisor {
         while let Some(id) = self.ended_followers.pop() {
             remove_scratch(&self.ownership.member.ctx, id).await;
         }
-        let is_doubtful = |child: &Child| {
+
+        let is_fenced_too_long = |child: &Child| {
             child
                 .slot
                 .fenced_for()
                 .is_some_and(|span| span > FENCING_UNEXPLAINED_AFTER)
         };
         for (id, running) in &self.running {
-            if running.children.values().any(is_doubtful) {
+            if running.actors.values().any(is_fenced_too_long) {
                 self.end_if_owner(id, running.owned.epoch, "a task was refused as stale")
                     .await;
             }
         }
-        if !self.opened.is_empty() {
-            if let Ok(Some(opened)) = tokio::time::timeout(OPENED_WITHIN, self.opened.next()).await {
+
+        if !self.open_tasks.is_empty() {
+            if let Ok(Some(opened)) = tokio::time::timeout(OPENED_WITHIN, self.open_tasks.next()).await {
                 self.take_opened(opened).await;
             }
             return Ok(NextStep::Again);
         }
-        let failure = self.failures.values().next();
-        Ok(failure.map_or(NextStep::Idle, |(_, text)| {
-            NextStep::Retry(OPEN_AGAIN_AFTER, text.clone())
-        }))
+
+        Ok(match self.failures.values().next() {
+            Some((_, text)) => NextStep::Retry(OPEN_AGAIN_AFTER, text.clone()),
+            None => NextStep::Idle,
+        })
     }
 }

@@ -1,10 +1,10 @@
-//! Decides which children a replica set needs; the supervisor starts and ends them.
+//! Decides which actors a replica set needs; the supervisor starts and ends them.
 
 use headwater_model::Phase;
 
-/// The children of a supervisor.
+/// The actors that a replica set can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ChildKind {
+pub enum ActorKind {
     /// Builds the head from the initial sync.
     Sync,
     /// Applies the oplog to the head; writes images on request.
@@ -21,10 +21,10 @@ pub enum ChildKind {
     Check,
 }
 
-/// The children for a phase. Restores, retention, grooms and checks run in every phase, because old snapshots can still
+/// The actors for a phase. Restores, retention, grooms and checks run in every phase, because old snapshots can still
 /// be restored during a resync.
-pub fn wanted(phase: Phase, active: bool) -> Vec<ChildKind> {
-    use ChildKind::{Check, Groom, OplogApply, Restore, Retention, Snapshot, Sync};
+pub fn wanted(phase: Phase, active: bool) -> Vec<ActorKind> {
+    use ActorKind::{Check, Groom, OplogApply, Restore, Retention, Snapshot, Sync};
     match phase {
         _ if !active => vec![Groom, Restore, Retention, Check],
         Phase::Starting => vec![Groom, Restore, Retention, Check],
@@ -46,11 +46,11 @@ mod tests {
                 let kinds = wanted(phase, active);
                 let owners = kinds
                     .iter()
-                    .filter(|k| matches!(k, ChildKind::Sync | ChildKind::OplogApply))
+                    .filter(|k| matches!(k, ActorKind::Sync | ActorKind::OplogApply))
                     .count();
                 assert!(owners <= 1, "{phase:?}");
                 assert!(
-                    kinds.contains(&ChildKind::Restore),
+                    kinds.contains(&ActorKind::Restore),
                     "{phase:?}: restores must always work"
                 );
             }

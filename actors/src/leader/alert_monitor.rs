@@ -33,7 +33,7 @@ pub(crate) struct AlertMonitor {
     reworded: BTreeMap<String, Instant>,
     notifier: Notifier,
     next_heartbeat: Instant,
-    /// The last call, which the next one ends.
+    /// The last call of the heartbeat service. The next one replaces it, and so aborts it.
     heartbeat_call: Option<Task<()>>,
 }
 
@@ -58,14 +58,13 @@ impl Supervised for AlertMonitor {
 
 impl AlertMonitor {
     /// Only a complete check gets here, so the heartbeat also stops if this actor hangs.
-    fn beat(&mut self) {
+    fn send_heartbeat(&mut self) {
         if let Some(heartbeat) = &self.ctx.tuning.channels.heartbeat
             && self.next_heartbeat <= Instant::now()
             && alerts::is_all_well(&self.ctx.control.state())
         {
             self.next_heartbeat = Instant::now() + HEARTBEAT_EVERY;
-            let call =
-                heartbeat().unwrap_or_else(|unsent| tracing::warn!("the heartbeat was not sent: {}", unsent.why));
+            let call = heartbeat().unwrap_or_else(|error| tracing::warn!("the heartbeat was not sent: {}", error.why));
             self.heartbeat_call.replace(self.ctx.host.spawn(call));
         }
     }
@@ -73,12 +72,14 @@ impl AlertMonitor {
 
 impl Work for AlertMonitor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        let sights = (self.survey)().await;
-        let (state, now_ms) = (self.ctx.control.state(), self.ctx.now_ms());
-        let problems = alerts::evaluate(&state, &sights, &self.ctx.tuning.thresholds, now_ms);
+        let inputs = (self.survey)().await;
+        let state = self.ctx.control.state();
+        let now_ms = self.ctx.now_ms();
+        let problems = alerts::evaluate(&state, &inputs, &self.ctx.tuning.thresholds, now_ms);
+
         self.reworded.retain(|_, when| when.elapsed() < REWORD_EVERY);
         let mut next = NextStep::After(CHECK_EVERY);
-        for command in alerts::plan(&state, &sights, &problems, now_ms) {
+        for command in alerts::plan(&state, &inputs, &problems, now_ms) {
             match &command {
                 Command::BeginAlert { id, text, .. } => tracing::warn!(alert = id, "{text}"),
                 Command::EndAlert { id, .. } => tracing::info!(alert = id, "an alert ended"),
@@ -86,23 +87,27 @@ impl Work for AlertMonitor {
                 Command::RewordAlert { id, .. } => drop(self.reworded.insert(id.clone(), Instant::now())),
                 _ => {}
             }
-            if let Err(refusal) = submit(&self.ctx.control, command).await {
+
+            if let Err(error) = submit(&self.ctx.control, command).await {
                 next = NextStep::Retry(
                     CHECK_EVERY,
-                    format!("an alert could not be recorded: {}", refusal.message),
+                    format!("an alert could not be recorded: {}", error.message),
                 );
             }
         }
+
         for command in self.notifier.round(&self.ctx.control.state()).await {
-            if let Err(refusal) = submit(&self.ctx.control, command).await {
+            if let Err(error) = submit(&self.ctx.control, command).await {
                 return Ok(NextStep::Retry(
                     CHECK_EVERY,
-                    format!("a notification could not be recorded: {}", refusal.message),
+                    format!("a notification could not be recorded: {}", error.message),
                 ));
             }
         }
-        if next == NextStep::After(CHECK_EVERY) {
-            self.beat();
+
+        let is_all_recorded = next == NextStep::After(CHECK_EVERY);
+        if is_all_recorded {
+            self.send_heartbeat();
             if problems.is_empty() {
                 next = NextStep::After(CHECK_EVERY * self.ctx.upkeep_intervals());
             }

@@ -43,12 +43,14 @@ impl CheckpointCoordinator {
         let state = self.ctx.control.state();
         let open = state.checkpoints.keys().filter_map(|name| {
             let (id, checkpoint) = checkpoints::open_of(&state, name)?;
-            let (key, stage) = ((name.clone(), id.clone()), checkpoint.stage());
+            let key = (name.clone(), id.clone());
+            let stage = checkpoint.stage();
             let same = self.open.get(&key).filter(|(known, _)| *known == stage);
             let since = same.map_or_else(Instant::now, |(_, since)| *since);
             Some((key, (stage, since)))
         });
         self.open = open.collect();
+
         let stage_ms = |name: &DeploymentName, id: &SnapshotId| {
             let known = self.open.get(&(name.clone(), id.clone()));
             known.map_or(0, |(_, since)| {
@@ -64,6 +66,7 @@ impl Work for CheckpointCoordinator {
         if self.leadership.leads_for().is_none() {
             return Ok(NextStep::After(PLAN_EVERY));
         }
+
         for command in self.plan() {
             match &command {
                 Command::FailCheckpoint { name, id, why } => {
@@ -80,6 +83,7 @@ impl Work for CheckpointCoordinator {
                 }
                 _ => {}
             }
+
             if let Err(error) = submit_plan(&self.ctx.control, vec![command]).await {
                 return Ok(NextStep::Retry(PLAN_EVERY, error));
             }

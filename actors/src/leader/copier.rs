@@ -12,6 +12,7 @@ use crate::tree::{ActorSlot, Role, Supervised};
 impl Supervised for Copier {
     const NAME: &'static str = "copier";
     const ROLE: Role = Role::Auxiliary;
+    /// The target is `None` if the cluster has copies, but the settings of this leader have none.
     type Args = (NodeContext, Option<CopyTarget>);
     type Shared = ();
 

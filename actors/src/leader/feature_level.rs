@@ -41,12 +41,14 @@ impl FeatureLevel {
             self.leadership.leads_for()?;
             levels::plan(&control.state(), control.members().into_keys(), &self.peers.programs())
         };
+
         let Some((level, _)) = planned() else { return Ok(()) };
         release::announce(&*self.ctx.objects, &needs(level))
             .await
             .map_err(|error| {
                 format!("every node is upgraded, but this could not be recorded in the store; trying again: {error}")
             })?;
+
         // Planned again, since the write to the store may have taken a while.
         let Some((level, command)) = planned() else {
             return Ok(());

@@ -27,18 +27,21 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 /// The buckets of blocks and oplog; no restore needs sync slices. Rejects a store that cannot lock. With `is_known`, the node
 /// has run before: a bucket that has lost its rule then raises an alert, and does not keep the backups from starting.
-pub async fn lockable(host: &Host, places: &StoreUris, is_known: bool) -> Result<Vec<S3Bucket>, String> {
+pub async fn lockable(host: &Host, uris: &StoreUris, is_known: bool) -> Result<Vec<S3Bucket>, String> {
     let mut buckets = Vec::new();
-    let oplog = places.oplog.as_ref().filter(|oplog| **oplog != places.blocks);
-    for uri in [Some(&places.blocks), oplog].into_iter().flatten() {
-        let StoreUri::S3(place) = uri else {
+    let oplog = uris.oplog.as_ref().filter(|oplog| **oplog != uris.blocks);
+    for uri in [Some(&uris.blocks), oplog].into_iter().flatten() {
+        let StoreUri::S3(location) = uri else {
             return Err(format!(
                 "Headwater cannot lock objects in {uri}: use an s3:// bucket, or turn the setting off"
             ));
         };
-        let bucket = S3Bucket::connect(place, host).await.map_err(|e| e.to_string())?;
+
+        let bucket = S3Bucket::connect(location, host)
+            .await
+            .map_err(|error| error.to_string())?;
         if !is_known {
-            bucket.lock_rule().await.map_err(|e| e.to_string())?;
+            bucket.lock_rule().await.map_err(|error| error.to_string())?;
         }
         buckets.push(bucket);
     }
@@ -79,9 +82,13 @@ impl LockedStore {
             None if Instant::now() >= self.next_check => self.check(now_ms).await,
             None => return Ok(()),
         };
+
         match outcome {
             Ok(()) => {}
-            Err(StoreError::Refused { detail, .. }) => (self.record.problem, self.extension) = (Some(detail), None),
+            Err(StoreError::Refused { detail, .. }) => {
+                self.record.problem = Some(detail);
+                self.extension = None;
+            }
             Err(error) => return Err(error),
         }
         self.next_check = Instant::now() + CHECK_EVERY;
@@ -90,9 +97,11 @@ impl LockedStore {
 
     /// Reads the bucket's rule, and begins an extension if one is due.
     async fn check(&mut self, now_ms: i64) -> Result<(), StoreError> {
-        let (rule, record) = (self.bucket.lock_rule().await, &mut self.record);
+        let rule = self.bucket.lock_rule().await;
+        let record = &mut self.record;
         // Objects that were written under another rule, or under none, may lack the recorded date.
         record.is_extended &= !matches!(rule, Err(StoreError::Refused { .. }));
+
         let LockRule { mode, days } = rule?;
         if (&mode, days) != (&record.mode, record.days) {
             *record = StoreLocks {
@@ -103,10 +112,11 @@ impl LockedStore {
                 ..record.clone()
             };
         }
+
         if record.is_due(now_ms) {
             // Some services keep whole seconds.
             let began_ms = now_ms - now_ms % 1000;
-            let time = |ms| Timestamp::from_millisecond(ms).map_err(|e| StoreError::refused(&record.store, e));
+            let time = |ms| Timestamp::from_millisecond(ms).map_err(|error| StoreError::refused(&record.store, error));
             let extension = self
                 .bucket
                 .extend_locks(&record.mode, time(now_ms)?, time(began_ms + record.period_ms())?);
@@ -125,8 +135,12 @@ impl LockKeeper {
     /// Continues with what the control state knows of the same stores.
     pub fn new(ctx: NodeContext) -> LockKeeper {
         let state = ctx.control.state();
-        let stores = ctx.tuning.locked_buckets.iter().enumerate().map(|(n, bucket)| {
-            let known = state.locks.get(n).filter(|known| known.store == bucket.shown).cloned();
+        let stores = ctx.tuning.locked_buckets.iter().enumerate().map(|(index, bucket)| {
+            let known = state
+                .locks
+                .get(index)
+                .filter(|known| known.store == bucket.shown)
+                .cloned();
             LockedStore {
                 bucket: bucket.clone(),
                 record: known.unwrap_or_else(|| StoreLocks {
@@ -139,13 +153,21 @@ impl LockKeeper {
                 extension: None,
             }
         });
+
         LockKeeper {
             stores: stores.collect(),
             ctx,
         }
     }
 
-    async fn tend(&mut self) -> Result<(), RequestError> {
+    /// Whether an extension is under way that can go on at once.
+    fn has_work(&self) -> bool {
+        self.stores
+            .iter()
+            .any(|store| store.extension.is_some() && store.next_attempt <= Instant::now())
+    }
+
+    async fn extend_and_record(&mut self) -> Result<(), RequestError> {
         let mut outcome = Ok(());
         for store in &mut self.stores {
             let began = Instant::now();
@@ -153,9 +175,11 @@ impl LockKeeper {
                 && let Err(error) = store.step(self.ctx.now_ms()).await
             {
                 // A bucket that times out gets a tenth of the time, so that the locks of the others are extended.
-                (store.next_attempt, outcome) = (began + began.elapsed() * 10, Err(error));
+                store.next_attempt = began + began.elapsed() * 10;
+                outcome = Err(error);
             }
         }
+
         let records: Vec<_> = self.stores.iter().map(|store| store.record.clone()).collect();
         let state = self.ctx.control.state();
         if state.has(Feature::ObjectLocks) && state.locks != records {
@@ -178,19 +202,12 @@ impl Supervised for LockKeeper {
 
 impl Work for LockKeeper {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        Ok(match self.tend().await {
-            Ok(())
-                if self
-                    .stores
-                    .iter()
-                    .any(|store| store.extension.is_some() && store.next_attempt <= Instant::now()) =>
-            {
-                NextStep::DONE
-            }
+        Ok(match self.extend_and_record().await {
+            Ok(()) if self.has_work() => NextStep::DONE,
             Ok(()) => NextStep::After(PAUSE),
-            Err(refusal) => NextStep::Retry(
+            Err(error) => NextStep::Retry(
                 PAUSE,
-                format!("object locks cannot be extended; trying again: {}", refusal.message),
+                format!("object locks cannot be extended; trying again: {}", error.message),
             ),
         })
     }

@@ -16,7 +16,7 @@ use crate::tree::{ActorSlot, Role, Runner, Supervised};
 /// How often it plans without a message: leases expire, and a node becomes steady, by time alone.
 const PLAN_EVERY: Duration = Duration::from_secs(1);
 /// How soon it plans again after it has moved something, and how long it waits for a change of the membership.
-const BRIEFLY: Duration = Duration::from_millis(200);
+const SHORT_PAUSE: Duration = Duration::from_millis(200);
 /// The leader that starts a membership change finishes it. If one is still open after this time, that leader is gone,
 /// and the present one finishes it.
 const SETTLES_AFTER: Duration = Duration::from_secs(20);
@@ -34,8 +34,12 @@ impl Runner<Scheduler> {
         let round = async move {
             // The next step reports a failure.
             let _ = grant(&node).await;
-            agents.into_iter().for_each(|granted| _ = granted.send(()));
+            for granted in agents {
+                let _ = granted.send(());
+            }
         };
+
+        // The agents that have asked during this round share the next one.
         ctx.spawn(fut::wrap_future(round).map(|(), actor: &mut Self, ctx| {
             if let Some(next) = actor.shared.take().filter(|agents| !agents.is_empty()) {
                 actor.grant_for(next, ctx);
@@ -77,6 +81,7 @@ async fn grant(node: &Node) -> Result<(), String> {
     let Some(leading) = node.leadership.leads_for() else {
         return Ok(());
     };
+
     let agents = node.agents.known().contacts();
     let plan = leases::plan(&node.ctx.control.state(), &agents, leading.as_millis() as u64);
     for command in &plan {
@@ -89,7 +94,7 @@ async fn grant(node: &Node) -> Result<(), String> {
 
 impl Scheduler {
     /// Returns whether it has moved anything.
-    async fn place(&self) -> Result<bool, String> {
+    async fn place_replica_sets(&self) -> Result<bool, String> {
         let Node { ctx, peers, .. } = &*self.node;
         let state = ctx.control.state();
         let plan = placement::plan(&state, &peers.health(), ctx.tuning.node_timeouts);
@@ -99,6 +104,7 @@ impl Scheduler {
                 tracing::info!(%set, from, to = %node, "a replica set moves to another node");
             }
         }
+
         let has_moved = !plan.is_empty();
         submit_plan(&ctx.control, plan).await.map(|()| has_moved)
     }
@@ -108,54 +114,61 @@ impl Scheduler {
     async fn repair_membership(&self) {
         let Node { ctx, leadership, .. } = &*self.node;
         // Both are waited for only briefly, since they go on by themselves.
-        let _ = tokio::time::timeout(BRIEFLY, ctx.control.finish_membership_change()).await;
+        let _ = tokio::time::timeout(SHORT_PAUSE, ctx.control.finish_membership_change()).await;
+
         let Ok(_one_at_a_time) = leadership.voters.try_lock() else {
             return;
         };
         let state = ctx.control.state();
-        let is_stranger = |id: &NodeId| !state.nodes.is_empty() && !state.nodes.contains_key(id) && *id != ctx.node;
-        for id in ctx.control.members().into_keys().filter(is_stranger) {
+        let is_removed = |id: &NodeId| !state.nodes.is_empty() && !state.nodes.contains_key(id) && *id != ctx.node;
+        for id in ctx.control.members().into_keys().filter(is_removed) {
             tracing::warn!(node = %id, "a removed node is still a member of the Raft group: it is taken out");
-            let _ = tokio::time::timeout(BRIEFLY, ctx.control.remove_voter(id)).await;
+            let _ = tokio::time::timeout(SHORT_PAUSE, ctx.control.remove_voter(id)).await;
         }
     }
 
     /// True if this node has been the leader for twice `lost_ms`, and the nodes whose requests reached it in that time
     /// are no majority. Its heartbeats get out, so it would stay the leader, but the others could not send it anything.
     fn is_unreachable(&self, leading: Duration) -> bool {
-        let (ctx, seen) = (&self.node.ctx, self.node.peers.heartbeats());
-        let (deaf_ms, voters) = (2 * ctx.tuning.node_timeouts.lost_ms, ctx.control.voters());
+        let ctx = &self.node.ctx;
+        let heartbeats = self.node.peers.heartbeats();
+        let limit_ms = 2 * ctx.tuning.node_timeouts.lost_ms;
+        let voters = ctx.control.voters();
+
         let heard = voters
             .iter()
-            .filter(|id| **id == ctx.node || seen.ms_since_last_request(**id) < deaf_ms);
-        leading.as_millis() >= u128::from(deaf_ms) && heard.count() <= voters.len() / 2
+            .filter(|id| **id == ctx.node || heartbeats.ms_since_last_request(**id) < limit_ms);
+        leading.as_millis() >= u128::from(limit_ms) && heard.count() <= voters.len() / 2
     }
 }
 
 impl Work for Scheduler {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let Some(leading) = self.node.leadership.leads_for() else {
-            return Ok(NextStep::After(BRIEFLY));
+            return Ok(NextStep::After(SHORT_PAUSE));
         };
+
         if self.is_unreachable(leading) {
             tracing::warn!("the other nodes do not reach this leader: it steps down");
-            // Detached, since this actor is stopped as soon as the node no longer counts as the leader.
-            let control = self.node.ctx.control.clone();
-            self.node
-                .ctx
-                .host
+            // The task is detached, since this actor is stopped as soon as the node no longer counts as the leader.
+            let ctx = &self.node.ctx;
+            let control = ctx.control.clone();
+            ctx.host
                 .spawn(async move { control.step_down().await })
                 .detach()
                 .await?;
-            return Ok(NextStep::After(BRIEFLY));
+            return Ok(NextStep::After(SHORT_PAUSE));
         }
-        let (placed, granted) = (self.place().await, grant(&self.node).await);
+
+        let placed = self.place_replica_sets().await;
+        let granted = grant(&self.node).await;
         if leading > SETTLES_AFTER {
             self.repair_membership().await;
         }
+
         Ok(match granted.and(placed) {
-            Ok(has_moved) => NextStep::After(if has_moved { BRIEFLY } else { PLAN_EVERY }),
-            Err(error) => NextStep::Retry(BRIEFLY, error),
+            Ok(has_moved) => NextStep::After(if has_moved { SHORT_PAUSE } else { PLAN_EVERY }),
+            Err(error) => NextStep::Retry(SHORT_PAUSE, error),
         })
     }
 }

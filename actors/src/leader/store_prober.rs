@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 pub(crate) struct StoreProber {
     ctx: NodeContext,
     store: Arc<ProbedStore>,
-    /// Whether the alert of an earlier leader has had its one probe out of turn.
+    /// An alert that an earlier leader has opened causes one probe outside the schedule. This says whether that has happened.
     has_retested: bool,
 }
 
@@ -51,7 +51,7 @@ impl Work for StoreProber {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let interval = self.ctx.tuning.probe_interval;
         let has_inherited_alert = self.store.is_unknown() && self.has_alert();
-        let is_due = self.store.take_turn(interval) || has_inherited_alert && !self.has_retested;
+        let is_due = self.store.take_turn(interval) || (has_inherited_alert && !self.has_retested);
         if !is_due {
             return Ok(NextStep::After(interval));
         }

@@ -18,7 +18,7 @@ use crate::node::{Node, Upcall};
 use crate::tree::{ActorSlot, Child, Role, Subject, Supervised};
 
 pub(crate) struct LeaderSupervisor {
-    _children: Vec<Child>,
+    _actors: Vec<Child>,
 }
 
 impl Supervised for LeaderSupervisor {
@@ -29,7 +29,7 @@ impl Supervised for LeaderSupervisor {
 
     async fn build((node, survey): Self::Args, slot: &Arc<ActorSlot>) -> Result<Self, WorkError> {
         let Node { ctx, leadership, .. } = &node;
-        let mut children = vec![
+        let mut actors = vec![
             slot.supervise(
                 Lane::Control,
                 Subject::Node,
@@ -49,21 +49,22 @@ impl Supervised for LeaderSupervisor {
             slot.supervise_timer::<CatalogWriter>(Lane::Data(1), ctx.clone()),
             slot.supervise_timer::<TrashKeeper>(Lane::Data(1), ctx.clone()),
         ];
+
         if LockKeeper::is_needed(ctx) {
-            children.push(slot.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
+            actors.push(slot.supervise_timer::<LockKeeper>(Lane::Data(1), ctx.clone()));
         }
         for store in &ctx.tuning.probed_stores {
-            children.push(slot.supervise_timer::<StoreProber>(Lane::Data(1), (ctx.clone(), store.clone())));
+            actors.push(slot.supervise_timer::<StoreProber>(Lane::Data(1), (ctx.clone(), store.clone())));
         }
         for target in Copier::needed(ctx) {
-            children.push(slot.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));
+            actors.push(slot.supervise_timer::<Copier>(Lane::Data(0), (ctx.clone(), target)));
         }
-        Ok(LeaderSupervisor { _children: children })
+        Ok(LeaderSupervisor { _actors: actors })
     }
 }
 
 impl Work for LeaderSupervisor {
-    /// The children never change. The step shows that the supervisor runs.
+    /// Its actors never change. The step shows that the supervisor runs.
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(NextStep::Idle)
     }

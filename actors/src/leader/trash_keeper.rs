@@ -31,7 +31,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Gives a new cluster its delay, and the feature level that this needs, before it serves a request. A cluster is new until
 /// its first node has reported a start, so a founder that crashes here does it again, and an upgraded cluster never does.
 pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> {
-    let (state, level) = (ctx.control.state(), ctx.tuning.program.level);
+    let state = ctx.control.state();
+    let level = ctx.tuning.program.level;
     let is_new = state
         .nodes
         .iter()
@@ -40,6 +41,7 @@ pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> 
     if !is_new || state.recoveries > 0 || !state.deployments.is_empty() || !level.has(Feature::Trash) {
         return Ok(());
     }
+
     loop {
         match release::announce(ctx.objects.as_ref(), &needs(level)).await {
             Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store does not answer yet: {error}"),
@@ -47,10 +49,9 @@ pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> 
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }
-    let (nodes, seconds) = (
-        [ctx.node].into(),
-        ctx.tuning.deletion_delay_s.unwrap_or(DELAY_DEFAULT_S),
-    );
+
+    let nodes = [ctx.node].into();
+    let seconds = ctx.tuning.deletion_delay_s.unwrap_or(DELAY_DEFAULT_S);
     submit(&ctx.control, Command::RaiseLevel { level, nodes }).await?;
     submit(&ctx.control, Command::Trash(TrashCommand::SetDelay { seconds }))
         .await
@@ -75,6 +76,7 @@ impl TrashKeeper {
         }
     }
 
+    /// The time that this leader has measured in the present round of the trash. A new round starts a new measurement.
     fn span(&mut self, state: &State) -> Span {
         let fresh = Span {
             round: state.deletions.round,
@@ -82,12 +84,13 @@ impl TrashKeeper {
             elapsed_ms: 0,
         };
         self.measuring.take_if(|(span, _)| span.round != fresh.round);
+
         let (span, since) = *self.measuring.get_or_insert((fresh, Instant::now()));
         let elapsed_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(0);
         Span { elapsed_ms, ..span }
     }
 
-    async fn tend(&mut self) -> Result<Duration, RequestError> {
+    async fn count_and_erase(&mut self) -> Result<Duration, RequestError> {
         let state = self.ctx.control.state();
         if let Some(command) = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.span(&state)) {
             submit(&self.ctx.control, Command::Trash(command)).await?;
@@ -141,11 +144,11 @@ impl Supervised for TrashKeeper {
 
 impl Work for TrashKeeper {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        Ok(match self.tend().await {
+        Ok(match self.count_and_erase().await {
             Ok(pause) => NextStep::After(pause),
-            Err(refusal) => NextStep::Retry(
+            Err(error) => NextStep::Retry(
                 RETRY_AFTER,
-                format!("the trash cannot be emptied; trying again: {}", refusal.message),
+                format!("the trash cannot be emptied; trying again: {}", error.message),
             ),
         })
     }

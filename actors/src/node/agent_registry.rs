@@ -81,7 +81,7 @@ impl Agents {
 
 pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
-    /// The open trials, and since when they are.
+    /// The open trials, each with the time of its request.
     trials: Vec<(Instant, TrySource)>,
 }
 
@@ -119,16 +119,18 @@ impl Handler<TrySource> for Runner<AgentRegistry> {
 impl AgentRegistry {
     fn record(&mut self, request: OrdersRequest) {
         for tried in &request.tried {
-            let is_it = |open: &SourceTrial| open.trial == tried.trial && open.deployment == tried.deployment;
-            for (_, TrySource(_, reply)) in self.trials.extract_if(.., |(_, open)| is_it(&open.0)) {
+            let is_answered = |open: &SourceTrial| open.trial == tried.trial && open.deployment == tried.deployment;
+            for (_, TrySource(_, reply)) in self.trials.extract_if(.., |(_, open)| is_answered(&open.0)) {
                 let _ = reply.send(tried.clone());
             }
         }
+
         let now_ms = self.agents.leadership.member.ctx.now_ms();
         self.agents.known.send_modify(|known| known.record(request, now_ms));
         self.publish_trials();
     }
 
+    /// Publishes the open trials, after dropping those that nobody waits for, or that no agent can carry out.
     fn publish_trials(&mut self) {
         self.agents.known.send_modify(|known| {
             self.trials.retain(|(since, TrySource(trial, reply))| {
@@ -137,7 +139,7 @@ impl AgentRegistry {
             known.trials = self
                 .trials
                 .iter()
-                .map(|(_, open)| (open.0.trial, open.0.clone()))
+                .map(|(_, TrySource(trial, _))| (trial.trial, trial.clone()))
                 .collect();
         });
     }

@@ -27,15 +27,16 @@ impl Supervised for DiskMonitor {
 
 impl Work for DiskMonitor {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        let ctx = &self.0.member.ctx;
+        let DiskMonitor(peers) = self;
+        let ctx = &peers.member.ctx;
         if let Some(directory) = ctx.tuning.ballast_directory.clone() {
             ctx.host.blocking(move || adjust_ballast(&directory)).await;
         }
+
         if let Some(measure) = ctx.tuning.directories.0.clone() {
             // In a blocking task, since a file system on the network may take long.
-            self.0
-                .own_directories
-                .send_replace(ctx.host.blocking(move || measure()).await);
+            let directories = ctx.host.blocking(move || measure()).await;
+            peers.own_directories.send_replace(directories);
         }
         Ok(NextStep::After(MEASURE_EVERY))
     }

@@ -29,7 +29,7 @@ const PING_PATIENCE: Duration = Duration::from_secs(2);
 /// The pause between searches for moved nodes, which go on as long as any node is lost.
 const SEARCH_EVERY: Duration = Duration::from_secs(2);
 
-/// A hint: this node has pinged.
+/// A hint: a ping has arrived from the node with this number.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct PingReceived(NodeId);
@@ -76,33 +76,42 @@ impl Peers {
 
     /// The health of every node, including this one's.
     pub fn health(&self) -> BTreeMap<NodeId, NodeHealth> {
-        let (ctx, seen) = (&self.member.ctx, self.heartbeats());
+        let ctx = &self.member.ctx;
+        let heartbeats = self.heartbeats();
         let voters = ctx.control.voters();
-        let of = |id: NodeId| {
+
+        let health_of = |id: NodeId| {
             if id == ctx.node {
                 NodeHealth {
                     silent_ms: 0,
                     leaving: self.member.is_leaving(),
-                    ..seen.of(id)
+                    ..heartbeats.of(id)
                 }
             } else {
                 NodeHealth {
-                    refusing: seen.refused_majority(id, ctx.node, &voters).is_some(),
-                    ..seen.of(id)
+                    refusing: heartbeats.refused_majority(id, ctx.node, &voters).is_some(),
+                    ..heartbeats.of(id)
                 }
             }
         };
-        ctx.control.state().nodes.keys().map(|id| (*id, of(*id))).collect()
+        ctx.control
+            .state()
+            .nodes
+            .keys()
+            .map(|id| (*id, health_of(*id)))
+            .collect()
     }
 
     /// Whether neither a leader nor a majority answers this node, so that waiting for an election is in vain.
     pub fn lack_majority(&self) -> bool {
-        let (control, health) = (&self.member.ctx.control, self.health());
+        let control = &self.member.ctx.control;
+        let health = self.health();
         let is_lost = |id: &NodeId| {
             health
                 .get(id)
                 .is_some_and(|node| node.is_lost(self.member.ctx.tuning.node_timeouts))
         };
+
         let voters = control.voters();
         let lost = voters.iter().filter(|id| is_lost(id)).count();
         let has_leader = control
@@ -122,7 +131,9 @@ impl Peers {
 
     /// The programs of the nodes that answer, including this one's.
     pub fn programs(&self) -> BTreeMap<NodeId, Program> {
-        let (ctx, health) = (&self.member.ctx, self.health());
+        let ctx = &self.member.ctx;
+        let health = self.health();
+
         let mut programs = self.heartbeats().programs();
         programs.insert(ctx.node, ctx.tuning.program);
         programs.retain(|id, _| {
@@ -188,24 +199,26 @@ impl Handler<PingReceived> for Runner<FailureDetector> {
         let lost_ms = peers.member.ctx.tuning.node_timeouts.lost_ms;
         peers
             .heartbeats
-            .send_modify(|seen| seen.request_received(from, lost_ms));
+            .send_modify(|heartbeats| heartbeats.request_received(from, lost_ms));
     }
 }
 
 impl FailureDetector {
     fn record(&mut self, peer: NodeId, pinged: Option<Pinged>) {
         let lost_ms = self.peers.member.ctx.tuning.node_timeouts.lost_ms;
-        self.peers.heartbeats.send_modify(|seen| match pinged {
-            Some(Pinged::Answered(pong)) => seen.ping_answered(peer, &pong, lost_ms),
-            Some(Pinged::Refused) => seen.ping_refused(peer),
+        self.peers.heartbeats.send_modify(|heartbeats| match pinged {
+            Some(Pinged::Answered(pong)) => heartbeats.ping_answered(peer, &pong, lost_ms),
+            Some(Pinged::Refused) => heartbeats.ping_refused(peer),
             None => {}
         });
-        self.tell_scheduler();
+
+        self.wake_scheduler_on_change();
         self.replace_refusing_leader();
     }
 
-    fn tell_scheduler(&mut self) {
-        let (mut health, timeouts) = (self.peers.health(), self.peers.member.ctx.tuning.node_timeouts);
+    fn wake_scheduler_on_change(&mut self) {
+        let mut health = self.peers.health();
+        let timeouts = self.peers.member.ctx.tuning.node_timeouts;
         health.retain(|_, node| node.leaving || node.is_lost(timeouts));
         if !health.keys().eq(&self.unfit) {
             self.unfit = health.into_keys().collect();
@@ -220,11 +233,14 @@ impl FailureDetector {
         if !self.search.is_empty() || (self.unfit.is_empty() && before.is_empty()) {
             return;
         }
-        let (ctx, addresses) = (self.peers.member.ctx.clone(), self.addresses.clone());
+
+        let ctx = self.peers.member.ctx.clone();
+        let addresses = self.addresses.clone();
         let search = async move {
             let transport = ctx.control.transport();
             let ask = |seed: &NodeId| rpc::ask(&*transport, *seed, &PeerRequest::Identify, &[], PING_PATIENCE);
             let answers = join_all(ctx.tuning.seeds.iter().map(ask)).await;
+
             let mut moved: BTreeMap<u64, String> = answers.into_iter().flatten().collect();
             let state = ctx.control.state();
             moved.retain(|id, address| {
@@ -233,6 +249,7 @@ impl FailureDetector {
                     .get(&NodeId(*id))
                     .is_some_and(|known| known.address != *address)
             });
+
             if moved != before && !moved.is_empty() {
                 tracing::info!(?moved, "nodes answer at new addresses");
             }
@@ -244,8 +261,10 @@ impl FailureDetector {
 
     /// Stands for election if the leader's port refuses a majority. Only the last node of that majority does so.
     fn replace_refusing_leader(&mut self) {
-        let (member, control) = (&self.peers.member, self.peers.member.ctx.control.clone());
+        let member = &self.peers.member;
+        let control = self.peers.member.ctx.control.clone();
         let voters = control.voters();
+
         if let Some(leader) = control.leader()
             && let Some(refused) = self
                 .peers
@@ -270,17 +289,21 @@ impl Work for FailureDetector {
     /// Pings every node, and takes the answers that arrive until the next round.
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         let ctx = &self.peers.member.ctx;
-        let (state, own) = (ctx.control.state(), ctx.node);
+        let state = ctx.control.state();
+        let own = ctx.node;
         self.peers
             .heartbeats
-            .send_modify(|seen| seen.on_tick(state.nodes.keys().copied()));
+            .send_modify(|heartbeats| heartbeats.on_tick(state.nodes.keys().copied()));
+
         for peer in state.nodes.keys().copied().filter(|peer| *peer != own) {
             let transport = ctx.control.transport();
             let ping = async move { (peer, rpc::ping(&*transport, own, peer, PING_PATIENCE).await) };
             self.pings.push(ping.boxed_local());
         }
-        self.tell_scheduler();
+
+        self.wake_scheduler_on_change();
         self.search_moved_nodes();
+
         let mut next_round = std::pin::pin!(tokio::time::sleep(PING_EVERY));
         loop {
             tokio::select! {

@@ -56,7 +56,7 @@ impl Local {
 }
 
 impl LocalRestores {
-    /// None yet. Their actors will be children of `tree`.
+    /// Begins without restores. Their actors will run below `tree`.
     pub fn new(ctx: NodeContext, tree: Arc<ActorSlot>) -> LocalRestores {
         LocalRestores {
             ctx,
@@ -68,9 +68,10 @@ impl LocalRestores {
     /// A context for one new restore, with a copy of this node's control state.
     pub async fn fork(&self) -> Result<NodeContext, RequestError> {
         let ctx = &self.ctx;
-        let before = ctx.node.0 * NUMBERS_PER_NODE + ctx.host.entropy.number() % (NUMBERS_PER_NODE - 1);
+        let last_restore = ctx.node.0 * NUMBERS_PER_NODE + ctx.host.entropy.number() % (NUMBERS_PER_NODE - 1);
         let forked = ctx.control.fork(&ctx.host, |state| {
-            (state.restores, state.last_restore) = (Default::default(), before)
+            state.restores.clear();
+            state.last_restore = last_restore;
         });
         let control = forked.await.map_err(RequestError::internal)?;
         Ok(NodeContext { control, ..ctx.clone() }.into_private())
@@ -85,10 +86,12 @@ impl LocalRestores {
         set: Arc<ReplicaSetContext>,
         sources: Arc<dyn Sources>,
     ) -> Result<u64, RequestError> {
-        let (mut all, name) = (self.current(), set.id.deployment());
+        let mut all = self.current();
+        let name = set.id.deployment();
         if let Some(first) = all.iter().find(|local| local.has_token(name, token)) {
             return Ok(first.id);
         }
+
         let known = Vec::from_iter(all.iter().map(|local| (local.set.id.deployment(), local.is_running())));
         if let Some(displaced) = room_for(name, &known)? {
             all.remove(displaced);
@@ -98,6 +101,7 @@ impl LocalRestores {
         let subject = Subject::Set(set.id.clone());
         let host = &self.ctx.host;
         let _actor = match set.ctx.control.state().restores.get(&id) {
+            // A streamed restore needs no actor, since the user's command fetches it.
             Some(restore) if restores::is_streamed(restore) => None,
             Some(restore) if restore.following.is_some() => {
                 let args = (set.clone(), id, sources);
@@ -144,19 +148,16 @@ impl LocalRestores {
     fn current(&self) -> MutexGuard<'_, Vec<Local>> {
         let mut all = self.all.lock();
         all.retain(|local| {
-            let created = |ctx: &NodeContext| {
-                Some(
-                    ctx.control
-                        .state()
-                        .deployments
-                        .get(local.set.id.deployment())?
-                        .created_ms,
-                )
-            };
-            created(&local.set.ctx) == created(&self.ctx)
+            let name = local.set.id.deployment();
+            created_ms(&local.set.ctx, name) == created_ms(&self.ctx, name)
         });
         all
     }
+}
+
+fn created_ms(ctx: &NodeContext, name: &DeploymentName) -> Option<i64> {
+    let state = ctx.control.state();
+    state.deployments.get(name).map(|deployment| deployment.created_ms)
 }
 
 /// Which of the `known` restores, each with its deployment and whether it runs, makes room for a new one.
@@ -165,14 +166,16 @@ fn room_for(name: &DeploymentName, known: &[(&DeploymentName, bool)]) -> Result<
         let message = "this daemon runs too many restores by itself; wait for one of them, or cancel one";
         RequestError::new(RequestErrorKind::Conflict, message)
     };
-    if known.iter().filter(|one| **one == (name, true)).count() >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
+
+    if known.iter().filter(|restore| **restore == (name, true)).count() >= limits::RESTORES_RUNNING_PER_DEPLOYMENT {
         return Err(busy());
     }
     if known.len() < limits::RESTORES_RUNNING_MAX {
         return Ok(None);
     }
+
     let ended = known.iter().enumerate().filter(|(_, (_, runs))| !runs);
-    eviction::victim(ended.map(|(place, (of, _))| (of, place)))
+    eviction::victim(ended.map(|(index, (deployment, _))| (deployment, index)))
         .map(Some)
         .ok_or_else(busy)
 }

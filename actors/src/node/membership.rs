@@ -124,9 +124,11 @@ impl Member {
             let cluster = self.ctx.tuning.cluster.clone();
             submit(control, Command::BeginCluster { cluster, nodes }).await?;
         }
+
         if control.is_leader() {
             protect_new_cluster(&self.ctx).await?;
         }
+
         // The leader that admits a node also removes the node that had this address before. It may have crashed between the
         // two, so ask again while the old one is listed.
         if !control.voters().contains(&self.ctx.node) || self.replaces_lost_node() {
@@ -145,12 +147,13 @@ impl Member {
         others.any(|(id, other)| *id != self.ctx.node && other.address == own.address)
     }
 
-    /// Reports the start of this process, as in [`Member::begin`]. Called again, it only brings the control state of this node up to date.
+    /// Reports the start of this process to the leader. Called again, it only brings the control state of this node up to date.
     pub(crate) async fn confirm(&self) -> Result<(), RequestError> {
         let state = self.ctx.control.state();
         let known = state.nodes.get(&self.ctx.node).map(|known| known.address.clone());
         let address = self.ctx.tuning.address.clone().or(known.clone()).unwrap_or_default();
         let has_moved = known.is_some_and(|known| known != address);
+
         let start = Command::StartNode {
             node: self.ctx.node,
             start: self.start,
@@ -161,6 +164,7 @@ impl Member {
             // A leader that was elected since the move calls the old address. Once it has the new one, the next attempt finds it.
             self.ctx.control.offer_to_voters(&start).await;
         }
+
         match answer? {
             Response::Started { floor } => {
                 if self.floor.set(floor).is_ok() {
@@ -179,16 +183,17 @@ impl Member {
     async fn rejoin(&self) -> Result<(), RequestError> {
         let state = self.ctx.control.state();
         let known = state.nodes.keys().copied().chain(self.ctx.tuning.seeds.iter().copied());
-        let mut last = RequestError::new(RequestErrorKind::Unavailable, "no other node is known");
+
+        let mut last_error = RequestError::new(RequestErrorKind::Unavailable, "no other node is known");
         for peer in known.filter(|peer| *peer != self.ctx.node) {
             let question = PeerRequest::Enter(self.ctx.node);
             let transport = self.ctx.control.transport();
             match ask::<Accepted>(transport.as_ref(), peer, &question, &[], Duration::from_secs(20)).await {
                 Ok(Accepted {}) => return Ok(()),
-                Err(refusal) => last = refusal,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 
@@ -209,7 +214,7 @@ impl Supervised for Membership {
     }
 
     fn started(&self, (): &mut (), ctx: &mut Context<Runner<Self>>) {
-        // Beside the steps, which need the addresses.
+        // A timer follows the addresses, since a step may be waiting for a node that has moved.
         ctx.run_interval(ADDRESSES_EVERY, |runner, ctx| runner.handle(ControlChanged, ctx));
     }
 }
@@ -227,9 +232,9 @@ impl Work for Membership {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
         Ok(match self.member.join(&self.duties).await {
             Ok(()) => NextStep::Idle,
-            Err(refusal) => NextStep::Retry(
+            Err(error) => NextStep::Retry(
                 ASK_AGAIN_AFTER,
-                format!("not part of the cluster yet: {}", refusal.message),
+                format!("not part of the cluster yet: {}", error.message),
             ),
         })
     }

@@ -80,7 +80,7 @@ impl Supervised for StoreGuard {
 
     fn started(&self, (): &mut (), ctx: &mut Context<Runner<Self>>) {
         let node = self.status.ctx.clone();
-        // Beside the steps, which may wait for that store for ever.
+        // This needs a timer of its own, since a step may wait for the failed store for ever.
         ctx.run_interval(CHECK_EVERY, move |_, _| {
             if let Some((span, StoreProblem::NotDurable(error))) = node.store_health.problem()
                 && span >= ENDS_AFTER
@@ -93,41 +93,58 @@ impl Supervised for StoreGuard {
 }
 
 impl StoreGuard {
-    async fn check(&self, own: &str) -> Result<(), StoreError> {
+    async fn check(&self, cluster: &str) -> Result<(), StoreError> {
         let StoreStatus { ctx, emptied } = &*self.status;
         match ownership::owner(ctx.objects.as_ref()).await? {
-            Some(owner) if owner == own => {
+            Some(owner) if owner == cluster => {
                 emptied.send_replace(None);
-                // Once, so that a failover to this daemon need not wait for it.
+                // The history is checked once in advance, so that a failover to this daemon need not wait for that.
                 if ctx.history_checked.lock().is_none() {
                     history::agrees(ctx, history::RECENT).await?;
                 }
             }
-            Some(owner) => ctx.host.exit.exit(ExitReason::Fenced(if ownership::cluster_of(&owner) == own { format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store") } else { format!("the store was recovered for another cluster, {owner}: cluster {own} has ended, and this daemon stops") })),
-            None => match ownership::reclaim(ctx.objects.as_ref(), own).await? {
-                ClusterTraces::Of(owner) if owner == own => {
-                    emptied.send_replace(None);
-                    // Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
-                    ask_checks(ctx, CheckKind::Structure).await;
-                }
-                _ if self.status.is_emptied() => {}
-                _ => {
-                    tracing::error!(
-                        "the store no longer records that it belongs to this cluster: check that it is mounted, and \
-                         that no other program deletes objects there. A daemon that is started now rejects it"
-                    );
-                    emptied.send_replace(Some(Instant::now()));
-                }
-            },
+            Some(owner) => {
+                let text = if ownership::cluster_of(&owner) == cluster {
+                    format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store")
+                } else {
+                    format!(
+                        "the store was recovered for another cluster, {owner}: cluster {cluster} has ended, and this \
+                     daemon stops"
+                    )
+                };
+                ctx.host.exit.exit(ExitReason::Fenced(text));
+            }
+            None => self.reclaim(cluster).await?,
+        }
+        Ok(())
+    }
+
+    /// Writes a lost claim again, if the store still shows that it belongs to this cluster.
+    async fn reclaim(&self, cluster: &str) -> Result<(), StoreError> {
+        let StoreStatus { ctx, emptied } = &*self.status;
+        match ownership::reclaim(ctx.objects.as_ref(), cluster).await? {
+            ClusterTraces::Of(owner) if owner == cluster => {
+                emptied.send_replace(None);
+                // Whatever has deleted the claim, which is the oldest object, may have deleted the oldest packs too.
+                ask_checks(ctx, CheckKind::Structure).await;
+            }
+            _ if self.status.is_emptied() => {}
+            _ => {
+                tracing::error!(
+                    "the store no longer records that it belongs to this cluster: check that it is mounted, and \
+                     that no other program deletes objects there. A daemon that is started now rejects it"
+                );
+                emptied.send_replace(Some(Instant::now()));
+            }
         }
         Ok(())
     }
 
     /// A rule that deletes old objects deletes the claim first, and a daemon that starts then would reject the store.
-    async fn renew(&mut self, own: &str) {
+    async fn renew(&mut self, cluster: &str) {
         self.renewed = Instant::now();
         for store in &self.separate {
-            if let Err(error) = ownership::renew_separate_claim(store.as_ref(), own).await {
+            if let Err(error) = ownership::renew_separate_claim(store.as_ref(), cluster).await {
                 tracing::debug!(%error, "the claim on a store could not be renewed");
             }
         }
@@ -136,15 +153,17 @@ impl StoreGuard {
 
 impl Work for StoreGuard {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        let own = self.status.ctx.control.state().cluster.clone();
-        if own.is_empty() {
+        let cluster = self.status.ctx.control.state().cluster.clone();
+        if cluster.is_empty() {
             return Ok(NextStep::After(CHECK_EVERY));
         }
+
         if self.renewed.elapsed() >= RENEW_EVERY {
-            self.renew(&own).await;
+            self.renew(&cluster).await;
         }
+
         // A store that does not answer proves nothing, so the daemon goes on.
-        Ok(match self.check(&own).await {
+        Ok(match self.check(&cluster).await {
             Ok(()) => NextStep::After(CHECK_EVERY),
             Err(error) => NextStep::Retry(
                 CHECK_EVERY,

@@ -31,13 +31,25 @@ pub(crate) struct NodeSupervisor {
     duties: Duties,
     /// The state at the last step.
     seen: Arc<State>,
-    /// What the owned replica sets last depended on: every new owner gets a new epoch, and one may be opened after it was lost.
-    ownership: Option<(Epoch, usize, usize, bool, bool)>,
+    /// The inputs of the last look at the owned replica sets.
+    ownership: Option<OwnershipInputs>,
     _permanent: Vec<Child>,
     membership: ActorRef<Membership>,
     /// The term that it was started for, and the supervisor of the leader's work.
     leader: Option<(u64, Child)>,
     deployments: BTreeMap<DeploymentName, (ActorRef<DeploymentSupervisor>, Child)>,
+}
+
+/// While these stay the same, so do the replica sets that this node owns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct OwnershipInputs {
+    /// Every new owner gets a new epoch.
+    last_epoch: Epoch,
+    replica_sets: usize,
+    /// A replica set may finish opening after this node has lost it, and must then be closed.
+    times_opened: usize,
+    is_registered: bool,
+    is_removed: bool,
 }
 
 impl Supervised for NodeSupervisor {
@@ -51,6 +63,7 @@ impl Supervised for NodeSupervisor {
     }
 
     fn started(&self, (): &mut (), ctx: &mut Context<Runner<Self>>) {
+        // Every change of the control state or of the leadership wakes this actor.
         let control = self.node.ctx.control.clone();
         ctx.add_message_stream(stream::unfold(control.watch(), async |mut states| {
             states.changed().await.ok().map(|()| (Wake, states))
@@ -85,12 +98,14 @@ impl NodeSupervisor {
             tree.supervise_timer::<StoreGuard>(Lane::Control, (node.store.clone(), duties.separate_stores.clone())),
             tree.supervise_timer::<DiskMonitor>(Lane::Control, peers.clone()),
         ];
+
         if let Some(tls) = duties.tls.clone() {
             permanent.push(tree.supervise_timer::<CertificateReloader>(Lane::Control, (node.ctx.host.clone(), tls)));
         }
         if !node.ctx.tuning.channels.all.is_empty() {
             permanent.push(tree.supervise_timer::<LeaderAlarm>(Lane::Control, node.clone()));
         }
+
         NodeSupervisor {
             seen: node.ctx.control.state(),
             node,
@@ -125,26 +140,29 @@ impl NodeSupervisor {
             tree,
             ..
         } = &self.node;
-        let now = Some((
-            state.last_epoch,
-            state.replica_sets.len(),
-            ownership.times_opened(),
-            member.is_registered(),
-            member.is_removed(),
-        ));
-        if std::mem::replace(&mut self.ownership, now) == now {
+        let inputs = OwnershipInputs {
+            last_epoch: state.last_epoch,
+            replica_sets: state.replica_sets.len(),
+            times_opened: ownership.times_opened(),
+            is_registered: member.is_registered(),
+            is_removed: member.is_removed(),
+        };
+        if self.ownership == Some(inputs) {
             return;
         }
+        self.ownership = Some(inputs);
+
         ownership.close_lost();
         let owned = state.replica_sets.iter().filter(|(_, record)| member.owns(record));
         let names: BTreeSet<&DeploymentName> = owned.map(|(id, _)| id.deployment()).collect();
         self.deployments.retain(|name, _| names.contains(name));
-        for (turn, name) in names.into_iter().enumerate() {
+
+        for (index, name) in names.into_iter().enumerate() {
             self.deployments.entry(name.clone()).or_insert_with(|| {
-                let link = ActorRef::new(&ctx.host);
+                let address = ActorRef::new(&ctx.host);
                 let args = (name.clone(), ownership.clone(), self.duties.sources.clone());
-                let child = tree.supervise(Lane::Data(turn), Subject::Deployment(name.clone()), &link, args);
-                (link, child)
+                let supervisor = tree.supervise(Lane::Data(index), Subject::Deployment(name.clone()), &address, args);
+                (address, supervisor)
             });
         }
     }
@@ -155,6 +173,7 @@ impl Work for NodeSupervisor {
         let state = self.node.ctx.control.state();
         self.follow_leadership();
         self.follow_ownership(&state);
+
         let before = std::mem::replace(&mut self.seen, state.clone());
         if state.nodes != before.nodes || state.nodes.is_empty() {
             self.membership.hint(ControlChanged);

@@ -17,7 +17,7 @@ use super::{Runner, Supervised};
 /// The pause before a request is offered again to an actor that does not run or has a full mailbox: half the shortest back-off.
 const OFFER_EVERY: Duration = Duration::from_millis(50);
 
-/// The way to an actor. Cheap to clone.
+/// The address of an actor. Cheap to clone.
 pub(crate) struct ActorRef<A: Supervised> {
     address: Arc<Mutex<Option<Addr<Runner<A>>>>>,
     lanes: Arc<dyn Lanes>,
@@ -33,7 +33,7 @@ impl<A: Supervised> Clone for ActorRef<A> {
 }
 
 impl<A: Supervised> ActorRef<A> {
-    /// A link to an actor that does not run yet.
+    /// The address of an actor that does not run yet.
     pub fn new(host: &Host) -> Self {
         ActorRef {
             address: Arc::default(),

@@ -15,7 +15,8 @@ const BLOCKED_PAUSE: Duration = Duration::from_secs(30);
 const STEADY: Duration = Duration::from_secs(60);
 /// So many failures within [`STEADY`] are no coincidence. With the back-off, a lasting one reaches it within two seconds.
 pub(super) const FAILURES_MAX: usize = 5;
-/// An actor is heard at least after every pause, of which [`BLOCKED_PAUSE`] is the longest. After twice that, its thread is stuck.
+/// An actor shows a sign of life at least after every pause, of which [`BLOCKED_PAUSE`] is the longest. After twice
+/// that, its thread is stuck.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of the pause between two steps.
 const SLOW_TIMER: Duration = Duration::from_secs(10);
@@ -84,20 +85,21 @@ impl Failures {
         }
     }
 
-    /// Whether the last failure is worth a line in the log: the 1st, 2nd, 4th and so on, since a trouble may last for days.
+    /// Whether the last failure is worth a line in the log: the 1st, 2nd, 4th and so on, since a failure may last for days.
     pub fn is_news(&self) -> bool {
         self.backoff.failures().is_power_of_two()
     }
 
     /// Decides about another failure. `has_succeeded`: the actor has succeeded since the one before.
-    pub fn decide(&mut self, fault: &WorkError, has_succeeded: bool, now: Instant) -> Verdict {
+    pub fn decide(&mut self, error: &WorkError, has_succeeded: bool, now: Instant) -> Verdict {
         self.recent.retain(|at| now - *at < STEADY);
         if has_succeeded && self.recent.is_empty() {
             self.backoff.reset();
         }
         self.recent.push_back(now);
         let pause = self.backoff.next_pause();
-        match fault {
+
+        match error {
             _ if matches!(self.role, Role::Vital | Role::Background) && self.recent.len() >= FAILURES_MAX => {
                 Verdict::EndProcess
             }

@@ -27,7 +27,7 @@ pub(crate) trait Supervised: Work + Sized {
 
     /// What it is built from: handles, and nothing that a former actor has left behind.
     type Args: Clone + Send + Unpin + 'static;
-    /// What its handlers keep beside the state, which a step may have for minutes.
+    /// What its handlers can reach at any time. The actor itself is out of their reach during a step, which may take minutes.
     type Shared: Default + Unpin;
 
     fn build(args: Self::Args, slot: &Arc<ActorSlot>) -> impl Future<Output = Result<Self, WorkError>>;
@@ -47,9 +47,11 @@ type Change<A> = Box<dyn FnOnce(&mut A)>;
 pub(crate) struct Runner<A: Supervised> {
     pub args: A::Args,
     pub shared: A::Shared,
-    /// `None` while a step has it.
+    /// `None` while a step runs, since the step owns the actor.
     state: Option<(A, Watcher)>,
+    /// What [`Runner::tell`] was given during the running step.
     changes: Vec<Change<A>>,
+    /// Whether a hint arrived during the running step, so that the next one must follow at once.
     is_woken: bool,
     timer: Option<SpawnHandle>,
     slot: Arc<ActorSlot>,
@@ -70,11 +72,10 @@ impl<A: Supervised> Handler<Wake> for Runner<A> {
 impl<A: Supervised> Runner<A> {
     /// Takes an actor that was built from `args`, and schedules its first step.
     pub(super) fn new(actor: A, args: A::Args, slot: &Arc<ActorSlot>, ctx: &mut Context<Self>) -> Self {
-        let (mut shared, watcher) = (
-            A::Shared::default(),
-            Watcher(actor.gauge().map(|gauge| (gauge(), gauge))),
-        );
+        let mut shared = A::Shared::default();
+        let watcher = Watcher::new(actor.gauge());
         actor.started(&mut shared, ctx);
+
         let mut runner = Runner {
             args,
             shared,
@@ -97,6 +98,7 @@ impl<A: Supervised> Runner<A> {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
+
         let slot = self.slot.clone();
         let step = async move {
             // Without this, an actor that always has work would keep its mailbox and its thread to itself.
@@ -107,14 +109,15 @@ impl<A: Supervised> Runner<A> {
             slot.metrics.steps.observe(began.elapsed().as_secs_f64());
             (actor, watcher, outcome)
         };
+
         ctx.spawn(
             fut::wrap_future(step).map(|(actor, watcher, outcome), runner: &mut Self, ctx| match outcome {
                 Ok(next) => {
-                    let pause = runner.ended(actor, watcher, next);
+                    let pause = runner.finish_step(actor, watcher, next);
                     runner.wake_after(pause, ctx);
                 }
-                Err(fault) => {
-                    *runner.slot.fault.lock() = Some(fault);
+                Err(error) => {
+                    *runner.slot.step_error.lock() = Some(error);
                     ctx.stop();
                 }
             }),
@@ -145,20 +148,27 @@ impl<A: Supervised> Runner<A> {
     }
 
     /// Takes the state back, and returns the pause before the next step.
-    fn ended(&mut self, mut actor: A, mut watcher: Watcher, next: NextStep) -> Duration {
+    fn finish_step(&mut self, mut actor: A, mut watcher: Watcher, next: NextStep) -> Duration {
         match &next {
             NextStep::Again | NextStep::Soon => _ = watcher.probe(&self.slot),
             NextStep::After(_) | NextStep::Idle => self.slot.succeeded(),
-            NextStep::Retry(_, error) if self.slot.failed(error, None) => tracing::warn!("{error}"),
-            NextStep::Retry(..) => {}
+            NextStep::Retry(_, error) => {
+                let is_new = self.slot.failed(error, None);
+                if is_new {
+                    tracing::warn!("{error}");
+                }
+            }
         }
+
         self.slot.enter(if next == NextStep::Soon {
             ActorState::Working
         } else {
             ActorState::Idle
         });
+
         self.changes.drain(..).for_each(|change| change(&mut actor));
         self.state = Some((actor, watcher));
+
         match next {
             _ if self.is_woken => Duration::ZERO,
             NextStep::Again => Duration::ZERO,

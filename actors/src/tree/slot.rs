@@ -1,4 +1,4 @@
-//! The place of an actor in the tree. It outlives the actor's restarts, and shows how the actor is doing without a message, so
+//! An actor's slot in the tree. It outlives the actor's restarts, and shows how the actor is doing without a message, so
 //! that a stuck actor can be seen too.
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub(crate) enum Subject {
 /// A failure that no success has followed.
 struct OpenFailure {
     since: Instant,
-    /// Only a finished step ends it, since the work gets as far as its cause every time.
+    /// Whether only a finished step ends this failure. Blocked work makes progress up to the same obstacle every time.
     is_blocked: bool,
     /// How often in a row it has ended the actor.
     restarts: usize,
@@ -38,31 +38,39 @@ struct SlotState {
     /// Since when the actor has had this state.
     since: Instant,
     /// When its thread last ran it.
-    heard: Instant,
+    last_run: Instant,
     restarts: u64,
     last_error: Option<(i64, String)>,
-    trouble: Option<OpenFailure>,
+    failure: Option<OpenFailure>,
     /// Since when it has made no progress, if it was ended for that. Only progress clears this, and no restart.
     stalled: Option<Instant>,
 }
 
-/// The place of one actor.
+/// Why an actor counts as stalled.
+struct Stall {
+    since: Instant,
+    reason: String,
+    /// Whether a new process would help, so that `/livez` must fail.
+    needs_new_process: bool,
+}
+
+/// The slot of one actor.
 pub struct ActorSlot {
     pub(super) name: &'static str,
     pub(super) subject: Subject,
     pub(super) host: Host,
     pub(super) metrics: ActorMetrics,
-    /// Every place of the tree has one reference, so their count is the number of actors.
-    of_node: Arc<Metrics>,
+    /// Every slot of the tree has one reference, so their count is the number of actors.
+    node_metrics: Arc<Metrics>,
     pub(super) role: Role,
     status: Mutex<SlotState>,
     /// Why the last step failed, until the actor has ended.
-    pub(super) fault: Mutex<Option<WorkError>>,
+    pub(super) step_error: Mutex<Option<WorkError>>,
     children: Mutex<Vec<Weak<ActorSlot>>>,
 }
 
 impl ActorSlot {
-    /// The place of the root.
+    /// The slot of the root.
     pub(crate) fn new(
         host: &Host,
         metrics: &Metrics,
@@ -78,10 +86,10 @@ impl ActorSlot {
         let status = SlotState {
             state: ActorState::Starting,
             since: now,
-            heard: now,
+            last_run: now,
             restarts: 0,
             last_error: None,
-            trouble: None,
+            failure: None,
             stalled: None,
         };
         Arc::new(ActorSlot {
@@ -89,17 +97,17 @@ impl ActorSlot {
             subject,
             host: host.clone(),
             metrics: metrics.of_actor(name),
-            of_node: metrics,
+            node_metrics: metrics,
             role,
             status: Mutex::new(status),
-            fault: Mutex::default(),
+            step_error: Mutex::default(),
             children: Mutex::default(),
         })
     }
 
-    /// A new place below this one. It leaves the tree when it is dropped.
+    /// A new slot below this one. It leaves the tree when it is dropped.
     pub(super) fn add_child(&self, name: &'static str, role: Role, subject: Subject) -> Arc<ActorSlot> {
-        let child = ActorSlot::in_tree(&self.host, self.of_node.clone(), name, role, subject);
+        let child = ActorSlot::in_tree(&self.host, self.node_metrics.clone(), name, role, subject);
         let mut children = self.children.lock();
         children.retain(|child| child.strong_count() > 0);
         children.push(Arc::downgrade(&child));
@@ -108,21 +116,25 @@ impl ActorSlot {
 
     /// See [`Role::longest_pause`].
     pub(super) fn longest_pause(&self) -> Duration {
-        self.role.longest_pause(Arc::strong_count(&self.of_node))
+        self.role.longest_pause(Arc::strong_count(&self.node_metrics))
     }
 
     pub(super) fn enter(&self, state: ActorState) {
-        let (mut status, now) = (self.status.lock(), Instant::now());
+        let mut status = self.status.lock();
+        let now = Instant::now();
         if status.state == ActorState::Restarting {
             status.restarts += 1;
             self.metrics.restarts.inc();
         }
-        (status.state, status.since, status.heard) = (state, now, now);
+
+        status.state = state;
+        status.since = now;
+        status.last_run = now;
     }
 
     /// Records that its thread still runs the actor.
     pub(super) fn beat(&self) {
-        self.status.lock().heard = Instant::now();
+        self.status.lock().last_run = Instant::now();
     }
 
     /// Records that the actor has made no progress for so long.
@@ -134,37 +146,42 @@ impl ActorSlot {
             .get_or_insert(now.checked_sub(span).unwrap_or(now));
     }
 
-    /// Records a failure, with the fault if it ends the actor. Returns whether it is another one than the present trouble.
-    pub(super) fn failed(&self, error: &str, fault: Option<&WorkError>) -> bool {
+    /// Records a failure; `fatal` is the error if it ends the actor. Returns whether the failure differs from the open one.
+    pub(super) fn failed(&self, error: &str, fatal: Option<&WorkError>) -> bool {
         self.metrics.failures.inc();
         let mut status = self.status.lock();
-        let before = status.trouble.take();
+        let before = status.failure.take();
         let former = status.last_error.replace((self.host.clock.now_ms(), error.to_owned()));
-        status.stalled.take_if(|_| fault.is_none());
-        status.trouble = Some(OpenFailure {
-            since: before.as_ref().map_or_else(Instant::now, |trouble| trouble.since),
-            is_blocked: matches!(fault, Some(WorkError::Blocked(_))),
-            restarts: fault.map_or(0, |_| 1 + before.as_ref().map_or(0, |trouble| trouble.restarts)),
+        if fatal.is_none() {
+            status.stalled = None;
+        }
+
+        let restarts_before = before.as_ref().map_or(0, |failure| failure.restarts);
+        status.failure = Some(OpenFailure {
+            since: before.as_ref().map_or_else(Instant::now, |failure| failure.since),
+            is_blocked: matches!(fatal, Some(WorkError::Blocked(_))),
+            restarts: if fatal.is_some() { restarts_before + 1 } else { 0 },
         });
         before.is_none() || former.is_none_or(|(_, former)| former != error)
     }
 
-    /// Ends the trouble, because the work is finished.
+    /// Ends the open failure, because the work is finished.
     pub(super) fn succeeded(&self) {
         let mut status = self.status.lock();
-        (status.trouble, status.stalled) = (None, None);
+        status.failure = None;
+        status.stalled = None;
     }
 
-    /// Ends the trouble, because unfinished work has achieved something.
+    /// Ends the open failure, because unfinished work has achieved something.
     pub(super) fn progressed(&self) {
         let mut status = self.status.lock();
         status.stalled = None;
-        status.trouble.take_if(|trouble| !trouble.is_blocked);
+        status.failure.take_if(|failure| !failure.is_blocked);
     }
 
     /// Whether the actor has failed, and not succeeded since.
     pub(crate) fn is_failing(&self) -> bool {
-        self.status.lock().trouble.is_some()
+        self.status.lock().failure.is_some()
     }
 
     /// For how long the actor has been fenced.
@@ -173,38 +190,45 @@ impl ActorSlot {
         (status.state == ActorState::Fenced).then(|| status.since.elapsed())
     }
 
-    /// Since when the actor has been stalled, why, and whether a new process would help.
-    fn stall(&self, status: &SlotState) -> Option<(Instant, String, bool)> {
+    fn stall(&self, status: &SlotState) -> Option<Stall> {
         let lasted = |since: Instant| readable::seconds(since.elapsed().as_secs());
-        if status.state != ActorState::Fenced && status.heard.elapsed() > SILENCE_MAX {
-            let text = format!("its thread has been stuck for {}", lasted(status.heard));
-            return Some((status.heard, text, true));
+        if status.state != ActorState::Fenced && status.last_run.elapsed() > SILENCE_MAX {
+            return Some(Stall {
+                since: status.last_run,
+                reason: format!("its thread has been stuck for {}", lasted(status.last_run)),
+                needs_new_process: true,
+            });
         }
-        status.stalled.map(|since| {
-            let text = format!("it has made no progress for {}", lasted(since));
-            (since, text, self.role == Role::Vital)
+
+        let since = status.stalled?;
+        Some(Stall {
+            since,
+            reason: format!("it has made no progress for {}", lasted(since)),
+            needs_new_process: self.role == Role::Vital,
         })
     }
 
     /// What keeps the actor from working, with its name, and since when.
     pub(crate) fn problem(&self) -> Option<(Instant, String)> {
         let status = self.status.lock();
-        let failure = status.trouble.as_ref().zip(status.last_error.as_ref());
-        let failure = failure.map(|(trouble, (_, error))| (trouble.since, error.clone()));
-        let stall = self.stall(&status).map(|(since, text, _)| (since, text));
+        let failure = status.failure.as_ref().zip(status.last_error.as_ref());
+        let failure = failure.map(|(failure, (_, error))| (failure.since, error.clone()));
+        let stall = self.stall(&status).map(|stall| (stall.since, stall.reason));
+
         let (since, text) = failure.into_iter().chain(stall).min_by_key(|(since, _)| *since)?;
         Some((since, format!("{}: {text}", self.name)))
     }
 
-    /// The auxiliary actors at and below this place that hang or fail again and again, with the last error of each.
+    /// The auxiliary actors at and below this slot that hang or fail again and again, with the last error of each.
     pub(crate) fn failing_auxiliaries(&self) -> BTreeMap<String, String> {
         let of_node = self
             .children()
             .into_iter()
             .filter(|child| matches!(child.subject, Subject::Node));
         let mut all: BTreeMap<_, _> = of_node.flat_map(|child| child.failing_auxiliaries()).collect();
+
         let status = self.status.lock();
-        let restarts = status.trouble.as_ref().map_or(0, |trouble| trouble.restarts);
+        let restarts = status.failure.as_ref().map_or(0, |failure| failure.restarts);
         if self.role == Role::Auxiliary
             && (restarts >= FAILURES_MAX || status.stalled.is_some())
             && let Some((_, error)) = &status.last_error
@@ -218,16 +242,19 @@ impl ActorSlot {
         self.children.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Fails if an actor at or below this place is stalled in a way that a new process would end. A store that does not
+    /// Fails if an actor at or below this slot is stalled in a way that a new process would end. A store that does not
     /// answer is no such reason.
     pub fn check_live(&self) -> Result<(), String> {
-        if let Some((_, why, true)) = self.stall(&self.status.lock()) {
-            return Err(format!("the actor \"{}\" is stalled: {why}", self.name));
+        let stall = self.stall(&self.status.lock());
+        if let Some(stall) = stall
+            && stall.needs_new_process
+        {
+            return Err(format!("the actor \"{}\" is stalled: {}", self.name, stall.reason));
         }
         self.children().iter().try_for_each(|child| child.check_live())
     }
 
-    /// The actors at and below this place, each before its children; with `only`, those of no other deployment.
+    /// The actors at and below this slot, each before its children; with `only`, those of no other deployment.
     pub fn views(&self, only: Option<&DeploymentName>) -> Vec<ActorView> {
         let mut views = Vec::new();
         self.add_views(0, only, &mut views);
@@ -243,11 +270,12 @@ impl ActorSlot {
         if only.zip(deployment.as_ref()).is_some_and(|(only, own)| only != own) {
             return;
         }
+
         let status = self.status.lock();
         let (state, error) = match (self.stall(&status), status.state) {
-            (Some((_, why, _)), _) => (ActorState::Stalled, Some((self.host.clock.now_ms(), why))),
+            (Some(stall), _) => (ActorState::Stalled, Some((self.host.clock.now_ms(), stall.reason))),
             (None, state @ (ActorState::Restarting | ActorState::Fenced)) => (state, status.last_error.clone()),
-            (None, _) if status.trouble.is_some() => (ActorState::Failing, status.last_error.clone()),
+            (None, _) if status.failure.is_some() => (ActorState::Failing, status.last_error.clone()),
             (None, state) => (state, status.last_error.clone()),
         };
         views.push(ActorView {
@@ -261,8 +289,9 @@ impl ActorSlot {
             last_error: error.map(|(_, text)| redact::text(&text)),
         });
         drop(status);
-        self.children()
-            .iter()
-            .for_each(|child| child.add_views(depth + 1, only, views));
+
+        for child in self.children() {
+            child.add_views(depth + 1, only, views);
+        }
     }
 }
