@@ -17,7 +17,7 @@ use headwater_store::blocks::Blocks;
 use crate::reading::{Reading, Uuids};
 use crate::search::Window;
 
-/// A window has the replica sets in the order of the subject, so their numbers are enough.
+/// Drops the replica sets from a window. It lists them in the order of the subject, so an index identifies each.
 pub(crate) fn without_sets(window: Window<'_>) -> backup::Window {
     window.into_iter().map(|(_, stretches)| stretches).collect()
 }

@@ -12,7 +12,8 @@ pub(crate) struct Reach {
 }
 
 impl Reach {
-    /// The unbroken oplog begins at `oldest`. An open loss within it takes the search further back than usual.
+    /// A search begins at `usual`, or at the `loss` of an open alert if that is earlier. The loss takes it no further back than
+    /// `oldest`, where the unbroken oplog begins.
     pub fn new(usual: Ts, oldest: Ts, loss: Option<Ts>) -> Reach {
         let begin = loss.map_or(usual, |loss| loss.max(oldest).min(usual));
         let mut remarks = Vec::new();

@@ -1,4 +1,4 @@
-//! Opens a deployment at an instant, with the images that a restore would choose.
+//! Opens a deployment at a point in time, with the images that a restore would choose.
 //!
 //! The control state does not keep these images for the reader: that would take two commands for each query. An image
 //! that expires meanwhile stays readable until a groom, and after that the request continues with another image.
@@ -52,6 +52,7 @@ pub struct Reading {
     pub scratch: Arc<dyn Blocks>,
     shortcuts: Shortcuts,
     recent: Arc<Recent>,
+    /// The images that this attempt has opened; see [`Reading::with_cause`].
     opened: Mutex<Vec<(Arc<ReplicaSetContext>, Base)>>,
 }
 
@@ -72,15 +73,15 @@ impl Reading {
         Reading::new(subject, self.scratch.clone(), self.meter.clone(), self.recent.clone())
     }
 
-    /// The subject at an instant, with the documents of some collections.
+    /// The subject at a point in time, with the documents of some collections.
     pub async fn open(&self, at: &At, names: &Namespaces) -> Result<Dataset, RequestError> {
-        self.open_of(at, names, None).await
+        self.open_subject(at, names, None).await
     }
 
     /// Like [`Reading::open`], for a reader of the documents with these keys. Other documents may be out of date.
     pub async fn open_keys(&self, at: &At, name: &Namespace, keys: &Keys) -> Result<Dataset, RequestError> {
         let names = Namespaces::One(name.clone());
-        let dataset = self.open_of(at, &names, Some(keys)).await?;
+        let dataset = self.open_subject(at, &names, Some(keys)).await?;
         // Before 5.0, only all inserts into a capped collection show which documents it has lost.
         if dataset.is_capped(name) {
             self.open(at, &names).await
@@ -89,7 +90,7 @@ impl Reading {
         }
     }
 
-    async fn open_of(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, RequestError> {
+    async fn open_subject(&self, at: &At, names: &Namespaces, keys: Option<&Keys>) -> Result<Dataset, RequestError> {
         let (at, time_doubt) = self.subject.resolve_time(at).await?;
         let mut dataset = match &self.subject {
             Subject::Set(set) => self.open_set(set, &at, names, keys).await?,
@@ -114,9 +115,14 @@ impl Reading {
             keys,
         };
         let ClusterAtTime { catalog, plans, .. } = resolve(members, &time, &reader).await?;
-        let mut incomplete = catalog.collections.iter().filter(|(_, one)| one.incomplete.is_some());
-        let needed = incomplete.find_map(|(name, one)| names.contains(name).then_some(one));
+
+        let mut incomplete = catalog
+            .collections
+            .iter()
+            .filter(|(_, collection)| collection.incomplete.is_some());
+        let needed = incomplete.find_map(|(name, collection)| names.contains(name).then_some(collection));
         reject_incomplete(members, &plans, needed).await?;
+
         let until = plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until);
         let remarks = doubts(members, at, &catalog);
         let mut dataset = Dataset::of_cluster(until, catalog);
@@ -125,8 +131,9 @@ impl Reading {
         Ok(dataset)
     }
 
-    /// Runs `work` on an instant. If its image is removed meanwhile, the same instant is built from another one.
+    /// Runs `work` on a point in time. If its image is removed meanwhile, the same point is built from another one.
     pub async fn run(&self, at: At, work: impl Resumable, out: &Lines) -> Result<(), RequestError> {
+        // The first attempt fixes the position, so that `latest` does not move with a further one.
         let announced = OnceLock::new();
         let work = tokio::sync::Mutex::new(work);
         let attempt = || async {
@@ -140,7 +147,7 @@ impl Reading {
         self.despite_grooms(attempt).await
     }
 
-    /// Compares two instants, and like [`Reading::run`] continues after the last document that was sent.
+    /// Compares two points in time, and like [`Reading::run`] continues after the last document that was sent.
     pub async fn diff(&self, request: DiffRequest, names: &Namespaces, out: &Lines) -> Result<(), RequestError> {
         let requested = [request.from, request.to];
         let fixed = OnceLock::new();
@@ -157,7 +164,7 @@ impl Reading {
         self.despite_grooms(attempt).await
     }
 
-    /// Like [`Reading::diff`], between an instant and the live database.
+    /// Like [`Reading::diff`], between a point in time and the live database.
     pub async fn diff_to_source(
         &self,
         request: &DiffRequest,
@@ -185,14 +192,15 @@ impl Reading {
         retry_if_expired(move || work().map_err(move |error| self.with_cause(error))).await
     }
 
-    /// Opens no more of an instant than `work` reads.
+    /// Opens no more of a point in time than `work` reads.
     async fn open_for(&self, at: &At, work: &impl Resumable) -> Result<Dataset, RequestError> {
         let names = work.collections();
         if let Some(keys) = work.keys(None) {
             let dataset = match &names {
                 Namespaces::One(name) => self.open_keys(at, name, &keys).await?,
-                _ => self.open_of(at, &names, Some(&keys)).await?,
+                _ => self.open_subject(at, &names, Some(&keys)).await?,
             };
+            // The collation of the collection can widen the keys, and is known only now.
             if work.keys(Some(&dataset)) == Some(keys) {
                 return Ok(dataset);
             }
@@ -208,14 +216,14 @@ impl Reading {
         keys: Option<&Keys>,
     ) -> Result<Dataset, RequestError> {
         let plan = plan_at(set, at).await?;
-        let mut dataset =
-            Dataset::of_replica_set(plan.until, self.recall(set, &plan, names, Uuids::new(), keys).await?);
+        let data = self.open_cached(set, &plan, names, Uuids::new(), keys).await?;
+        let mut dataset = Dataset::of_replica_set(plan.until, data);
         dataset.doubts.extend(differed(set, &plan));
         Ok(dataset)
     }
 
-    /// An instant that is only read: a recent one, or a new one that is then kept.
-    async fn recall(
+    /// Opens a point in time that is only read. It comes from the cache of recent ones, or is built and then put there.
+    async fn open_cached(
         &self,
         set: &Arc<ReplicaSetContext>,
         plan: &Plan,
@@ -225,6 +233,7 @@ impl Reading {
     ) -> Result<PointInTimeData, RequestError> {
         let plan = &self.shortcuts.choose(set, plan).await?;
         let key = (set.id.clone(), plan.clone(), names.clone(), uuids.clone());
+
         if let Some(data) = self
             .recent
             .get(&key)
@@ -232,9 +241,13 @@ impl Reading {
         {
             return Ok(data);
         }
-        if let Some(keys) = keys.filter(|_| !plan.needs_no_oplog()) {
+
+        if let Some(keys) = keys
+            && !plan.needs_no_oplog()
+        {
             return self.materialize_keys(set, plan, keys).await;
         }
+
         let recorder = Recorder::new(self.scratch.clone());
         let data = self.materialize(set, plan, names, uuids, recorder.clone()).await?;
         if let Some(detached) = recorder.detach(&data) {
@@ -255,12 +268,14 @@ impl Reading {
         let plan = &self.shortcuts.choose(set, plan).await?;
         let (_, oplog_bytes) = oplog_of(set, plan).await?;
         let replay = |wanted| {
-            let (extent, scratch) = (Extent::Named(names.clone(), wanted), scratch.clone());
+            let extent = Extent::Named(names.clone(), wanted);
+            let scratch = scratch.clone();
             Box::pin(async move {
                 self.meter.add(oplog_bytes).await;
                 materialize_from(set, plan, self.repository(set, plan), scratch, extent).await
             })
         };
+
         let first = replay(uuids.clone()).await?;
         let renamed = first.without_documents(names);
         if renamed.is_empty() {
@@ -280,6 +295,7 @@ impl Reading {
         let oplog = set.oplog_to_read(plan.incarnation()).await?;
         let selection = select(&oplog, plan.base.at, plan.until, keys).await?;
         self.meter.add(selection.bytes).await;
+
         let extent = Extent::Keys(keys.clone(), selection.skips);
         Box::pin(materialize_from(
             set,
@@ -297,7 +313,8 @@ impl Reading {
         self.meter.counting(self.shortcuts.watching(plan, blocks(set)))
     }
 
-    /// Marks an error that may come from the stores, if an image has expired since it was opened, or a snapshot can stand in for it.
+    /// Turns an error that may come from the stores into `ImageExpired`, after which the work is tried again. This happens if an
+    /// image has expired since it was opened, or if it is damaged and a snapshot can stand in for it.
     pub(crate) fn with_cause(&self, error: RequestError) -> RequestError {
         let may_lack_object = matches!(
             error.kind,
@@ -349,6 +366,9 @@ impl Opener for Reader<'_> {
             }
             Need::Earlier(..) => (self.names, Uuids::new(), self.keys),
         };
-        self.reading.recall(set, plan, names, uuids, keys).await.map(Arc::new)
+        self.reading
+            .open_cached(set, plan, names, uuids, keys)
+            .await
+            .map(Arc::new)
     }
 }

@@ -1,4 +1,4 @@
-//! The instants that a daemon opened lately. Users ask one instant several questions, and only the first replays the oplog.
+//! The points in time that a daemon opened lately. Users ask several questions about one, and only the first replays the oplog.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -15,39 +15,41 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::reading::Uuids;
 
-/// How long an instant is kept after its last use: about as long as a user examines a mistake.
+/// How long a point in time is kept after its last use: about as long as a user examines a mistake.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// Each request makes its own plan first, so an instant that can no longer be restored is never found here.
+/// Each request makes its own plan first, so a point in time that can no longer be restored is never found here.
 pub(crate) type Key = (ReplicaSetId, Plan, Namespaces, Uuids);
 
-/// The instants, the last used first.
+/// The points in time, the last used first.
 #[derive(Default)]
 pub(crate) struct Recent(Mutex<VecDeque<Kept>>);
 
 struct Kept {
     key: Key,
-    instant: Arc<Detached>,
+    data: Arc<Detached>,
     until: Instant,
 }
 
 impl Recent {
     pub fn get(&self, key: &Key) -> Option<Arc<Detached>> {
-        let mut all = self.0.lock();
-        let place = all.iter().position(|kept| kept.key == *key)?;
-        let found = all.remove(place)?;
-        let instant = found.instant.clone();
-        all.push_front(Kept {
+        let mut entries = self.0.lock();
+        let index = entries.iter().position(|kept| kept.key == *key)?;
+        let found = entries.remove(index)?;
+
+        let data = found.data.clone();
+        entries.push_front(Kept {
             until: Instant::now() + KEPT_FOR,
             ..found
         });
-        Some(instant)
+        Some(data)
     }
 
     /// Each collection and each shard has its own entry, and most are small. So their memory is limited, and not their number.
-    pub fn keep(self: &Arc<Self>, host: &Host, key: Key, instant: Detached) {
-        let mut all = self.0.lock();
-        if all.is_empty() {
+    pub fn keep(self: &Arc<Self>, host: &Host, key: Key, data: Detached) {
+        let mut entries = self.0.lock();
+        if entries.is_empty() {
+            // This task ends with the last entry, so the first entry starts a new one.
             let recent = self.clone();
             host.spawn(async move {
                 while let Some(next) = recent.expire() {
@@ -56,28 +58,30 @@ impl Recent {
             })
             .detach();
         }
-        all.push_front(Kept {
+
+        entries.push_front(Kept {
             key,
-            instant: Arc::new(instant),
+            data: Arc::new(data),
             until: Instant::now() + KEPT_FOR,
         });
-        let most = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES;
-        while all.iter().map(|kept| kept.instant.bytes()).sum::<usize>() > most {
-            let sized = all
+
+        let max_bytes = limits::PAST_INSTANTS_KEPT * limits::PAST_INSTANT_MAX_BYTES;
+        while entries.iter().map(|kept| kept.data.bytes()).sum::<usize>() > max_bytes {
+            let sized = entries
                 .iter()
                 .enumerate()
-                .map(|(place, kept)| (kept.key.0.deployment(), Reverse(place), kept.instant.bytes()));
-            let Some(Reverse(place)) = eviction::victim_by_size(sized) else {
+                .map(|(index, kept)| (kept.key.0.deployment(), Reverse(index), kept.data.bytes()));
+            let Some(Reverse(index)) = eviction::victim_by_size(sized) else {
                 break;
             };
-            all.remove(place);
+            entries.remove(index);
         }
     }
 
-    /// Removes the instants that are due, and returns when the next one is.
+    /// Removes the entries that are due, and returns when the next one is.
     fn expire(&self) -> Option<Instant> {
-        let mut all = self.0.lock();
-        all.retain(|kept| kept.until > Instant::now());
-        all.back().map(|kept| kept.until)
+        let mut entries = self.0.lock();
+        entries.retain(|kept| kept.until > Instant::now());
+        entries.back().map(|kept| kept.until)
     }
 }

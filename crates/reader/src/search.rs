@@ -8,6 +8,7 @@ use headwater_model::{Namespace, Ts};
 use headwater_node::eras::Era;
 use headwater_oplog::key::DocumentKey;
 use headwater_past::Lines;
+use headwater_past::dataset::Dataset;
 use headwater_past::replay::{Follow, Interest, Replay};
 use headwater_past::stretches::{Stretch, stretches};
 use headwater_past::versions::Versions;
@@ -30,7 +31,7 @@ use crate::reading::{Reading, Uuids};
 /// An idle server writes an empty entry at least this often.
 const IDLE_SECONDS: u32 = 20;
 
-/// The stretches of each replica set.
+/// What a search reads: for each replica set, the stretches of its oplog that have no gap.
 pub(crate) type Window<'a> = Vec<(&'a Arc<ReplicaSetContext>, Vec<Stretch>)>;
 
 impl Reading {
@@ -51,12 +52,14 @@ impl Reading {
         let (window, coverage) = self
             .window(request.since.as_ref(), request.until.as_ref(), u32::MAX)
             .await?;
+
         let mut versions = Versions::default();
-        // Instants at which the whole deployment is read, because one shard cannot know whether it holds an orphan.
-        let mut looks = BTreeMap::new();
+        // The positions at which the document is read from the whole deployment, each with the operation that happened there. One
+        // shard alone cannot know whether its copy is an orphan.
+        let mut lookups = BTreeMap::new();
         for (member, (set, stretches)) in window.iter().enumerate() {
             for stretch in stretches {
-                looks.entry(stretch.start.until).or_insert(None);
+                lookups.entry(stretch.start.until).or_insert(None);
                 let Some(mut replay) = self.start_replay(set, stretch, &interest, out).await? else {
                     continue;
                 };
@@ -66,7 +69,7 @@ impl Reading {
                         _ if event.operation.is_of_document() => event.after,
                         Subject::Set(_) => replay.document(name, key).await?,
                         Subject::Cluster(_) => {
-                            looks.insert(event.at, Some(event.operation));
+                            lookups.insert(event.at, Some(event.operation));
                             continue;
                         }
                     };
@@ -77,31 +80,24 @@ impl Reading {
                         document.as_deref(),
                     )?;
                 }
+
                 for (at, end) in replay.into_actions().ends_of_renames {
-                    looks.extend(looks.get(&at).copied().map(|operation| (end, operation)));
+                    if let Some(operation) = lookups.get(&at).copied() {
+                        lookups.insert(end, operation);
+                    }
                 }
             }
         }
-        for (at, operation) in looks {
-            match self
-                .open_keys(&At::Position(at.into()), name, &[key.clone()].into())
-                .await
-            {
-                Ok(dataset) => {
-                    let document = dataset.by_key(name)?.get(key).await?.pop();
-                    versions.add(at, window.len(), (operation, None), document.as_deref())?;
-                }
-                // The backups of the members begin at different instants, and only the last of them shows the cluster.
-                Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable && operation.is_none() => {}
-                Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable => {
-                    out.warn(format!(
-                        "a shard dropped or renamed {name} at {at}, where not every member can be read"
-                    ))
-                    .await?;
-                }
-                Err(refusal) => return Err(refusal),
+
+        // These versions belong to no single member, so they get the number after the last one.
+        let member = window.len();
+        for (at, operation) in lookups {
+            if let Some(dataset) = self.open_for_version(at, operation, name, key, out).await? {
+                let document = dataset.by_key(name)?.get(key).await?.pop();
+                versions.add(at, member, (operation, None), document.as_deref())?;
             }
         }
+
         for line in coverage.lines() {
             out.send(line).await?;
         }
@@ -111,7 +107,31 @@ impl Reading {
         Ok(())
     }
 
-    /// `None` for a snapshot without oplog after it.
+    /// Opens the whole deployment to read one document. `None` if not every member can be read at this position.
+    async fn open_for_version(
+        &self,
+        at: Ts,
+        operation: Option<Operation>,
+        name: &Namespace,
+        key: &DocumentKey,
+        out: &Lines,
+    ) -> Result<Option<Dataset>, RequestError> {
+        let keys = [key.clone()].into();
+        match self.open_keys(&At::Position(at.into()), name, &keys).await {
+            Ok(dataset) => Ok(Some(dataset)),
+            Err(error) if error.kind == RequestErrorKind::NotRestorable => {
+                // Without an operation this is normal: the backups of the members begin at different positions.
+                if operation.is_some() {
+                    let text = format!("a shard dropped or renamed {name} at {at}, where not every member can be read");
+                    out.warn(text).await?;
+                }
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Begins to replay a stretch of oplog. `None` for a snapshot without oplog after it.
     pub(crate) async fn start_replay<'a>(
         &'a self,
         set: &Arc<ReplicaSetContext>,
@@ -122,6 +142,7 @@ impl Reading {
         if stretch.until == stretch.start.until {
             return Ok(None);
         }
+
         let oplog = set.oplog_to_read(stretch.start.incarnation()).await?;
         let plan = shortened(&set.ctx.control.state(), &set.id, stretch.start.clone());
         let (start, selection) = match &interest.follow {
@@ -136,13 +157,16 @@ impl Reading {
                 (start, selection)
             }
         };
+
         if selection.unindexed > 0 {
-            let (id, count) = (&set.id, selection.unindexed);
+            let id = &set.id;
+            let count = selection.unindexed;
             out.warn(format!(
                 "the search takes longer, because oplog segments of {id} are read whole: {count}. Release 0.1.0 wrote them \
                  without a key index, or their index cannot be read; --since leaves out older ones"
             )).await?;
         }
+
         let reader = oplog.read(start.at()).skipping(selection.skips);
         Ok(Some(Replay::new(
             start,
@@ -154,15 +178,16 @@ impl Reading {
         )))
     }
 
-    /// Chooses what is searched, and finds its gaps. Without `since` the search covers the last `seconds`, and without
-    /// `until` too any open loss.
+    /// Chooses what is searched, and finds its gaps. Without `since`, the search covers the last `seconds`. If `until` is missing
+    /// too, it also reaches back to the loss of an open alert.
     pub(crate) async fn window(
         &self,
         since: Option<&At>,
         until: Option<&At>,
         seconds: u32,
     ) -> Result<(Window<'_>, Coverage), RequestError> {
-        let (mut stored, mut newest) = (Vec::new(), Ts::ZERO);
+        let mut stored = Vec::new();
+        let mut newest = Ts::ZERO;
         for set in self.subject.sets() {
             let (bases, ranges, _) = inventory(set).await?;
             newest = restorable(&bases, &ranges)
@@ -171,6 +196,7 @@ impl Reading {
                 .fold(newest, Ts::max);
             stored.push((set, bases, ranges));
         }
+
         let mut remarks = Vec::new();
         let end = match until {
             Some(at) => self.end_at(at, newest, &mut remarks).await?,
@@ -199,6 +225,7 @@ impl Reading {
         if begin > end {
             return Err(RequestError::invalid("--since is later than --until; swap them"));
         }
+
         let window: Window<'_> = stored
             .into_iter()
             .map(|(set, bases, ranges)| (set, stretches(&bases, &ranges, begin, end)))
@@ -208,11 +235,12 @@ impl Reading {
         Ok((window, coverage))
     }
 
-    /// The eras of a cluster within a window, as far as they can be read.
+    /// The eras of a cluster (periods with the same shards) within a window, as far as they can be read.
     async fn eras(&self, window: &Window<'_>) -> Vec<Era> {
         let (Subject::Cluster(members), Some((_, of_config))) = (&self.subject, window.first()) else {
             return Vec::new();
         };
+
         let mut all = Vec::new();
         for stretch in of_config {
             let range = Restorable {
@@ -277,50 +305,76 @@ impl Coverage {
 
 fn coverage(window: &Window<'_>, eras: &[Era]) -> Result<Coverage, RequestError> {
     let all = || window.iter().flat_map(|(_, stretches)| stretches);
-    let (from, to) = (all().map(|one| one.start.until).min(), all().map(|one| one.until).max());
+    let from = all().map(|stretch| stretch.start.until).min();
+    let to = all().map(|stretch| stretch.until).max();
     let Some((from, to)) = from.zip(to) else {
         return Err(refused("the backup has nothing between --since and --until".to_owned()));
     };
+
     let mut coverage = Coverage {
         from,
         to,
         gaps: Vec::new(),
         time_remarks: Vec::new(),
     };
-    for (set, stretches) in window {
-        let mut bounds = vec![from];
-        bounds.extend(stretches.iter().flat_map(|one| [one.start.until, one.until]));
-        // The oplog of an idle member ends a little earlier than the others without lacking anything.
-        let is_behind = bounds
-            .last()
-            .is_some_and(|last| to.seconds() - last.seconds() > IDLE_SECONDS);
-        bounds.extend(is_behind.then_some(to));
-        let mut gaps: Vec<[Ts; 2]> = bounds.chunks_exact(2).map(|gap| [gap[0], gap[1]]).collect();
-        // A shard lacks nothing from the time before it joined, or after it left. The config servers come first.
-        let is_config = window.first().is_some_and(|(first, _)| first.id == set.id);
-        let is_without = |era: &&Era| !is_config && !era.shards.sets.values().any(|had| had == set.id.set());
-        for era in eras.iter().filter(is_without) {
-            // The other members begin and end a little earlier or later than the config servers.
-            let first = if eras.first() == Some(era) { Ts::ZERO } else { era.from };
-            let last = if eras.last() == Some(era) {
-                Ts::MAX
-            } else {
-                Ts(era.to.0 + 1)
-            };
-            let around = |[from, to]: [Ts; 2]| [[from, to.min(first)], [from.max(last), to]];
-            gaps = gaps
-                .into_iter()
-                .flat_map(around)
-                .filter(|gap| gap[0] < gap[1])
-                .collect();
+    for (index, (set, stretches)) in window.iter().enumerate() {
+        let mut gaps = gaps_around(stretches, from, to);
+        // The config servers come first, and belong to every era.
+        if index > 0 {
+            gaps = while_member(gaps, set.id.set(), eras);
         }
-        gaps.retain(|gap| gap[0] < gap[1]);
-        if let Some((first, last)) = gaps.first().zip(gaps.last()) {
+
+        if let Some([begin, _]) = gaps.first()
+            && let Some([_, end]) = gaps.last()
+        {
             coverage.gaps.push(format!(
-                "the oplog of {} is incomplete between {} and {}, so changes may be missing there; see `headwater timeline`",
-                set.id, first[0], last[1]
+                "the oplog of {} is incomplete between {begin} and {end}, so changes may be missing there; see \
+                 `headwater timeline`",
+                set.id
             ));
         }
     }
     Ok(coverage)
+}
+
+/// The periods between `from` and `to` that the stretches of one replica set do not cover.
+fn gaps_around(stretches: &[Stretch], from: Ts, to: Ts) -> Vec<[Ts; 2]> {
+    let mut gaps = Vec::new();
+    let mut covered_to = from;
+    for stretch in stretches {
+        if covered_to < stretch.start.until {
+            gaps.push([covered_to, stretch.start.until]);
+        }
+        covered_to = stretch.until;
+    }
+
+    // The oplog of an idle member ends a little earlier than the others without lacking anything.
+    if to.seconds() - covered_to.seconds() > IDLE_SECONDS {
+        gaps.push([covered_to, to]);
+    }
+    gaps
+}
+
+/// Cuts the eras without a shard out of its gaps: it lacks nothing from the time before it joined, or after it left.
+fn while_member(mut gaps: Vec<[Ts; 2]>, set: &str, eras: &[Era]) -> Vec<[Ts; 2]> {
+    for era in eras {
+        if era.shards.sets.values().any(|member| member == set) {
+            continue;
+        }
+
+        // The outer eras have open ends, since the other members begin and end a little earlier or later than the config servers.
+        let begin = if eras.first() == Some(era) { Ts::ZERO } else { era.from };
+        let end = if eras.last() == Some(era) {
+            Ts::MAX
+        } else {
+            Ts(era.to.0 + 1)
+        };
+        let outside = |[from, to]: [Ts; 2]| [[from, to.min(begin)], [from.max(end), to]];
+        gaps = gaps
+            .into_iter()
+            .flat_map(outside)
+            .filter(|[from, to]| from < to)
+            .collect();
+    }
+    gaps
 }

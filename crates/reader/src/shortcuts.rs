@@ -1,4 +1,5 @@
-//! Whether a request still begins its replays with window images and the recovery image.
+//! Window images and the recovery image are *shortcuts*: a replay from one is shorter than from the snapshot before it. This
+//! module knows whether a request still uses them.
 //!
 //! Reads of the past look into the trees of an image, where no other image can stand in. So after damage the request is repeated
 //! from snapshots, as it is after an expiry.
@@ -25,7 +26,7 @@ pub(crate) struct Shortcuts {
 }
 
 impl Shortcuts {
-    /// The plan to follow for the instant of `plan`.
+    /// The plan to follow for the point in time of `plan`.
     pub async fn choose(&self, set: &ReplicaSetContext, plan: &Plan) -> Result<Plan, RequestError> {
         if self.are_given_up.load(Ordering::Relaxed)
             && is_shortcut(plan)
@@ -36,7 +37,7 @@ impl Shortcuts {
         Ok(plan.clone())
     }
 
-    /// The blocks of a plan's image, of which a lost one is noticed.
+    /// Wraps the blocks of a plan's image, so that [`Shortcuts::take_failure`] learns of a lost one.
     pub fn watching(&self, plan: &Plan, blocks: Arc<dyn Blocks>) -> Arc<dyn Blocks> {
         if !is_shortcut(plan) {
             return blocks;

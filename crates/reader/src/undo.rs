@@ -37,12 +37,13 @@ impl Reading {
     }
 
     async fn plan_between(&self, intent: &Intent, times: [Ts; 3], out: &Lines) -> Result<UndoPlan, RequestError> {
-        let window = self.unbroken_window(times[0]).await?;
+        let [since, ..] = times;
+        let window = self.unbroken_window(since).await?;
         UndoPlan::read(self, &without_sets(window), intent, times, out).await
     }
 
-    /// At most one stretch for each member. It reaches to that member's last entry, since a transaction commits before its
-    /// entries are written.
+    /// The window from `since` on, which must have at most one stretch for each member. It reaches to that member's last entry,
+    /// since a transaction commits before its entries are written.
     async fn unbroken_window(&self, since: Ts) -> Result<Window<'_>, RequestError> {
         let (window, coverage) = self.window(Some(&At::Position(since.into())), None, 0).await?;
         if coverage.from > since {
@@ -52,14 +53,15 @@ impl Reading {
             return Err(broken(gap));
         }
 
-        match window
-            .iter()
-            .find_map(|(set, stretches)| Some((&set.id, stretches.get(1)?.start.until)))
-        {
-            Some((set, at)) => Err(broken(&format!(
-                "the backup of {set} was repaired or synced again at {at}"
-            ))),
-            None => Ok(window),
+        for (set, stretches) in &window {
+            if let Some(second) = stretches.get(1) {
+                let at = second.start.until;
+                return Err(broken(&format!(
+                    "the backup of {} was repaired or synced again at {at}",
+                    set.id
+                )));
+            }
         }
+        Ok(window)
     }
 }
