@@ -35,6 +35,7 @@ pub(crate) async fn accept(
     let Some(tls) = tls else {
         return Ok((Box::new(stream), from));
     };
+
     let secured = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
@@ -46,6 +47,7 @@ pub(crate) async fn accept(
         }
         tls.accept(stream).await
     };
+
     match timeout(HANDSHAKE_DEADLINE, secured).await {
         Ok(Ok(secured)) => Ok((Box::new(secured), from)),
         Ok(Err(error)) => {
@@ -61,8 +63,10 @@ async fn reject(stream: &mut TcpStream) -> io::Result<()> {
     let body = serde_json::to_string(&RequestError::new(RequestErrorKind::Invalid, message))?;
     let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close";
     let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+
     stream.write_all(answer.as_bytes()).await?;
     stream.shutdown().await?;
+
     // Read what the client still sends: closing a connection with unread bytes resets it, and the client would lose the answer.
     let mut rest = tokio::io::sink();
     let mut bounded = tokio::io::AsyncReadExt::take(stream, 1 << 16);

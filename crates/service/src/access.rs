@@ -35,7 +35,7 @@ pub(crate) struct Authorized {
 }
 
 impl Authorized {
-    /// Refuses a request for a deployment that the key is not for. Needed where the path does not name the deployment.
+    /// Rejects a request for a deployment that the key is not for. Needed where the path does not name the deployment.
     pub(crate) fn require(&self, deployment: &DeploymentName) -> Result<(), ApiError> {
         if self.caller.covers(deployment) {
             Ok(())
@@ -70,18 +70,23 @@ pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> R
     let key = bearer(header.map(header::HeaderValue::as_bytes))?;
     let api = wired::<Api>(&http)?;
     let caller = api.access.bearer(key);
-    // A daemon that cannot become ready still offers the way back.
-    if !(needs_no_majority(right, action) && caller.is_some() && api.cluster.lacks_majority()) {
+
+    // A daemon without a majority never becomes ready, but it still serves restores and reads to a known key.
+    let serves_alone = needs_no_majority(right, action) && caller.is_some() && api.cluster.lacks_majority();
+    if !serves_alone {
         api.cluster.ready()?;
     }
+
     let caller = caller.ok_or_else(ApiError::unknown_key)?;
     connections::used_by(&http, Owner::Key(caller.id.clone()));
     secrets::reject_in_url(&http)?;
+
     let named = http.match_info().get("name").or(http.match_info().get("deployment"));
-    if let Err(fault) = permit(&caller, right, named) {
-        audit::log_denied(&caller, action, http.path(), &fault);
-        return Err(fault);
+    if let Err(error) = permit(&caller, right, named) {
+        audit::log_denied(&caller, action, http.path(), &error);
+        return Err(error);
     }
+
     let api = api.clone();
     Ok(Authorized { http, api, caller })
 }
@@ -91,6 +96,7 @@ fn permit(caller: &Principal, right: Permission, named: Option<&str>) -> Result<
     if !right.is_of(caller.role) {
         return Err(ApiError::other_role(caller.role, right.text()));
     }
+
     let covered = |named| caller.scope.is_empty() || DeploymentName::new(named).is_ok_and(|name| caller.covers(&name));
     match named {
         Some(named) if !covered(named) => Err(ApiError::other_scope(named)),
@@ -101,10 +107,11 @@ fn permit(caller: &Principal, right: Permission, named: Option<&str>) -> Result<
 /// The key in an `Authorization` header.
 fn bearer(header: Option<&[u8]>) -> Result<&str, ApiError> {
     let text = header
-        .and_then(|h| std::str::from_utf8(h).ok())
+        .and_then(|bytes| std::str::from_utf8(bytes).ok())
         .ok_or_else(ApiError::no_key)?;
     let (scheme, key) = text.split_once(' ').ok_or_else(ApiError::no_key)?;
     let key = key.trim();
+
     if !scheme.eq_ignore_ascii_case("bearer") || key.is_empty() {
         return Err(ApiError::no_key());
     }
@@ -124,7 +131,7 @@ mod tests {
     use super::*;
 
     fn status<T>(result: Result<T, ApiError>) -> u16 {
-        result.err().map_or(200, |fault| fault.status_code().as_u16())
+        result.err().map_or(200, |error| error.status_code().as_u16())
     }
 
     fn holder(role: KeyRole, scope: &[&str]) -> Principal {
@@ -183,7 +190,7 @@ mod tests {
             }
         }
         let refused = permit(&holder(Viewer, &[]), Permission::Restore, Some("shop"));
-        let message = refused.err().map(|fault| fault.to_string()).unwrap_or_default();
+        let message = refused.err().map(|error| error.to_string()).unwrap_or_default();
         assert_eq!(
             message,
             "permission denied: this key is not allowed to restore: its role is viewer"

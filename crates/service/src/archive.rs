@@ -49,17 +49,19 @@ fn pieces(archive: ArchiveStream, entry: Option<Streaming>) -> impl Stream<Item 
     stream::unfold(Some((archive, entry)), |state| async {
         let (mut archive, mut entry) = state?;
         let piece = archive.next().await;
+
         // The audit log has the outcome before the reader has it.
         if let Some(outcome) = archive.outcome()
             && let Some(entry) = entry.take()
         {
             entry.end(outcome).await;
         }
+
         match piece? {
             Ok(piece) => Some((Ok(piece), Some((archive, entry)))),
-            Err(refusal) => {
-                tracing::warn!(reason = refusal.message, "archive stream interrupted");
-                Some((Err(Interrupted(refusal.message)), None))
+            Err(error) => {
+                tracing::warn!(reason = error.message, "archive stream interrupted");
+                Some((Err(Interrupted(error.message)), None))
             }
         }
     })

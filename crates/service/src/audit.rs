@@ -53,8 +53,11 @@ pub(crate) struct Entry {
 
 /// Writes the entry for an action that is about to be carried out. If this fails, the action must not be carried out.
 pub(crate) async fn begin(request: Authorized, right: Permission, action: &'static str) -> Result<Entry, ApiError> {
-    let (api, caller, path) = (&request.api, &request.caller, request.http.path());
+    let api = &request.api;
+    let caller = &request.caller;
+    let path = request.http.path();
     let deployment = request.deployment().ok();
+
     let ticket = if needs_no_majority(right, action) && api.cluster.lacks_majority() {
         log(
             caller,
@@ -67,6 +70,7 @@ pub(crate) async fn begin(request: Authorized, right: Permission, action: &'stat
     } else {
         Some(api.access.begin_audit(caller, action, path, deployment).await?)
     };
+
     Ok(Entry {
         request,
         action,
@@ -75,23 +79,27 @@ pub(crate) async fn begin(request: Authorized, right: Permission, action: &'stat
 }
 
 /// The entry of a request whose answer is still being streamed. Dropping it records that the reader has gone.
-pub(crate) struct Streaming(oneshot::Sender<Result<(), RequestErrorKind>>, DetachedTask<()>);
+pub(crate) struct Streaming {
+    outcome: oneshot::Sender<Result<(), RequestErrorKind>>,
+    /// Waits for the outcome, and records it.
+    recorder: DetachedTask<()>,
+}
 
 impl Streaming {
     /// Adds the outcome.
     pub(crate) async fn end(self, outcome: Result<(), RequestErrorKind>) {
         // These fail only if the process is ending.
-        _ = self.0.send(outcome);
-        _ = self.1.await;
+        _ = self.outcome.send(outcome);
+        _ = self.recorder.await;
     }
 }
 
 impl Entry {
-    /// Adds the outcome. `fault` is the error that the caller got, if any.
-    pub(crate) async fn end(self, fault: Option<&ApiError>) {
+    /// Adds the outcome. `error` is the error that the caller got, if any.
+    pub(crate) async fn end(self, error: Option<&ApiError>) {
         let details = self.details();
-        let outcome = match fault {
-            Some(fault) => format!("{REFUSED}{fault}"),
+        let outcome = match error {
+            Some(error) => format!("{REFUSED}{error}"),
             None => success(details.about.as_deref(), details.restore),
         };
         self.record(async { outcome }).await;
@@ -99,10 +107,13 @@ impl Entry {
 
     /// Leaves the outcome open until the stream of the answer ends.
     pub(crate) fn streaming(self) -> Streaming {
-        let (Details { about, run, .. }, host) = (self.details(), self.request.api.access.host().clone());
+        let Details { about, run, .. } = self.details();
+        let host = self.request.api.access.host().clone();
+
         let (sender, ended) = oneshot::channel::<Result<(), RequestErrorKind>>();
         let outcome = async move {
-            let (ended, about) = (ended.await, about.unwrap_or_default());
+            let ended = ended.await;
+            let about = about.unwrap_or_default();
             match (run.get(), ended) {
                 (Some(run), _) => format!("{run} ({about})"),
                 (None, Ok(Ok(()))) => format!("done: {about}"),
@@ -111,7 +122,11 @@ impl Entry {
                 (None, Err(_)) => format!("stopped by its reader: {about}"),
             }
         };
-        Streaming(sender, host.spawn(self.record(outcome)).detach())
+
+        Streaming {
+            outcome: sender,
+            recorder: host.spawn(self.record(outcome)).detach(),
+        }
     }
 
     fn details(&self) -> Details {
@@ -128,26 +143,22 @@ impl Entry {
             action,
             ticket,
         } = self;
+
         let deployment = deployment.or(request.deployment().ok());
-        let (access, caller, path) = (
-            request.api.access.clone(),
-            request.caller,
-            request.http.path().to_owned(),
-        );
+        let access = request.api.access.clone();
+        let caller = request.caller;
+        let path = request.http.path().to_owned();
+
         async move {
             let outcome = outcome.await;
             log(&caller, action, &path, deployment.as_ref(), &outcome);
             if let Some(ticket) = ticket {
-                access
-                    .end_audit(
-                        ticket,
-                        AuditOutcome {
-                            deployment,
-                            restore,
-                            outcome,
-                        },
-                    )
-                    .await;
+                let outcome = AuditOutcome {
+                    deployment,
+                    restore,
+                    outcome,
+                };
+                access.end_audit(ticket, outcome).await;
             }
         }
     }
@@ -168,7 +179,7 @@ fn log(caller: &Principal, action: &str, path: &str, deployment: Option<&Deploym
 
 /// Logs a request that was refused because of its key. The control state gets no entry: with any valid key, a caller could
 /// otherwise push all other entries out of it, since it keeps the newest thousand.
-pub(crate) fn log_denied(caller: &Principal, action: &str, path: &str, fault: &ApiError) {
+pub(crate) fn log_denied(caller: &Principal, action: &str, path: &str, error: &ApiError) {
     tracing::event!(
         target: "audit",
         tracing::Level::WARN,
@@ -176,7 +187,7 @@ pub(crate) fn log_denied(caller: &Principal, action: &str, path: &str, fault: &A
         key = caller.id.as_str(),
         what = action,
         path,
-        "denied: {fault}"
+        "denied: {error}"
     );
 }
 

@@ -27,7 +27,7 @@ const PIECE_DEADLINE: Duration = Duration::from_secs(30);
 const WHOLE_DEADLINE: Duration = Duration::from_secs(300);
 /// The same for a call of another daemon, including the wait for memory. No daemon waits longer for an answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
-/// Frames that are decoded and stored at once. A frame takes its place when it has arrived, so a slow sender holds none.
+/// Frames that are decoded and stored at once. A frame takes its permit when it has arrived, so a slow sender holds none.
 const FRAMES_AT_ONCE: usize = 16;
 /// Of these, so many are kept for the oplog, which must not wait behind initial syncs: its source discards old entries.
 const FRAMES_FOR_OPLOG: usize = 4;
@@ -43,7 +43,7 @@ pub(crate) struct FrameBudget {
 }
 
 /// The permits of one frame.
-type FramePlace = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
+type FramePermits = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 impl Default for FrameBudget {
     fn default() -> Self {
@@ -59,7 +59,7 @@ impl Default for FrameBudget {
 
 impl FrameBudget {
     /// Waits until a frame for this path may be processed.
-    async fn place(&self, path: &str) -> Result<FramePlace, AcquireError> {
+    async fn acquire(&self, path: &str) -> Result<FramePermits, AcquireError> {
         let of_documents = if path.ends_with("/oplog") {
             None
         } else {
@@ -72,27 +72,31 @@ impl FrameBudget {
 /// A received frame with its permit: drop it once the frame is processed.
 pub(crate) struct FrameBody {
     pub(crate) bytes: Bytes,
-    pub(crate) _place: (Share, FramePlace),
+    pub(crate) _permits: (Share, FramePermits),
 }
 
 /// Reads a frame.
 pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<FrameBody, ApiError> {
     let declared = declared(req);
-    within(declared, limits::FRAME_MAX_BYTES)?;
-    let places = wired::<FrameBudget>(req)?;
+    check_length(declared, limits::FRAME_MAX_BYTES)?;
+
+    let budget = wired::<FrameBudget>(req)?;
     let memory = if req.path().ends_with("/oplog") {
-        &places.oplog_bytes
+        &budget.oplog_bytes
     } else {
-        &places.document_bytes
+        &budget.document_bytes
     };
-    let most = declared.map_or(limits::FRAME_MAX_BYTES, |len| len as usize);
-    let share = memory.take(req.match_info().query("deployment"), most as u32).await;
+    let max_bytes = declared.map_or(limits::FRAME_MAX_BYTES, |len| len as usize);
+    let share = memory
+        .take(req.match_info().query("deployment"), max_bytes as u32)
+        .await;
     let share = share.map_err(|_| ApiError::not_wired())?;
-    let bytes = read(payload, declared, most).await?;
-    let place = places.place(req.path()).await.map_err(|_| ApiError::not_wired())?;
+
+    let bytes = read(payload, declared, max_bytes).await?;
+    let permits = budget.acquire(req.path()).await.map_err(|_| ApiError::not_wired())?;
     Ok(FrameBody {
         bytes,
-        _place: (share, place),
+        _permits: (share, permits),
     })
 }
 
@@ -112,11 +116,12 @@ pub(crate) async fn call(
     let from = req.peer_addr().map(|from| from.ip());
     let declared = declared(req);
     let limit = callers.limit(from, kind);
-    within(declared, limit)?;
-    let most = declared.map_or(limit, |len| len as usize);
+    check_length(declared, limit)?;
+
+    let max_bytes = declared.map_or(limit, |len| len as usize);
     let reading = async {
-        let permit = callers.reserve(from, most).await?;
-        let bytes = collect(payload, declared, most).await?;
+        let permit = callers.reserve(from, max_bytes).await?;
+        let bytes = collect(payload, declared, max_bytes).await?;
         Ok(CallBody { bytes, permit })
     };
     timeout(CALL_DEADLINE, reading)
@@ -139,17 +144,19 @@ pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::P
         if !req.path().starts_with("/agent/") {
             secrets::reject_in_json(&value, "")?;
         } else if secrets::remove_from_json(&mut value) > 0 {
-            return serde_json::from_value(value).map_err(|e| ApiError::malformed(&e));
+            return serde_json::from_value(value).map_err(|error| ApiError::malformed(&error));
         }
     }
-    serde_json::from_slice(&bytes).map_err(|e| ApiError::malformed(&e))
+
+    serde_json::from_slice(&bytes).map_err(|error| ApiError::malformed(&error))
 }
 
+/// The length of the body according to its header.
 fn declared(req: &HttpRequest) -> Option<u64> {
     req.headers().get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-fn within(declared: Option<u64>, limit: usize) -> Result<(), ApiError> {
+fn check_length(declared: Option<u64>, limit: usize) -> Result<(), ApiError> {
     if declared.is_some_and(|len| len > limit as u64) {
         Err(ApiError::too_large(limit))
     } else {
@@ -161,7 +168,7 @@ async fn read<S>(pieces: S, declared: Option<u64>, limit: usize) -> Result<Bytes
 where
     S: Stream<Item = Result<Bytes, PayloadError>> + Unpin,
 {
-    within(declared, limit)?;
+    check_length(declared, limit)?;
     timeout(WHOLE_DEADLINE, collect(pieces, declared, limit))
         .await
         .map_err(|_| ApiError::too_slow())?
@@ -176,7 +183,7 @@ where
         .await
         .map_err(|_| ApiError::too_slow())?
     {
-        let piece = piece.map_err(|e| ApiError::unreadable_body(&e))?;
+        let piece = piece.map_err(|error| ApiError::unreadable_body(&error))?;
         if whole.len() + piece.len() > limit {
             return Err(ApiError::too_large(limit));
         }
@@ -205,7 +212,7 @@ mod tests {
     #[test]
     fn initial_syncs_leave_places_for_the_oplog() {
         let budget = FrameBudget::default();
-        let take_all = |path| std::iter::from_fn(|| budget.place(path).now_or_never()).collect::<Vec<_>>();
+        let take_all = |path| std::iter::from_fn(|| budget.acquire(path).now_or_never()).collect::<Vec<_>>();
         let (slices, oplog) = (
             take_all("/agent/v1/oplog/oplog/sync/slice"),
             take_all("/agent/v1/a/b/oplog"),

@@ -19,7 +19,7 @@ use crate::error::ApiError;
 /// The largest call, which contains the whole control state.
 const CALL_MAX_BYTES: usize = limits::CONTROL_STATE_MAX_BYTES + limits::MIB;
 /// The largest call from an address without a known node. It contains a frame.
-const STRANGE_MAX_BYTES: usize = limits::FRAME_MAX_BYTES + limits::MIB;
+const UNVERIFIED_MAX_BYTES: usize = limits::FRAME_MAX_BYTES + limits::MIB;
 /// Calls up to this length need no budget. Everything that a node sends before its first long call is shorter.
 const SHORT_MAX_BYTES: usize = 64 << 10;
 /// The most addresses that are remembered. Beyond that all are forgotten, and the next pings add the nodes again.
@@ -43,7 +43,7 @@ impl Default for BodyBudget {
         BodyBudget {
             verified: Mutex::default(),
             nodes: Arc::new(Semaphore::new(2 * mib(CALL_MAX_BYTES))),
-            unauthenticated: Arc::new(Semaphore::new(2 * mib(STRANGE_MAX_BYTES))),
+            unauthenticated: Arc::new(Semaphore::new(2 * mib(UNVERIFIED_MAX_BYTES))),
         }
     }
 }
@@ -54,7 +54,7 @@ impl BodyBudget {
         match kind {
             KIND_JOIN => SHORT_MAX_BYTES,
             _ if self.is_verified(from) => CALL_MAX_BYTES,
-            _ => STRANGE_MAX_BYTES,
+            _ => UNVERIFIED_MAX_BYTES,
         }
     }
 
@@ -63,6 +63,7 @@ impl BodyBudget {
         if length <= SHORT_MAX_BYTES {
             return Ok(None);
         }
+
         let budget = if self.is_verified(from) {
             &self.nodes
         } else {
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn strangers_that_take_all_they_get_keep_no_node_out() {
         let callers = callers();
-        let held: Vec<_> = std::iter::from_fn(|| reserve(&callers, STRANGER, STRANGE_MAX_BYTES)).collect();
+        let held: Vec<_> = std::iter::from_fn(|| reserve(&callers, STRANGER, UNVERIFIED_MAX_BYTES)).collect();
         assert_eq!(held.len(), 2);
         assert!(reserve(&callers, STRANGER, limits::MIB).is_none(), "it waits");
         assert!(reserve(&callers, None, limits::MIB).is_none(), "it waits");
@@ -135,8 +136,8 @@ mod tests {
     fn only_a_node_may_send_a_whole_control_state_and_a_join_request_must_be_short() {
         let callers = callers();
         assert_eq!(callers.limit(NODE, RAFT), CALL_MAX_BYTES);
-        assert_eq!(callers.limit(STRANGER, RAFT), STRANGE_MAX_BYTES);
-        assert_eq!(callers.limit(None, RAFT), STRANGE_MAX_BYTES);
+        assert_eq!(callers.limit(STRANGER, RAFT), UNVERIFIED_MAX_BYTES);
+        assert_eq!(callers.limit(None, RAFT), UNVERIFIED_MAX_BYTES);
         assert_eq!(callers.limit(NODE, KIND_JOIN), SHORT_MAX_BYTES);
     }
 

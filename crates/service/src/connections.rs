@@ -24,9 +24,10 @@ pub(crate) enum Owner {
 /// The client's address, and a number: a client may use its address again for another address of this machine.
 type Id = (Option<SocketAddr>, u64);
 
-struct Open {
+struct OpenConnection {
     owner: Owner,
-    used: u64,
+    /// The value of [`Table::events`] at its last request.
+    last_used: u64,
     close: AbortHandle,
 }
 
@@ -36,17 +37,21 @@ pub(crate) struct Connections(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    open: BTreeMap<Id, Open>,
+    open: BTreeMap<Id, OpenConnection>,
     /// Counts connections and requests, and so orders them.
     events: u64,
     evicted: u64,
 }
 
-struct Listed(Arc<Connections>, Id);
+/// Removes a connection from the table when it is dropped.
+struct Registration {
+    connections: Arc<Connections>,
+    id: Id,
+}
 
-impl Drop for Listed {
+impl Drop for Registration {
     fn drop(&mut self) {
-        self.0.0.lock().open.remove(&self.1);
+        self.connections.0.lock().open.remove(&self.id);
     }
 }
 
@@ -59,7 +64,7 @@ impl Connections {
     ) -> Result<(), E> {
         let (serving, close) = abortable(serving);
         let id = self.0.lock().add(from, close);
-        let _listed = Listed(self, id);
+        let _registration = Registration { connections: self, id };
         serving.await.unwrap_or(Ok(()))
     }
 }
@@ -67,8 +72,9 @@ impl Connections {
 impl Table {
     fn add(&mut self, from: Option<SocketAddr>, close: AbortHandle) -> Id {
         if self.open.len() >= limits::CONNECTIONS_KEPT
-            && let Some((_, id)) = eviction::victim(self.open.iter().map(|(id, open)| (&open.owner, (open.used, *id))))
-            && let Some(Open { owner, close, .. }) = self.open.remove(&id)
+            && let Some((_, id)) =
+                eviction::victim(self.open.iter().map(|(id, open)| (&open.owner, (open.last_used, *id))))
+            && let Some(OpenConnection { owner, close, .. }) = self.open.remove(&id)
         {
             close.abort();
             self.evicted += 1;
@@ -76,10 +82,16 @@ impl Table {
                 tracing::warn!(?owner, from = ?id.0, times = self.evicted, "too many connections: one is closed");
             }
         }
+
         self.events += 1;
-        let (owner, used) = (Owner::WithoutKey, self.events);
-        self.open.insert((from, used), Open { owner, used, close });
-        (from, used)
+        let id = (from, self.events);
+        let connection = OpenConnection {
+            owner: Owner::WithoutKey,
+            last_used: self.events,
+            close,
+        };
+        self.open.insert(id, connection);
+        id
     }
 }
 
@@ -89,9 +101,12 @@ pub(crate) fn used_by(http: &HttpRequest, owner: Owner) {
     let Some(connections) = http.app_data::<web::Data<Connections>>() else {
         return;
     };
-    let (table, from) = (&mut *connections.0.lock(), http.peer_addr());
+
+    let table = &mut *connections.0.lock();
+    let from = http.peer_addr();
     table.events += 1;
     if let Some((_, open)) = table.open.range_mut((from, 0)..(from, u64::MAX)).next_back() {
-        (open.owner, open.used) = (owner, table.events);
+        open.owner = owner;
+        open.last_used = table.events;
     }
 }

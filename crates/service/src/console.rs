@@ -28,6 +28,7 @@ pub(crate) async fn page(request: HttpRequest) -> HttpResponse {
         .insert_header((header::REFERRER_POLICY, "no-referrer"))
         .insert_header((header::CACHE_CONTROL, "no-cache"))
         .insert_header((header::VARY, "accept-encoding"));
+
     let accepted = request.get_header::<AcceptEncoding>();
     let encoding = accepted.and_then(|accepted| accepted.negotiate([Encoding::gzip(), Encoding::identity()].iter()));
     match &*COMPRESSED {

@@ -22,6 +22,7 @@ fn require(name: &str, wanted: &str) {
     if std::env::var_os("HEADWATER_DOCS").is_some_and(|mode| mode == "write") {
         std::fs::write(page(name), wanted).unwrap();
     }
+
     let present = std::fs::read_to_string(page(name)).unwrap_or_default();
     assert!(
         present == wanted,
@@ -71,6 +72,7 @@ fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
             None => without_key += &format!("- {}\n", request(&endpoint)),
         }
     }
+
     let text = format!("{text}\nThese need no key:\n\n{without_key}");
     require_section("reference/permissions.md", "endpoints", &text);
 }
@@ -79,7 +81,8 @@ fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
 fn the_page_about_the_api_shows_every_endpoint() {
     let mut text = "| request | takes | answers with | |\n|---|---|---|---|\n".to_owned();
     for endpoint in public_endpoints() {
-        let (takes, answers) = (content(endpoint.input), content(endpoint.output));
+        let takes = content(endpoint.input);
+        let answers = content(endpoint.output);
         text += &format!(
             "| {} | {takes} | {answers} | {} |\n",
             request(&endpoint),

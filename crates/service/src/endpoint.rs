@@ -79,6 +79,7 @@ impl Endpoint {
         let respond: Respond = Rc::new(move |request, payload, entry| {
             Box::pin(async move { Ok(handler.run(request, payload).await?.into_response(entry)) })
         });
+
         Endpoint {
             is_audited: match right {
                 Permission::View | Permission::Ship => false,
@@ -151,6 +152,7 @@ fn guarded(right: Permission, action: &'static str, respond: Respond) -> Box<dyn
                 } else {
                     None
                 };
+
                 let answer = respond(request, payload, &mut entry).await;
                 if let Some(entry) = entry {
                     entry.end(answer.as_ref().err()).await;

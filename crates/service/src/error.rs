@@ -7,11 +7,11 @@ use actix_web::{HttpResponse, ResponseError};
 use headwater_model::{InvalidName, KeyRole, redact};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
-/// A refusal and the HTTP status of its answer, which can be more specific than that of its kind.
+/// An error and the HTTP status of its answer, which can be more specific than that of its kind.
 #[derive(Debug)]
 pub(crate) struct ApiError {
     status: StatusCode,
-    refusal: RequestError,
+    error: RequestError,
     /// For status 405: the methods that the path has.
     methods: Vec<Method>,
 }
@@ -20,12 +20,12 @@ impl ApiError {
     fn new(status: StatusCode, kind: RequestErrorKind, message: impl Into<String>) -> Self {
         ApiError {
             status,
-            refusal: RequestError::new(kind, message),
+            error: RequestError::new(kind, message),
             methods: Vec::new(),
         }
     }
 
-    pub(crate) fn no_such_place(path: &str) -> Self {
+    pub(crate) fn no_such_endpoint(path: &str) -> Self {
         let message = format!("there is no endpoint {path}; see the API reference");
         RequestError::new(RequestErrorKind::NotFound, message).into()
     }
@@ -89,11 +89,11 @@ impl ApiError {
 }
 
 impl From<RequestError> for ApiError {
-    fn from(refusal: RequestError) -> Self {
-        let status = StatusCode::from_u16(refusal.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    fn from(error: RequestError) -> Self {
+        let status = StatusCode::from_u16(error.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         ApiError {
             status,
-            refusal,
+            error,
             methods: Vec::new(),
         }
     }
@@ -107,7 +107,7 @@ impl From<InvalidName> for ApiError {
 
 impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.refusal.message)
+        f.write_str(&self.error.message)
     }
 }
 
@@ -119,8 +119,9 @@ impl ResponseError for ApiError {
     fn error_response(&self) -> HttpResponse {
         if self.status == StatusCode::INTERNAL_SERVER_ERROR {
             // The cause may be damage in the store, so only the message says whether it is a bug.
-            tracing::error!("request failed: {}", self.refusal.message);
+            tracing::error!("request failed: {}", self.error.message);
         }
+
         let mut response = HttpResponse::build(self.status);
         match self.status {
             StatusCode::UNAUTHORIZED => response.insert_header((header::WWW_AUTHENTICATE, "Bearer")),
@@ -133,9 +134,10 @@ impl ResponseError for ApiError {
             }
             _ => &mut response,
         };
+
         response.json(RequestError {
-            message: redact::text(&self.refusal.message),
-            ..self.refusal.clone()
+            message: redact::text(&self.error.message),
+            ..self.error.clone()
         })
     }
 }

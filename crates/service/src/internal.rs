@@ -32,20 +32,23 @@ pub(crate) fn routes(cfg: &mut web::ServiceConfig) {
 }
 
 async fn call(req: HttpRequest, payload: web::Payload) -> Result<HttpResponse, ApiError> {
-    let door = wired::<PeerEndpoint>(&req)?;
+    let endpoint = wired::<PeerEndpoint>(&req)?;
     let callers = wired::<BodyBudget>(&req)?;
     let (envelope, seal) = envelope(&req).ok_or_else(ApiError::no_key)?;
-    door.check_recipient(&envelope)?;
+    endpoint.check_recipient(&envelope)?;
+
     let call = body::call(&req, payload, envelope.kind, callers).await?;
-    if !door.key.is_call(&envelope, &call.bytes, &seal) {
+    if !endpoint.key.is_call(&envelope, &call.bytes, &seal) {
         return Err(ApiError::unknown_key());
     }
+
     callers.record_verified(req.peer_addr().map(|from| from.ip()));
     connections::used_by(&req, Owner::Node(envelope.from));
     // Release the memory budget now, because serving this call may wait for other calls.
     drop(call.permit);
-    let answer = door.server.serve(envelope.kind, call.bytes.into()).await;
-    let seal = door.key.seal_answer(&envelope.nonce, &answer);
+
+    let answer = endpoint.server.serve(envelope.kind, call.bytes.into()).await;
+    let seal = endpoint.key.seal_answer(&envelope.nonce, &answer);
     Ok(HttpResponse::Ok()
         .content_type("application/octet-stream")
         .insert_header((internal::SEAL, seal))
@@ -54,6 +57,7 @@ async fn call(req: HttpRequest, payload: web::Payload) -> Result<HttpResponse, A
 
 fn envelope(req: &HttpRequest) -> Option<(Envelope, String)> {
     let header = |name: &str| req.headers().get(name)?.to_str().ok();
+
     let mut nonce = [0; 16];
     let text = header(internal::NONCE)?.as_bytes();
     if text.len() != 32 {
@@ -62,6 +66,7 @@ fn envelope(req: &HttpRequest) -> Option<(Envelope, String)> {
     for (byte, pair) in nonce.iter_mut().zip(text.chunks(2)) {
         *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
     }
+
     let envelope = Envelope {
         cluster: header(internal::CLUSTER)?.to_owned(),
         from: header(internal::FROM)?.parse().ok()?,
@@ -69,6 +74,7 @@ fn envelope(req: &HttpRequest) -> Option<(Envelope, String)> {
         kind: header(internal::KIND)?.parse().ok()?,
         nonce,
     };
+
     let seal = header(internal::SEAL)?;
     let is_seal = seal.len() == 64 && seal.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_seal.then(|| (envelope, seal.to_owned()))

@@ -1,7 +1,7 @@
 //! The Backup HTTP Service: the agent's ingest, the user's API, the console, probes and metrics.
 //!
 //! It has no state and decides nothing: it checks the key, reads the body within a limit, calls [`Api`], and turns the result
-//! into HTTP.
+//! into HTTP. Begin with the tables of endpoints in `api`.
 //!
 //! * `api`: the endpoints and their handlers, by subject; `endpoint`: what an endpoint is, and how its handler is called.
 //! * `access`: checks whether the caller may make a request; `permissions`: the rights of each role; `audit`: the audit log.
@@ -51,15 +51,18 @@ use request_id::RequestIds;
 
 /// Creates a function that adds all routes, and the state that they share, to an application. Call this once in a process, and
 /// use the function for the application of every worker.
-pub fn wiring(api: Arc<Api>, door: PeerEndpoint) -> impl Fn(&mut web::ServiceConfig) + Clone + Send + 'static {
-    let (api, door) = (web::Data::from(api), web::Data::new(door));
-    let (frames, callers) = (web::Data::<FrameBudget>::default(), web::Data::<BodyBudget>::default());
+pub fn wiring(api: Arc<Api>, peers: PeerEndpoint) -> impl Fn(&mut web::ServiceConfig) + Clone + Send + 'static {
+    let api = web::Data::from(api);
+    let peers = web::Data::new(peers);
+    let frames = web::Data::<FrameBudget>::default();
+    let callers = web::Data::<BodyBudget>::default();
     let request_ids = web::Data::<RequestIds>::default();
+
     move |cfg| {
         cfg.app_data(api.clone())
             // The application lives as long as its worker.
             .app_data(api.cluster.watch_this_thread())
-            .app_data(door.clone())
+            .app_data(peers.clone())
             .app_data(frames.clone())
             .app_data(callers.clone())
             .app_data(request_ids.clone())
@@ -74,42 +77,43 @@ fn configure(cfg: &mut web::ServiceConfig) {
         .wrap(middleware::from_fn(request_id::number))
         .configure(internal::routes)
         .configure(routes)
-        .default_service(web::to(no_such_place));
+        .default_service(web::to(no_such_endpoint));
     cfg.service(scope);
 }
 
 /// Adds the routes of all endpoints, one resource for each path.
 fn routes(cfg: &mut web::ServiceConfig) {
     let mut endpoints = api::endpoints();
-    // actix-web compares a request with one path after the other, so the most frequent come first: all of them are calls of agents.
+    // actix-web compares a request with one path after the other, so the most frequent come first: all of them are
+    // calls of agents.
     endpoints.sort_by_key(|endpoint| {
         let is_frequent = matches!(endpoint.action, "oplog" | "poll" | "polls");
         (!is_frequent, endpoint.right != Some(Permission::Ship))
     });
+
     while let Some(first) = endpoints.first() {
         let path = first.path;
         let same_path: Vec<_> = endpoints.extract_if(.., |endpoint| endpoint.path == path).collect();
         let methods = same_path.iter().map(|endpoint| endpoint.method.clone()).collect();
-        let resource = resource(path, methods);
-        cfg.service(
-            same_path
-                .iter()
-                .fold(resource, |resource, endpoint| resource.route(endpoint.route())),
-        );
+        let mut resource = resource(path, methods);
+        for endpoint in &same_path {
+            resource = resource.route(endpoint.route());
+        }
+        cfg.service(resource);
     }
 }
 
 /// A path that has these methods. A request with another method is refused with status 405.
 fn resource(path: &str, methods: Vec<Method>) -> Resource {
     web::resource(path).default_service(web::to(move |http: HttpRequest| {
-        let fault = ApiError::method(http.method(), &methods);
-        async { Err::<String, ApiError>(fault) }
+        let error = ApiError::method(http.method(), &methods);
+        async { Err::<String, ApiError>(error) }
     }))
 }
 
-async fn no_such_place(req: HttpRequest) -> Result<String, ApiError> {
+async fn no_such_endpoint(req: HttpRequest) -> Result<String, ApiError> {
     secrets::reject_in_url(&req)?;
-    Err(ApiError::no_such_place(req.path()))
+    Err(ApiError::no_such_endpoint(req.path()))
 }
 
 /// A part of the state that [`wiring`] adds, such as the services that answer this request.

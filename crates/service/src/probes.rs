@@ -34,11 +34,13 @@ fn memory() -> String {
         .split_whitespace()
         .nth(1)
         .and_then(|pages| pages.parse::<u64>().ok());
-    pages.map_or_else(String::new, |pages| {
-        let name = "process_resident_memory_bytes";
-        let bytes = pages * PAGE_BYTES;
-        format!("# HELP {name} Memory of the process.\n# TYPE {name} gauge\n{name} {bytes}\n")
-    })
+    let Some(pages) = pages else {
+        return String::new();
+    };
+
+    let name = "process_resident_memory_bytes";
+    let bytes = pages * PAGE_BYTES;
+    format!("# HELP {name} Memory of the process.\n# TYPE {name} gauge\n{name} {bytes}\n")
 }
 
 fn text(body: String) -> HttpResponse {

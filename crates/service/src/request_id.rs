@@ -21,6 +21,7 @@ pub(crate) async fn number<B: MessageBody>(
     let ids = request.app_data::<web::Data<RequestIds>>();
     let id = ids.map_or(0, |ids| ids.0.fetch_add(1, Ordering::Relaxed) + 1);
     let span = tracing::info_span!("request", id);
+
     let mut answer = next.call(request).instrument(span).await?;
     let headers = answer.headers_mut();
     headers.insert(HeaderName::from_static("x-request-id"), HeaderValue::from(id));

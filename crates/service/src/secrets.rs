@@ -23,6 +23,7 @@ pub(crate) fn reject_in_url(http: &HttpRequest) -> Result<(), RequestError> {
     if !redact::may_have_secret(&url) {
         return Ok(());
     }
+
     // The URL is read as the name of one parameter, in order to decode it.
     let url = url.replace('+', "%2B").replace('=', "%3D").replace('&', "%26");
     match web::Query::<Vec<(String, String)>>::from_query(&url) {
@@ -62,8 +63,8 @@ pub(crate) fn remove_from_json(value: &mut Value) -> usize {
     }
 }
 
-fn misplaced(place: &str) -> RequestError {
+fn misplaced(location: &str) -> RequestError {
     RequestError::invalid(format!(
-        "{place} has an API key or a connection string with a password, but is not meant for secrets; check where that value belongs"
+        "{location} has an API key or a connection string with a password, but is not meant for secrets; check where that value belongs"
     ))
 }

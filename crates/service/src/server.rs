@@ -41,14 +41,14 @@ pub struct Listen {
 }
 
 /// Serves until `stop` resolves, then finishes the requests in progress and returns. Fails if the address is not available.
-/// `door` is for calls of other daemons.
+/// `peers` is for calls of other daemons.
 pub async fn serve(
     api: Arc<Api>,
-    door: PeerEndpoint,
+    peers: PeerEndpoint,
     listen: Listen,
     stop: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    let wiring = crate::wiring(api, door);
+    let wiring = crate::wiring(api, peers);
     let Listen { at, socket, tls } = listen;
     let secured = tls.is_some();
     let builder = actix_server::Server::build()
@@ -58,14 +58,19 @@ pub async fn serve(
         .disable_signals();
     let ending = builder.graceful_shutdown_signal();
     let connections = Arc::<Connections>::default();
+
     // The same as actix-web's own server, except for `accept` and `connections`.
     let factory = move || {
-        let (tls, ending, connections) = (tls.clone(), ending.clone(), connections.clone());
+        let tls = tls.clone();
+        let ending = ending.clone();
+        let connections = connections.clone();
+
         let app = App::new()
             .app_data(web::Data::from(connections.clone()))
             .configure(&wiring)
             .into_factory()
             .map_err(|error: actix_web::Error| error.error_response());
+
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
                 let ending = ending.clone();
@@ -75,17 +80,20 @@ pub async fn serve(
             .client_request_timeout(HEAD_DEADLINE)
             .client_disconnect_timeout(Duration::from_secs(5))
             .h1(map_config(app, |_| AppConfig::default()));
+
         let service = fn_service(move |stream| accept(stream, tls.clone())).and_then(http);
         apply_fn_factory(service, move |stream: TcpStream, service| {
             connections.clone().serve(stream.peer_addr().ok(), service.call(stream))
         })
     };
+
     let bound = match socket {
         Some(socket) => builder.listen("service", socket, factory),
         None => builder.bind("service", at, factory),
     };
     let server = bound?.run();
     tracing::info!(listen = %at, tls = secured, "service listens");
+
     let handle = server.handle();
     let stopping = async move {
         stop.await;

@@ -28,16 +28,13 @@ async fn alerts(request: Authorized) -> Answer<Vec<AlertView>> {
 
 async fn acknowledge(request: Authorized, alert: Acknowledge) -> Answer<AlertView> {
     request.audit_about(format!("alert {}", alert.id));
-    let known = request
-        .api
-        .alerts
-        .alerts()
-        .await?
-        .into_iter()
-        .find(|view| view.id == alert.id);
+
+    let views = request.api.alerts.alerts().await?;
+    let known = views.iter().find(|view| view.id == alert.id);
     if known.is_some_and(|view| !request.caller.covers_subject(&view.subject)) {
         return Err(ApiError::other_scope("that"));
     }
+
     Ok(request.api.alerts.acknowledge(&alert.id, &alert.comment).await?)
 }
 
@@ -52,13 +49,18 @@ async fn overview(request: Authorized, page: Query<Page>) -> Answer<Overview> {
 
 async fn status(request: Authorized) -> Answer<Status> {
     let mut status = request.api.status.status().await?;
+
     let caller = &request.caller;
     status.replica_sets.retain(|set| caller.covers(set.name.deployment()));
     status.deployments.retain(|deployment| caller.covers(&deployment.name));
     status.alerts.retain(|text| caller.covers_subject(text));
     status.open_alerts.retain(|alert| caller.covers_subject(&alert.subject));
-    status.copies.retain(|_| caller.scope.is_empty());
-    status.locks.retain(|_| caller.scope.is_empty());
-    status.store.take_if(|_| !caller.scope.is_empty());
+
+    // All deployments share the stores, so a key for only some of them learns nothing about those.
+    if !caller.scope.is_empty() {
+        status.copies.clear();
+        status.locks.clear();
+        status.store = None;
+    }
     Ok(status)
 }

@@ -30,18 +30,24 @@ async fn cluster(request: Authorized) -> Answer<ClusterView> {
 }
 
 async fn actors(request: Authorized, query: Query<ActorsQuery>) -> Answer<Vec<NodeActors>> {
-    let (only, caller) = (query.0.deployment, &request.caller);
-    only.iter().try_for_each(|name| request.require(name))?;
+    let only = query.0.deployment;
+    let caller = &request.caller;
+    if let Some(name) = &only {
+        request.require(name)?;
+    }
+
     let mut nodes = request.api.cluster.actors(only).await?;
     for node in &mut nodes {
         node.actors
             .retain(|actor| actor.deployment.as_ref().is_none_or(|name| caller.covers(name)));
+
         // The error of an actor of the whole node may name any deployment.
-        let shared = node
-            .actors
-            .iter_mut()
-            .filter(|actor| actor.deployment.is_none() && !caller.scope.is_empty());
-        shared.for_each(|actor| (actor.last_error, actor.last_error_at) = (None, None));
+        for actor in &mut node.actors {
+            if actor.deployment.is_none() && !caller.scope.is_empty() {
+                actor.last_error = None;
+                actor.last_error_at = None;
+            }
+        }
     }
     Ok(nodes)
 }

@@ -42,6 +42,7 @@ async fn add_deployment(request: Authorized, deployment: AddDeployment) -> Answe
         deployment: Some(deployment.name.clone()),
         ..Details::default()
     });
+
     Ok(request
         .api
         .deployments
@@ -63,11 +64,8 @@ async fn remove_deployment(request: Authorized) -> Answer<Accepted> {
 }
 
 async fn change_source(request: Authorized, change: ChangeSource) -> Answer<SourceChanged> {
-    Ok(request
-        .api
-        .deployments
-        .change_source(&request.deployment()?, change)
-        .await?)
+    let name = request.deployment()?;
+    Ok(request.api.deployments.change_source(&name, change).await?)
 }
 
 async fn set_filter(request: Authorized, filter: NamespaceFilter) -> Answer<DeploymentView> {
@@ -94,11 +92,8 @@ async fn submit(request: Authorized, command: fn(DeploymentName) -> Command) -> 
 }
 
 async fn resync(request: Authorized) -> Answer<DeploymentView> {
-    Ok(request
-        .api
-        .deployments
-        .resync_deployment(&request.deployment()?)
-        .await?)
+    let name = request.deployment()?;
+    Ok(request.api.deployments.resync_deployment(&name).await?)
 }
 
 async fn rewrap(request: Authorized) -> Answer<Rewrapped> {

@@ -29,29 +29,20 @@ async fn run_groom(request: Authorized, groom: GroomRequest) -> Answer<Vec<Groom
 
 async fn check_status(request: Authorized, query: Query<CheckQuery>) -> Answer<CheckStatus> {
     let set = query.0.replica_set;
-    Ok(request
-        .api
-        .verification
-        .check_status(&request.deployment()?, set.as_deref())
-        .await?)
+    let name = request.deployment()?;
+    Ok(request.api.verification.check_status(&name, set.as_deref()).await?)
 }
 
 async fn start_check(request: Authorized, check: CheckRequest) -> Answer<CheckView> {
-    Ok(request
-        .api
-        .verification
-        .start_check(&request.deployment()?, &check)
-        .await?)
+    let name = request.deployment()?;
+    Ok(request.api.verification.start_check(&name, &check).await?)
 }
 
 async fn check(request: Authorized, query: Query<CheckQuery>) -> Answer<CheckView> {
     let number = request.number("number", "check")?;
     let set = query.0.replica_set;
-    Ok(request
-        .api
-        .verification
-        .check(&request.deployment()?, set.as_deref(), number)
-        .await?)
+    let name = request.deployment()?;
+    Ok(request.api.verification.check(&name, set.as_deref(), number).await?)
 }
 
 async fn start_verification(request: Authorized, verification: VerificationRequest) -> Answer<CheckView> {

@@ -98,24 +98,31 @@ async fn diff(request: Authorized, body: DiffRequest) -> Answer<Lines> {
     } else {
         audit_read(&request, &namespaces);
     }
+
     Ok(Lines(request.api.past.diff(&request.deployment()?, body).await?))
 }
 
 async fn rewind(request: Authorized, body: RewindRequest) -> Answer<Lines> {
     let action = if body.dry_run { "a dry run for" } else { "rewind of" };
     let about = format!("{action} {} on {}", body.namespace, redact::hosts(&body.uri));
-    let (name, author) = (request.deployment()?, audit_run(&request, about));
+
+    let name = request.deployment()?;
+    let author = audit_run(&request, about);
     Ok(Lines(request.api.past.rewind(&name, body, author).await?))
 }
 
 async fn undo(request: Authorized, body: UndoRequest) -> Answer<Lines> {
     let action = if body.dry_run { "a dry run for" } else { "undo of" };
-    let (namespaces, hosts) = (body.selection.namespaces.join(", "), redact::hosts(&body.uri));
+    let namespaces = body.selection.namespaces.join(", ");
+    let hosts = redact::hosts(&body.uri);
     let about = format!("{action} changes in {} on {hosts}", or_all(&namespaces));
-    let (name, author) = (request.deployment()?, audit_run(&request, about));
+
+    let name = request.deployment()?;
+    let author = audit_run(&request, about);
     Ok(Lines(request.api.past.undo(&name, body, author).await?))
 }
 
+/// Describes an undo or a rewind in the audit entry. The run later puts its outcome there through the returned author.
 fn audit_run(request: &Authorized, about: String) -> Author {
     let details = Details {
         about: Some(about),

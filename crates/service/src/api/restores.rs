@@ -36,11 +36,11 @@ async fn find_restore(request: &Authorized) -> Result<RestoreView, ApiError> {
     if !request.caller.covers(view.plan.replica_set.deployment()) {
         return Err(ApiError::other_scope("that"));
     }
-    Ok(shown(request, view))
+    Ok(for_caller(request, view))
 }
 
 /// A restore as the caller may see it.
-fn shown(request: &Authorized, mut view: RestoreView) -> RestoreView {
+fn for_caller(request: &Authorized, mut view: RestoreView) -> RestoreView {
     hide_store(request, &mut view.plan);
     view
 }
@@ -54,8 +54,8 @@ fn hide_store(request: &Authorized, plan: &mut RestorePlanView) {
     }
 }
 
-/// A restore for the audit log. That gets the digest of its rules, since their filters may quote personal data.
-fn named(view: &RestoreView) -> String {
+/// Describes a restore for the audit log. Of its rules only the digest is given, since their filters may quote personal data.
+fn audit_text(view: &RestoreView) -> String {
     match &view.plan.rules {
         Some(rules) => format!("restore {} ({}, rules {})", view.id, rules.kind(), rules.digest),
         None => format!("restore {}", view.id),
@@ -80,11 +80,13 @@ async fn plan_restore(request: Authorized, body: PlanRequest) -> Answer<RestoreP
         .restores
         .plan_restore(&request.deployment()?, &body.restore)
         .await?;
+
     let listed = plan.namespaces.len().min(body.limit.unwrap_or(usize::MAX));
     for namespace in plan.namespaces.split_off(listed) {
         plan.namespaces_left_out += 1;
         plan.bytes_left_out += namespace.bytes;
     }
+
     hide_store(&request, &mut plan);
     Ok(plan)
 }
@@ -95,12 +97,17 @@ async fn start_restore(request: Authorized, order: RestoreOrder) -> Answer<Resto
         .restores
         .start_restore(&request.deployment()?, order)
         .await?;
+
     request.add_to_audit(Details {
         restore: Some(view.id),
-        about: view.plan.rules.is_some().then(|| format!("{} begun", named(&view))),
+        about: view
+            .plan
+            .rules
+            .is_some()
+            .then(|| format!("{} begun", audit_text(&view))),
         ..Details::default()
     });
-    Ok(shown(&request, view))
+    Ok(for_caller(&request, view))
 }
 
 async fn plan_promotion(request: Authorized, body: PromotionRequest) -> Answer<PromotionPlan> {
@@ -121,7 +128,7 @@ async fn promote(request: Authorized, body: PromotionRequest) -> Answer<RestoreV
 async fn restores(request: Authorized) -> Answer<Vec<RestoreView>> {
     let mut views = request.api.restores.restores().await?;
     views.retain(|view| request.caller.covers(view.plan.replica_set.deployment()));
-    Ok(views.into_iter().map(|view| shown(&request, view)).collect())
+    Ok(views.into_iter().map(|view| for_caller(&request, view)).collect())
 }
 
 async fn restore(request: Authorized) -> Answer<RestoreView> {
@@ -130,20 +137,26 @@ async fn restore(request: Authorized) -> Answer<RestoreView> {
 
 async fn cancel_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, named(&view));
-    Ok(shown(&request, request.api.restores.cancel_restore(view.id).await?))
+    add_restore_to_audit(&request, &view, audit_text(&view));
+    Ok(for_caller(
+        &request,
+        request.api.restores.cancel_restore(view.id).await?,
+    ))
 }
 
 async fn resume_restore(request: Authorized) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, named(&view));
-    Ok(shown(&request, request.api.restores.resume_restore(view.id).await?))
+    add_restore_to_audit(&request, &view, audit_text(&view));
+    Ok(for_caller(
+        &request,
+        request.api.restores.resume_restore(view.id).await?,
+    ))
 }
 
 async fn record_read_back(request: Authorized, report: ReadBackReport) -> Answer<RestoreView> {
     let view = find_restore(&request).await?;
-    add_restore_to_audit(&request, &view, named(&view));
-    Ok(shown(
+    add_restore_to_audit(&request, &view, audit_text(&view));
+    Ok(for_caller(
         &request,
         request.api.restores.record_read_back(view.id, report).await?,
     ))
@@ -152,6 +165,6 @@ async fn record_read_back(request: Authorized, report: ReadBackReport) -> Answer
 async fn restore_archive(request: Authorized) -> Answer<Archive> {
     let view = find_restore(&request).await?;
     let archive = request.api.restores.archive(view.id).await?;
-    add_restore_to_audit(&request, &view, format!("the archive of {}", named(&view)));
+    add_restore_to_audit(&request, &view, format!("the archive of {}", audit_text(&view)));
     Ok(Archive(archive))
 }

@@ -41,12 +41,14 @@ async fn take_snapshot(request: Authorized, query: Query<TakeSnapshotQuery>) -> 
 }
 
 async fn snapshot(request: Authorized) -> Answer<SnapshotView> {
-    let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
+    let deployment = request.deployment()?;
+    let id = snapshot_id(&request)?;
     Ok(request.api.snapshots.snapshot(&deployment, &id).await?)
 }
 
 async fn change_snapshot(request: Authorized, change: SnapshotChange) -> Answer<SnapshotView> {
-    let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
+    let deployment = request.deployment()?;
+    let id = snapshot_id(&request)?;
     Ok(request
         .api
         .schedules
@@ -55,7 +57,8 @@ async fn change_snapshot(request: Authorized, change: SnapshotChange) -> Answer<
 }
 
 async fn delete_snapshot(request: Authorized, query: Query<DeleteSnapshotQuery>) -> Answer<Accepted> {
-    let (deployment, id) = (request.deployment()?, snapshot_id(&request)?);
+    let deployment = request.deployment()?;
+    let id = snapshot_id(&request)?;
     request
         .api
         .snapshots
@@ -69,6 +72,7 @@ async fn schedule(request: Authorized, query: Query<ScheduleQuery>) -> Answer<Sc
     let Some(change) = query.0.change else {
         return Ok(request.api.schedules.schedule(&deployment).await?);
     };
+
     let change = serde_json::from_str(&change).map_err(RequestError::invalid)?;
     Ok(request.api.schedules.try_schedule(&deployment, change).await?)
 }

@@ -33,6 +33,7 @@ fn entry(request: &Authorized) -> Answer<TrashEntryView> {
     if !request.caller.covers(&entry.deployment) {
         return Err(ApiError::other_scope("that"));
     }
+
     request.add_to_audit(Details {
         deployment: Some(entry.deployment.clone()),
         about: Some(format!("entry {} ({})", entry.id, entry.what)),
@@ -45,6 +46,7 @@ async fn restore(request: Authorized, wanted: TrashRestore) -> Answer<TrashEntry
     let entry = entry(&request)?;
     let deployment = wanted.name.clone().unwrap_or(entry.deployment);
     request.require(&deployment)?;
+
     request.api.trash.restore(entry.id, wanted.name).await?;
     Ok(TrashEntryView { deployment, ..entry })
 }

@@ -21,6 +21,8 @@ pub(super) fn schema(type_name: &str) -> Value {
     {
         return json!({ "type": "array", "items": schema(item) });
     }
+
+    // This fails if the document lacks the type.
     component(type_name);
     json!({ "$ref": format!("#/components/schemas/{}", short(type_name)) })
 }
@@ -45,6 +47,7 @@ pub(super) fn document() -> Value {
         let path = paths.entry(endpoint.path).or_insert_with(|| json!({}));
         path[endpoint.method.as_str().to_lowercase()] = operation(&endpoint);
     }
+
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -80,6 +83,7 @@ fn operation(endpoint: &Endpoint) -> Value {
             "default": { "$ref": "#/components/responses/Refusal" },
         },
     });
+
     match endpoint.right {
         Some(right) => {
             let roles = KeyRole::ALL.into_iter().filter(|role| right.is_of(*role));
@@ -88,6 +92,7 @@ fn operation(endpoint: &Endpoint) -> Value {
         }
         None => operation["security"] = json!([]),
     }
+
     if let Content::Json(name) = endpoint.input {
         operation["requestBody"] = json!({
             "required": true,
@@ -104,6 +109,7 @@ fn operation_id(endpoint: &Endpoint) -> String {
         Some(_) if endpoint.action != "open" => endpoint.action,
         _ => endpoint.path.rsplit('/').next().unwrap_or_default(),
     };
+
     let mut id = String::new();
     for part in name.split([' ', '.']) {
         match part.split_at(1) {
@@ -151,6 +157,7 @@ fn parameters(endpoint: &Endpoint) -> Value {
             "name": name, "in": "path", "required": true, "description": description, "schema": schema,
         }));
     }
+
     if let Content::Query(name) = endpoint.input {
         let component = component(name);
         for (name, field) in component["properties"].as_object().unwrap() {

@@ -20,14 +20,19 @@ fn section(name: &str, schema: &Value) -> String {
     let mut out = format!("### {name}\n\n{}\n", description(schema));
     if let Some(fields) = schema["properties"].as_object().filter(|fields| !fields.is_empty()) {
         out += "\n| field | type | |\n|---|---|---|\n";
-        for (field, of) in fields {
+        for (field, field_schema) in fields {
             let is_required = schema["required"]
                 .as_array()
                 .is_some_and(|all| all.contains(&field.as_str().into()));
             let optional = if is_required { "" } else { ", optional" };
-            out += &format!("| `{field}` | {}{optional} | {} |\n", text(of), description(of));
+            out += &format!(
+                "| `{field}` | {}{optional} | {} |\n",
+                text(field_schema),
+                description(field_schema)
+            );
         }
     }
+
     if let Some(variants) = schema["oneOf"].as_array() {
         out += "\n| value | |\n|---|---|\n";
         for variant in variants {
@@ -50,9 +55,10 @@ fn value(variant: &Value) -> String {
     if let Some(name) = variant["const"].as_str() {
         return format!("`\"{name}\"`");
     }
+
     let fields = variant["properties"].as_object().cloned().unwrap_or_default();
-    let (name, of) = fields.iter().next().expect("a variant is a text or has one field");
-    format!("`{{\"{name}\": …}}` with {}", text(of))
+    let (name, field_schema) = fields.iter().next().expect("a variant is a text or has one field");
+    format!("`{{\"{name}\": …}}` with {}", text(field_schema))
 }
 
 /// The name of a type, with a link if it has a section.
@@ -64,20 +70,21 @@ pub(super) fn text(schema: &Value) -> String {
     if let Some(choices) = schema["anyOf"].as_array() {
         return choices.iter().map(text).collect::<Vec<_>>().join(" or ");
     }
-    let one = |kind: &str| match kind {
+
+    let name_of = |kind: &str| match kind {
         "array" => format!("list of {}", text(&schema["items"])),
         "object" => match &schema["additionalProperties"] {
-            of @ Value::Object(_) => format!("object of {}", text(of)),
+            values @ Value::Object(_) => format!("object of {}", text(values)),
             _ => "object".to_owned(),
         },
         kind => kind.to_owned(),
     };
     match &schema["type"] {
-        Value::String(kind) => one(kind),
+        Value::String(kind) => name_of(kind),
         Value::Array(kinds) => kinds
             .iter()
             .filter_map(Value::as_str)
-            .map(one)
+            .map(name_of)
             .collect::<Vec<_>>()
             .join(" or "),
         _ => panic!("a schema without a type: {schema}"),
