@@ -6,16 +6,16 @@
 use headwater_model::{DeploymentName, KeyName, KeyRole};
 use serde::{Deserialize, Serialize};
 
-const BEGIN: &str = "hw_";
+const KEY_PREFIX: &str = "hw_";
 
 /// Builds the text of a key.
 pub fn key_text(id: [u8; 4], secret: [u8; 32]) -> String {
-    format!("{BEGIN}{}_{}", hex::encode(id), hex::encode(secret))
+    format!("{KEY_PREFIX}{}_{}", hex::encode(id), hex::encode(secret))
 }
 
 /// The ID in the text of a key; `None` if the text is not a key.
 pub fn key_id(key: &str) -> Option<&str> {
-    let (id, secret) = key.strip_prefix(BEGIN)?.split_once('_')?;
+    let (id, secret) = key.strip_prefix(KEY_PREFIX)?.split_once('_')?;
     (!id.is_empty() && !secret.is_empty()).then_some(id)
 }
 
@@ -23,7 +23,7 @@ pub fn key_id(key: &str) -> Option<&str> {
 /// a short secret.
 pub fn is_complete_key(key: &str) -> bool {
     let is_hex = |text: &str, len| text.len() == len && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    let parts = key.strip_prefix(BEGIN).and_then(|rest| rest.split_once('_'));
+    let parts = key.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(id, secret)| is_hex(id, 8) && is_hex(secret, 64))
 }
 

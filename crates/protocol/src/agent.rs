@@ -36,7 +36,7 @@ pub struct OrdersRequest {
     pub host: String,
     /// Its version.
     pub version: String,
-    /// Why the replica set of a deployment cannot even be found; empty if there is no such fault.
+    /// Why the replica set of a deployment cannot even be found; empty if there is no such problem.
     #[serde(default)]
     pub faults: Vec<DeploymentProblem>,
     /// The sharded clusters that it has read.
@@ -86,12 +86,12 @@ pub struct MemberReport {
     pub hosts: Vec<String>,
 }
 
-/// A fault that occurs before the name of the replica set is known.
+/// A problem that occurs before the name of the replica set is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeploymentProblem {
     /// The deployment.
     pub deployment: DeploymentName,
-    /// The fault.
+    /// The problem.
     pub fault: StreamProblem,
 }
 
@@ -201,7 +201,7 @@ pub struct OpenRequest {
     pub source_id: Option<String>,
 }
 
-/// How to continue the stream. The agent requests it again after every lost connection and every refusal.
+/// How to continue the stream. The agent requests it again after every lost connection and every rejection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OpenReply {
     /// The incarnation that every slice must name.
@@ -347,7 +347,7 @@ pub struct PollRequest {
     pub source_ahead_ms: Option<i64>,
     /// Documents and bytes of BSON scanned so far, with estimates of the totals.
     pub scan: Option<ScanProgress>,
-    /// A fault that the service or the user must handle.
+    /// A problem that the service or the user must handle.
     pub fault: Option<StreamProblem>,
     /// The last no-op entry that was written for a checkpoint.
     #[serde(default)]
@@ -522,9 +522,9 @@ pub enum StreamProblem {
         /// The message of the driver, without secrets.
         detail: String,
     },
-    /// The source refuses the agent: missing privileges, not a replica set, unsupported version.
+    /// The source rejects the agent: missing privileges, not a replica set, unsupported version.
     Refused {
-        /// What was refused.
+        /// What was rejected.
         detail: String,
         /// What to do, if possible as a command to copy.
         cure: String,

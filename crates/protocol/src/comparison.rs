@@ -23,7 +23,7 @@ impl ContentDigest {
         self.sum = self.sum.wrapping_add(fingerprint);
     }
 
-    /// Adds a document so that the digest depends on its place too.
+    /// Adds a document so that the digest depends on its position too.
     pub fn append(&mut self, fingerprint: u64) {
         self.sum = twox_hash::XxHash3_64::oneshot(&self.sum.to_le_bytes());
         self.add(fingerprint);
@@ -56,8 +56,8 @@ impl Layout {
 
 /// Whether a document of `system.views` belongs to a time series.
 pub fn is_view_of_buckets(view: &[u8]) -> bool {
-    let on = RawDocument::from_bytes(view).and_then(|view| view.get_str("viewOn"));
-    on.is_ok_and(|on| on.starts_with("system.buckets."))
+    let view_on = RawDocument::from_bytes(view).and_then(|view| view.get_str("viewOn"));
+    view_on.is_ok_and(|view_on| view_on.starts_with("system.buckets."))
 }
 
 /// Documents in the order of the index on `_id`. Each bound is `{_id: …}` as hexadecimal BSON.

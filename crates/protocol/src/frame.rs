@@ -26,8 +26,13 @@ use crate::zstandard;
 
 const MAGIC: [u8; 4] = *b"HWF1";
 const VERSION: u8 = 1;
-const FIXED: usize = 20;
-const CHECKSUM: usize = 32;
+const PREFIX_BYTES: usize = 20;
+const CHECKSUM_BYTES: usize = 32;
+
+// The offsets of the three lengths in the table above.
+const HEADER_LEN_AT: usize = 8;
+const PAYLOAD_LEN_AT: usize = 12;
+const RAW_LEN_AT: usize = 16;
 
 /// The content of a frame. The numbers are stored: never reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,29 +119,37 @@ pub struct Frame {
 
 /// Compresses the payload and builds the frame.
 pub fn seal<H: Serialize>(kind: FrameKind, header: &H, raw: &[u8]) -> Result<Bytes, FrameError> {
-    let header = bson::serialize_to_vec(header).map_err(|e| FrameError::Header(e.to_string()))?;
-    within("frame header", header.len(), limits::FRAME_HEADER_MAX_BYTES)?;
-    within("frame payload", raw.len(), limits::FRAME_MAX_RAW_BYTES)?;
-    let body = FIXED + header.len();
-    let mut out = Vec::with_capacity(body + raw.len() + CHECKSUM);
-    out.resize(FIXED, 0);
+    let header = bson::serialize_to_vec(header).map_err(|error| FrameError::Header(error.to_string()))?;
+    check_limit("frame header", header.len(), limits::FRAME_HEADER_MAX_BYTES)?;
+    check_limit("frame payload", raw.len(), limits::FRAME_MAX_RAW_BYTES)?;
+
+    let payload_start = PREFIX_BYTES + header.len();
+    let mut out = Vec::with_capacity(payload_start + raw.len() + CHECKSUM_BYTES);
+    out.resize(PREFIX_BYTES, 0);
     out.extend_from_slice(&header);
     let codec = u8::from(zstandard::append(&mut out, raw));
     if codec == 0 {
         out.extend_from_slice(raw);
     }
+
     out[..4].copy_from_slice(&MAGIC);
     out[4..8].copy_from_slice(&[VERSION, kind as u8, codec, 0]);
-    for (at, len) in [(8, header.len()), (12, out.len() - body), (16, raw.len())] {
+    let payload_len = out.len() - payload_start;
+    for (at, len) in [
+        (HEADER_LEN_AT, header.len()),
+        (PAYLOAD_LEN_AT, payload_len),
+        (RAW_LEN_AT, raw.len()),
+    ] {
         out[at..at + 4].copy_from_slice(&(len as u32).to_le_bytes());
     }
+
     let checksum = blake3::hash(&out);
     out.extend_from_slice(checksum.as_bytes());
     out.shrink_to_fit();
     Ok(out.into())
 }
 
-fn within(what: &'static str, actual: usize, limit: usize) -> Result<(), FrameError> {
+fn check_limit(what: &'static str, actual: usize, limit: usize) -> Result<(), FrameError> {
     if actual <= limit {
         Ok(())
     } else {
@@ -158,14 +171,15 @@ fn u32_at(bytes: &[u8], at: usize) -> usize {
 impl Frame {
     /// Like [`Frame::open`] for a frame that other bytes follow, which are returned.
     pub fn open_first(kind: FrameKind, mut bytes: Bytes) -> Result<(Frame, Bytes), FrameError> {
-        let len = FIXED + u32_at(&bytes, 8) + u32_at(&bytes, 12) + CHECKSUM;
-        Ok((Frame::open(kind, bytes.split_to(len.min(bytes.len())))?, bytes))
+        let len = PREFIX_BYTES + u32_at(&bytes, HEADER_LEN_AT) + u32_at(&bytes, PAYLOAD_LEN_AT) + CHECKSUM_BYTES;
+        let first = bytes.split_to(len.min(bytes.len()));
+        Ok((Frame::open(kind, first)?, bytes))
     }
 
     /// Verifies lengths, kind and checksum.
     pub fn open(kind: FrameKind, bytes: Bytes) -> Result<Frame, FrameError> {
-        if bytes.len() < FIXED + CHECKSUM {
-            let expected = (FIXED + CHECKSUM) as u64;
+        if bytes.len() < PREFIX_BYTES + CHECKSUM_BYTES {
+            let expected = (PREFIX_BYTES + CHECKSUM_BYTES) as u64;
             return Err(FrameError::Length {
                 expected,
                 actual: bytes.len() as u64,
@@ -183,24 +197,26 @@ impl Frame {
                 found: bytes[5],
             });
         }
+
         let frame = Frame {
             codec: bytes[6],
-            header_len: u32_at(&bytes, 8),
-            payload_len: u32_at(&bytes, 12),
-            raw_len: u32_at(&bytes, 16),
+            header_len: u32_at(&bytes, HEADER_LEN_AT),
+            payload_len: u32_at(&bytes, PAYLOAD_LEN_AT),
+            raw_len: u32_at(&bytes, RAW_LEN_AT),
             bytes,
         };
-        within("frame header", frame.header_len, limits::FRAME_HEADER_MAX_BYTES)?;
-        within("frame payload", frame.payload_len, limits::FRAME_MAX_BYTES)?;
-        within("unpacked frame payload", frame.raw_len, limits::FRAME_MAX_RAW_BYTES)?;
-        let body = FIXED + frame.header_len + frame.payload_len;
-        if frame.bytes.len() != body + CHECKSUM {
+        check_limit("frame header", frame.header_len, limits::FRAME_HEADER_MAX_BYTES)?;
+        check_limit("frame payload", frame.payload_len, limits::FRAME_MAX_BYTES)?;
+        check_limit("unpacked frame payload", frame.raw_len, limits::FRAME_MAX_RAW_BYTES)?;
+
+        let checksum_start = PREFIX_BYTES + frame.header_len + frame.payload_len;
+        if frame.bytes.len() != checksum_start + CHECKSUM_BYTES {
             return Err(FrameError::Length {
-                expected: (body + CHECKSUM) as u64,
+                expected: (checksum_start + CHECKSUM_BYTES) as u64,
                 actual: frame.bytes.len() as u64,
             });
         }
-        if blake3::hash(&frame.bytes[..body]).as_bytes()[..] != frame.bytes[body..] {
+        if blake3::hash(&frame.bytes[..checksum_start]).as_bytes()[..] != frame.bytes[checksum_start..] {
             return Err(FrameError::Checksum);
         }
         Ok(frame)
@@ -208,21 +224,22 @@ impl Frame {
 
     /// Reads the header.
     pub fn header<H: DeserializeOwned>(&self) -> Result<H, FrameError> {
-        bson::deserialize_from_slice(&self.bytes[FIXED..FIXED + self.header_len])
-            .map_err(|e| FrameError::Header(e.to_string()))
+        bson::deserialize_from_slice(&self.bytes[PREFIX_BYTES..PREFIX_BYTES + self.header_len])
+            .map_err(|error| FrameError::Header(error.to_string()))
     }
 
     /// Decompresses the payload, but never beyond the length that the frame states.
     pub fn payload(&self) -> Result<Bytes, FrameError> {
-        let at = FIXED + self.header_len;
+        let at = PREFIX_BYTES + self.header_len;
         let stored = self.bytes.slice(at..at + self.payload_len);
         let raw = match self.codec {
             0 => stored,
             1 => zstandard::decompress(&stored, self.raw_len)
-                .map_err(|e| FrameError::Payload(e.to_string()))?
+                .map_err(|error| FrameError::Payload(error.to_string()))?
                 .into(),
             other => return Err(FrameError::Payload(format!("codec {other} is unknown"))),
         };
+
         if raw.len() == self.raw_len {
             Ok(raw)
         } else {
@@ -241,8 +258,8 @@ impl Frame {
 
     /// The frame's checksum, which identifies it in a chain of slices.
     pub fn checksum(&self) -> [u8; 32] {
-        let mut out = [0; CHECKSUM];
-        out.copy_from_slice(&self.bytes[self.bytes.len() - CHECKSUM..]);
+        let mut out = [0; CHECKSUM_BYTES];
+        out.copy_from_slice(&self.bytes[self.bytes.len() - CHECKSUM_BYTES..]);
         out
     }
 

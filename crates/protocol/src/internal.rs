@@ -35,7 +35,7 @@ pub const KIND_JOIN: u8 = 17;
 /// Numbers from here on stand for addresses whose nodes are not known yet. No node has such a number.
 pub const STRANGERS: u64 = u64::MAX - 1000;
 
-/// The secret that the daemons of one cluster share. Its clones follow a replacement.
+/// The secret that the daemons of one cluster share. [`ClusterKey::replace`] changes it in all clones.
 #[derive(Clone)]
 pub struct ClusterKey(Arc<RwLock<[u8; 32]>>);
 
@@ -99,36 +99,36 @@ impl ClusterKey {
 
     /// The seal of a call, in hexadecimal.
     pub fn seal_call(&self, envelope: &Envelope, body: &[u8]) -> String {
-        self.call(envelope, body).to_hex().to_string()
+        self.call_hash(envelope, body).to_hex().to_string()
     }
 
     /// Whether the seal belongs to the call. Takes the same time for every wrong seal.
     pub fn is_call(&self, envelope: &Envelope, body: &[u8], seal: &str) -> bool {
-        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.call(envelope, body))
+        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.call_hash(envelope, body))
     }
 
     /// The seal of an answer, in hexadecimal.
     pub fn seal_answer(&self, nonce: &[u8; 16], body: &[u8]) -> String {
-        self.answer(nonce, body).to_hex().to_string()
+        self.answer_hash(nonce, body).to_hex().to_string()
     }
 
     /// Whether the seal belongs to the answer to the call with this nonce.
     pub fn is_answer(&self, nonce: &[u8; 16], body: &[u8], seal: &str) -> bool {
-        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.answer(nonce, body))
+        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.answer_hash(nonce, body))
     }
 
     /// The seal that permits the purge of one entry of the trash, in hexadecimal.
     pub fn seal_purge(&self, entry: &TrashEntryView) -> String {
-        self.purge(entry).to_hex().to_string()
+        self.purge_hash(entry).to_hex().to_string()
     }
 
     /// Whether the seal permits the purge of this entry.
     pub fn is_purge(&self, entry: &TrashEntryView, seal: &str) -> bool {
-        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.purge(entry))
+        blake3::Hash::from_hex(seal).is_ok_and(|seal| seal == self.purge_hash(entry))
     }
 
-    /// It covers the time, since a recovered cluster may have the same key and give an id again.
-    fn purge(&self, entry: &TrashEntryView) -> blake3::Hash {
+    /// The hash covers the time of the deletion, since a recovered cluster may have the same key and give an id again.
+    fn purge_hash(&self, entry: &TrashEntryView) -> blake3::Hash {
         let deleted = entry.deleted.as_deref().unwrap_or_default();
         blake3::keyed_hash(
             &self.secret(),
@@ -136,7 +136,7 @@ impl ClusterKey {
         )
     }
 
-    fn call(&self, envelope: &Envelope, body: &[u8]) -> blake3::Hash {
+    fn call_hash(&self, envelope: &Envelope, body: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.secret());
         hasher.update(b"call");
         hasher.update(&(envelope.cluster.len() as u64).to_le_bytes());
@@ -149,7 +149,7 @@ impl ClusterKey {
         hasher.finalize()
     }
 
-    fn answer(&self, nonce: &[u8; 16], body: &[u8]) -> blake3::Hash {
+    fn answer_hash(&self, nonce: &[u8; 16], body: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.secret());
         hasher.update(b"answer").update(nonce).update(body);
         hasher.finalize()

@@ -29,6 +29,7 @@ impl Page {
                 "a page has at most {PAGE_MAX_ITEMS} items, not {limit}; request the rest with `offset`"
             )));
         }
+
         let search = self.search.to_lowercase();
         items.retain(|item| name(item).to_lowercase().contains(&search));
         let matching = items.len();

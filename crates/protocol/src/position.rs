@@ -54,7 +54,7 @@ impl From<Ts> for Position {
 }
 
 impl From<Position> for Ts {
-    fn from(p: Position) -> Self {
-        Ts::new(p.t, p.i)
+    fn from(position: Position) -> Self {
+        Ts::new(position.t, position.i)
     }
 }

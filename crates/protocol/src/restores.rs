@@ -217,7 +217,7 @@ pub struct Rename {
     pub to: String,
 }
 
-/// Part of the message with status 422 that refuses an instant at which transactions over several shards were prepared.
+/// Part of the message with status 422 that rejects a point in time at which transactions over several shards were prepared.
 pub const UNDECIDED: &str = "not decided in the oplog stored";
 /// The words in `left_out` for documents that share their `_id` with one on another shard.
 pub const REPEATED_ID: &str = "whose _id another shard has too";

@@ -53,7 +53,7 @@ impl RestoreRules {
         self.encoded().len() <= limits::RULES_IN_RECORD_MAX_BYTES
     }
 
-    /// Something in them that a daemon of 0.4.0 does not take, as users know it.
+    /// The name, for users, of the first part of these rules that a daemon of 0.4.0 does not support.
     pub(crate) fn newer_part(&self) -> Option<&'static str> {
         let RestoreRules {
             version,

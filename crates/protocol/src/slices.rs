@@ -146,15 +146,17 @@ impl<'a> Iterator for Documents<'a> {
         if self.rest.is_empty() {
             return None;
         }
+
         let len = self
             .rest
             .first_chunk::<4>()
             .map_or(0, |b| u32::from_le_bytes(*b) as usize);
         if len < 5 || len > self.rest.len() || self.rest[len - 1] != 0 {
-            let fault = NotDocuments(self.rest.len());
+            let error = NotDocuments(self.rest.len());
             self.rest = &[];
-            return Some(Err(fault));
+            return Some(Err(error));
         }
+
         let (document, rest) = self.rest.split_at(len);
         self.rest = rest;
         Some(Ok(document))

@@ -32,13 +32,15 @@ pub fn append(out: &mut Vec<u8>, raw: &[u8]) -> bool {
     out.reserve_exact(raw.len());
     let mut end = io::Cursor::new(std::mem::take(out));
     end.set_position(before as u64);
+
     // An error means that the result did not fit into the reserved space. After any other error, storing the bytes uncompressed
     // is correct, too.
-    let packed = COMPRESSOR.with_borrow_mut(|kept| match kept {
+    let packed = COMPRESSOR.with_borrow_mut(|cached| match cached {
         Some(compressor) => compressor.compress_to_buffer(raw, &mut end),
-        None => kept.insert(compressor()?).compress_to_buffer(raw, &mut end),
+        None => cached.insert(compressor()?).compress_to_buffer(raw, &mut end),
     });
     *out = end.into_inner();
+
     let shorter = packed.is_ok_and(|len| len < raw.len());
     if !shorter {
         out.truncate(before);
@@ -46,11 +48,11 @@ pub fn append(out: &mut Vec<u8>, raw: &[u8]) -> bool {
     shorter
 }
 
-/// Decompresses to at most `most` bytes; more are an error.
-pub fn decompress(packed: &[u8], most: usize) -> io::Result<Vec<u8>> {
-    DECOMPRESSOR.with_borrow_mut(|kept| match kept {
-        Some(decompressor) => decompressor.decompress(packed, most),
-        None => kept.insert(Decompressor::new()?).decompress(packed, most),
+/// Decompresses to at most `max_bytes` bytes; more are an error.
+pub fn decompress(packed: &[u8], max_bytes: usize) -> io::Result<Vec<u8>> {
+    DECOMPRESSOR.with_borrow_mut(|cached| match cached {
+        Some(decompressor) => decompressor.decompress(packed, max_bytes),
+        None => cached.insert(Decompressor::new()?).decompress(packed, max_bytes),
     })
 }
 
