@@ -20,6 +20,7 @@ pub fn leaf_ends(size: usize, key: &[u8], len: usize) -> bool {
     if size < limits::LEAF_MIN_BYTES {
         return false;
     }
+
     let rounded = len.next_power_of_two().min(limits::LEAF_TARGET_BYTES);
     let bound = (u64::MAX / limits::LEAF_TARGET_BYTES as u64) * rounded as u64;
     size >= limits::LEAF_MAX_BYTES || hash(0, key) < bound
@@ -30,11 +31,13 @@ pub fn leaf_ends(size: usize, key: &[u8], len: usize) -> bool {
 /// Large keys end a node by its size, but never before its second child: each level must have fewer nodes than the one
 /// below.
 pub fn node_ends(level: u8, children: usize, size: usize, key: &[u8]) -> bool {
-    children >= 2
-        && (children >= limits::NODE_MAX_CHILDREN
-            || size >= limits::LEAF_MAX_BYTES
-            || (children >= limits::NODE_MIN_CHILDREN
-                && hash(level, key) < u64::MAX / limits::NODE_TARGET_CHILDREN as u64))
+    if children < 2 {
+        return false;
+    }
+    if children >= limits::NODE_MAX_CHILDREN || size >= limits::LEAF_MAX_BYTES {
+        return true;
+    }
+    children >= limits::NODE_MIN_CHILDREN && hash(level, key) < u64::MAX / limits::NODE_TARGET_CHILDREN as u64
 }
 
 /// Distributes keys evenly over 64 bits, differently at each level. Otherwise every end of a leaf would end its parent
@@ -48,10 +51,11 @@ fn hash(level: u8, key: &[u8]) -> u64 {
         let wide = u128::from(a) * u128::from(b);
         wide as u64 ^ (wide >> 64) as u64
     };
+
     let mut state = mix(u64::from(level) + 1, ODD) ^ (key.len() as u64);
-    let mut step = |eight: u64| state = mix(state ^ eight, ODD).wrapping_add(ODD);
+    let mut step = |word: u64| state = mix(state ^ word, ODD).wrapping_add(ODD);
     let (whole, rest) = key.as_chunks();
-    whole.iter().for_each(|eight| step(u64::from_le_bytes(*eight)));
+    whole.iter().for_each(|word| step(u64::from_le_bytes(*word)));
     // The last bytes are padded with zeros. A shift does that without a call of `memcpy`.
     match key.last_chunk() {
         _ if rest.is_empty() => {}

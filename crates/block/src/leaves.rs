@@ -54,10 +54,13 @@ pub struct LeafWriter {
     starts: Vec<usize>,
     /// The bytes of these documents.
     bytes: usize,
-    last: Vec<u8>,
+    /// The key of the last document that was added.
+    last_key: Vec<u8>,
     compression: Compression,
-    /// The lengths of the first and the last key of the open leaf.
-    key_bytes: (usize, usize),
+    /// The length of the first key of the open leaf.
+    first_key_len: usize,
+    /// The length of its last key.
+    last_key_len: usize,
     /// One leaf each. The caller may take them from time to time.
     pub finished: Vec<Finished>,
 }
@@ -68,13 +71,14 @@ impl Default for LeafWriter {
             leaf: NodeBuffer::new(0),
             starts: Vec::new(),
             bytes: 0,
-            last: Vec::new(),
+            last_key: Vec::new(),
             compression: Compression {
                 written: 0,
                 by_columns: true,
                 columns: ColumnPacker::default(),
             },
-            key_bytes: (0, 0),
+            first_key_len: 0,
+            last_key_len: 0,
             finished: Vec::new(),
         }
     }
@@ -83,28 +87,36 @@ impl Default for LeafWriter {
 impl LeafWriter {
     /// Adds documents.
     pub fn add(&mut self, sorted: &Sorted) {
-        if sorted.iter().next().is_some_and(|first| first.key <= &self.last[..]) {
+        if sorted
+            .iter()
+            .next()
+            .is_some_and(|first| first.key <= &self.last_key[..])
+        {
             self.end_leaf();
         }
-        let mut last = None;
-        for one in sorted.iter() {
-            let len = record_len(one.key.len(), 1 + one.document.len());
+
+        let mut last_key = None;
+        for item in sorted.iter() {
+            let len = record_len(item.key.len(), 1 + item.document.len());
             if boundary::is_always_boundary(len) {
                 self.end_leaf();
             }
+
             if self.leaf.is_empty() {
-                self.key_bytes.0 = one.key.len();
+                self.first_key_len = item.key.len();
             }
-            self.key_bytes.1 = one.key.len();
-            self.starts.push(self.leaf.document(one.key, one.document));
-            self.bytes += one.document.len();
-            if boundary::leaf_ends(self.leaf.size(), one.key, len) {
+            self.last_key_len = item.key.len();
+            self.starts.push(self.leaf.document(item.key, item.document));
+            self.bytes += item.document.len();
+
+            if boundary::leaf_ends(self.leaf.size(), item.key, len) {
                 self.end_leaf();
             }
-            last = Some(one.key);
+            last_key = Some(item.key);
         }
-        if let Some(last) = last {
-            self.last = last.to_vec();
+
+        if let Some(last_key) = last_key {
+            self.last_key = last_key.to_vec();
         }
     }
 
@@ -126,14 +138,17 @@ impl LeafWriter {
         if self.leaf.is_empty() {
             return;
         }
+
         let raw = self.leaf.as_node();
-        let (stored, checksum) = (self.compression.compress(raw, &self.starts), checksum(raw));
+        let stored = self.compression.compress(raw, &self.starts);
+        let checksum = checksum(raw);
         self.finished.push(Finished {
-            stored_bytes: stored.len() + self.key_bytes.0 + self.key_bytes.1,
+            stored_bytes: stored.len() + self.first_key_len + self.last_key_len,
             leaves: vec![PackedLeaf { stored, checksum }],
             documents: self.starts.len() as u32,
             bytes: std::mem::take(&mut self.bytes),
         });
+
         self.starts.clear();
         self.leaf.clear();
     }
@@ -152,17 +167,22 @@ impl Compression {
         if starts.len() == 1 || raw.len() > columns::MAX_BYTES {
             return stored::pack(raw);
         }
+
         self.written += 1;
-        // Not the first leaves, which are all that small collections have.
+        // The first trial waits for some leaves, so that small collections never pay for one.
         let is_trial = self.written % TRIAL_EVERY == TRIAL_EVERY / 8;
-        let columns = (self.by_columns || is_trial).then(|| self.columns.pack(raw, starts));
-        let Some(columns) = columns.flatten() else {
+        if !self.by_columns && !is_trial {
+            return stored::pack(raw);
+        }
+        let Some(columns) = self.columns.pack(raw, starts) else {
             return stored::pack(raw);
         };
-        let smaller = is_trial
-            .then(|| stored::pack(raw))
-            .filter(|whole| whole.len() <= columns.len());
-        self.by_columns = smaller.is_none();
-        smaller.unwrap_or(columns)
+        if !is_trial {
+            return columns;
+        }
+
+        let whole = stored::pack(raw);
+        self.by_columns = columns.len() < whole.len();
+        if self.by_columns { columns } else { whole }
     }
 }

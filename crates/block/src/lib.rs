@@ -5,6 +5,19 @@
 //! - [`stored`]: a block as it lies in a pack, compressed as a whole or by columns.
 //! - [`sort`], [`leaves`]: scanned documents become sorted leaves.
 //! - [`slice`](mod@slice): leaves on their way to a daemon, which verifies them. [`list`]: what the daemon records of them.
+//!
+//! Begin with [`node`]:
+//!
+//! ```
+//! use headwater_block::{node::NodeBuffer, stored};
+//!
+//! let mut leaf = NodeBuffer::new(0);
+//! leaf.record(b"key", b"value");
+//! let raw = leaf.finish();
+//!
+//! let packed = stored::pack(&raw);
+//! assert_eq!(stored::unpack(&packed), Some(raw));
+//! ```
 
 pub mod boundary;
 mod columns;

@@ -43,10 +43,13 @@ pub fn encode(list: &ByCollection<ListedLeaf>) -> Vec<u8> {
 pub fn decode(payload: &[u8]) -> Option<ByCollection<ListedLeaf>> {
     read(payload, |rest| {
         let id = BlockId::from_slice(rest.split_off(..32)?)?;
-        let (records, bytes) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let records = rest.try_get_u64_le().ok()?;
+        let bytes = rest.try_get_u64_le().ok()?;
         let sealed = rest.try_get_u8().ok()? == 1;
         let mut key = || crate::section::take_counted(rest).map(Bytes::copy_from_slice);
-        let (first, last) = (key()?, key()?);
+        let first = key()?;
+        let last = key()?;
+
         let entry = Entry {
             last,
             id,
@@ -58,21 +61,23 @@ pub fn decode(payload: &[u8]) -> Option<ByCollection<ListedLeaf>> {
     })
 }
 
-pub(crate) fn write<T>(list: &ByCollection<T>, leaf: impl Fn(&mut Vec<u8>, &T)) -> Vec<u8> {
+pub(crate) fn write<T>(list: &ByCollection<T>, write_leaf: impl Fn(&mut Vec<u8>, &T)) -> Vec<u8> {
     let mut out = Vec::new();
     for (collection, leaves) in list {
         out.put_slice(&collection.0);
         out.put_u32_le(leaves.len() as u32);
-        leaves.iter().for_each(|one| leaf(&mut out, one));
+        for leaf in leaves {
+            write_leaf(&mut out, leaf);
+        }
     }
     out
 }
 
-pub(crate) fn read<T>(mut rest: &[u8], mut leaf: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<ByCollection<T>> {
+pub(crate) fn read<T>(mut rest: &[u8], mut read_leaf: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<ByCollection<T>> {
     let mut list = Vec::new();
     while !rest.is_empty() {
         let collection = CollectionUuid::from_slice(rest.split_off(..16)?)?;
-        let leaves = (0..rest.try_get_u32_le().ok()?).map(|_| leaf(&mut rest));
+        let leaves = (0..rest.try_get_u32_le().ok()?).map(|_| read_leaf(&mut rest));
         list.push((collection, leaves.collect::<Option<_>>()?));
     }
     Some(list)

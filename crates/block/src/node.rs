@@ -153,6 +153,7 @@ impl Node {
         if level as usize >= limits::TREE_MAX_LEVELS {
             return Err(NodeError::TooDeep);
         }
+
         let count = raw[5..9].iter().rev().fold(0, |n, b| (n << 8) | *b as usize);
         if count == 0 {
             return Err(NodeError::Empty);
@@ -168,7 +169,7 @@ impl Node {
 fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeError> {
     let mut spans: Vec<[u32; 3]> = Vec::with_capacity(count.min(raw.len() / 2));
     let mut reader = Reader { raw: &raw, at: HEADER };
-    let mut before: Option<&[u8]> = None;
+    let mut previous_key: Option<&[u8]> = None;
     for item in 0..count {
         let key_len = reader.varint()? as usize;
         let value_len = reader.varint()? as usize;
@@ -176,12 +177,14 @@ fn decode_leaf(raw: Bytes, count: usize) -> Result<Node, NodeError> {
         let key = reader.take(key_len)?;
         let value_at = reader.at;
         reader.take(value_len)?;
-        if before.is_some_and(|before| before >= key) {
+
+        if previous_key.is_some_and(|previous_key| previous_key >= key) {
             return Err(NodeError::Order(item));
         }
-        before = Some(key);
+        previous_key = Some(key);
         spans.push([key_at as u32, value_at as u32, reader.at as u32]);
     }
+
     reader.end()?;
     Ok(Node::Leaf(Leaf { raw, spans }))
 }
@@ -196,8 +199,10 @@ fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeErro
         let last = raw.slice(key_at..reader.at);
         let mut id = [0; 32];
         id.copy_from_slice(reader.take(32)?);
-        let (records, bytes) = (reader.varint()?, reader.varint()?);
+        let records = reader.varint()?;
+        let bytes = reader.varint()?;
         let flags = reader.take(1)?[0];
+
         if flags & !SEALED != 0 {
             return Err(NodeError::Format);
         }
@@ -212,6 +217,7 @@ fn decode_interior(raw: Bytes, count: usize, level: u8) -> Result<Node, NodeErro
             sealed: flags & SEALED != 0,
         });
     }
+
     reader.end()?;
     Ok(Node::Interior(Interior { level, children }))
 }
@@ -330,16 +336,23 @@ impl LeafInPlace {
     /// if the document has no key or does not fit.
     #[inline]
     pub(crate) fn document(&mut self, write: impl FnOnce(&mut [u8]) -> Option<usize>) -> Option<()> {
+        // The key precedes the document but is derived from it. So the document is written first, and moved if the gap was wrong.
         let record = self.bytes.get_mut(self.end..)?;
-        let written = self.gap.min(Self::MAX_GAP);
-        let len = write(record.get_mut(written..)?)?;
+        let guessed_gap = self.gap.min(Self::MAX_GAP);
+        let len = write(record.get_mut(guessed_gap..)?)?;
+
         self.key.clear();
-        DocumentKey::append(&mut self.key, record.get(written..written + len)?).ok()?;
+        DocumentKey::append(&mut self.key, record.get(guessed_gap..guessed_gap + len)?).ok()?;
         self.gap = record_len(self.key.len(), 1 + len) - len;
-        self.end = Some(self.end + self.gap + len).filter(|end| *end <= self.len)?;
-        if self.gap != written {
-            record.copy_within(written..written + len, self.gap);
+        let end = self.end + self.gap + len;
+        if end > self.len {
+            return None;
         }
+        self.end = end;
+        if self.gap != guessed_gap {
+            record.copy_within(guessed_gap..guessed_gap + len, self.gap);
+        }
+
         let mut at = 0;
         for length in [self.key.len(), 1 + len] {
             write_varint(length as u64, |byte| {
@@ -353,7 +366,7 @@ impl LeafInPlace {
         Some(())
     }
 
-    /// The leaf, if it has its length.
+    /// The leaf, if its records fill exactly the announced length.
     pub(crate) fn finish(mut self) -> Option<Bytes> {
         self.bytes[..MAGIC.len()].copy_from_slice(&MAGIC);
         self.bytes[5..HEADER].copy_from_slice(&self.count.to_le_bytes());

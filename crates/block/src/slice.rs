@@ -17,7 +17,7 @@ use crate::list::{self, ByCollection, ListedLeaf};
 use crate::node::{Entry, Leaf, Node, record_len};
 use crate::{boundary, section, stored};
 
-/// Why a slice is refused. Sending it again never helps.
+/// Why a slice is rejected. Sending it again never helps.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeafSliceError {
     /// The frame cannot be used.
@@ -72,16 +72,24 @@ impl LeafSlice {
         if frame.raw_len() > limits::SYNC_LEAF_LIST_MAX_BYTES {
             return Err(LeafSliceError::Leaves("they are too many"));
         }
+
         let leaves = list::read(&frame.payload()?, |listed| {
-            let (checksum, len) = (listed.try_get_u64_le().ok()?, listed.try_get_u32_le().ok()? as usize);
-            let stored = (len <= rest.len()).then(|| rest.split_to(len))?;
-            Some(PackedLeaf { stored, checksum })
+            let checksum = listed.try_get_u64_le().ok()?;
+            let len = listed.try_get_u32_le().ok()? as usize;
+            if len > rest.len() {
+                return None;
+            }
+            Some(PackedLeaf {
+                stored: rest.split_to(len),
+                checksum,
+            })
         });
-        let leaves = leaves.filter(|_| rest.is_empty());
-        Ok(LeafSlice {
-            header: frame.header()?,
-            leaves: leaves.ok_or(LeafSliceError::Leaves("their lengths do not add up"))?,
-        })
+
+        let header = frame.header()?;
+        match leaves {
+            Some(leaves) if rest.is_empty() => Ok(LeafSlice { header, leaves }),
+            _ => Err(LeafSliceError::Leaves("their lengths do not add up")),
+        }
     }
 
     /// Decodes every leaf, and requires it to be one that a tree of its documents could have. `name` gives a block its id.
@@ -90,11 +98,15 @@ impl LeafSlice {
         if raw_lengths.sum::<usize>() > limits::SYNC_LEAVES_MAX_RAW_BYTES {
             return Err(LeafSliceError::Leaves("they are too large"));
         }
-        let (mut blocks, mut list, mut documents) = (Vec::new(), Vec::new(), 0);
+
+        let mut blocks = Vec::new();
+        let mut list = Vec::new();
+        let mut documents = 0;
         for (collection, leaves) in &self.leaves {
             if ![SMALL_COLLECTIONS, *collection].contains(&self.header.collection) {
                 return Err(LeafSliceError::Leaves("they belong to another collection"));
             }
+
             let mut listed = Vec::new();
             for packed in leaves {
                 let (raw, leaf) = decoded(packed)?;
@@ -110,6 +122,7 @@ impl LeafSlice {
                 "they have another number of documents than the header says",
             ));
         }
+
         let list = frame::seal(FrameKind::SyncLeafList, &self.header, &list::encode(&list))?;
         let list = Frame::open(FrameKind::SyncLeafList, list)?;
         Ok(Verified { blocks, list })
@@ -128,17 +141,18 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), LeafSliceError> {
     let Ok(Node::Leaf(leaf)) = Node::decode(raw.clone(), 0) else {
         return Err(LeafSliceError::Leaves("one is not a sorted leaf"));
     };
+
     // Columns decode to nothing but valid documents under their keys.
     if stored::columns_of(&packed.stored).is_none() {
-        let mut own = Vec::new();
+        let mut derived_key = Vec::new();
         for (key, value) in leaf.records() {
             let document = value
                 .strip_prefix(&[PLAIN_DOCUMENT])
                 .ok_or(LeafSliceError::Leaves("a record is not a document"))?;
             validate::document(document)?;
-            own.clear();
-            DocumentKey::append(&mut own, document)?;
-            if own != key {
+            derived_key.clear();
+            DocumentKey::append(&mut derived_key, document)?;
+            if derived_key != key {
                 return Err(LeafSliceError::Leaves("a document is under the key of another"));
             }
         }
@@ -147,15 +161,19 @@ fn decoded(packed: &PackedLeaf) -> Result<(Bytes, Leaf), LeafSliceError> {
 }
 
 fn listing(id: BlockId, leaf: &Leaf) -> Result<ListedLeaf, LeafSliceError> {
-    let (mut size, mut bytes, mut sealed) = (0, 0, false);
+    let mut size = 0;
+    let mut bytes = 0;
+    let mut sealed = false;
     for (key, value) in leaf.records() {
         let len = record_len(key.len(), value.len());
         if sealed || (size > 0 && boundary::is_always_boundary(len)) {
             return Err(LeafSliceError::Leaves("one continues beyond its boundary"));
         }
-        (size, bytes) = (size + len, bytes + value.len() as u64);
+        size += len;
+        bytes += value.len() as u64;
         sealed = boundary::leaf_ends(size, key, len);
     }
+
     // Slices of the leaf would keep all of it in memory.
     let [first, last] = [0, leaf.len() - 1].map(|at| Bytes::copy_from_slice(leaf.key_bytes(at)));
     let records = leaf.len() as u64;

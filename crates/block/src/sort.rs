@@ -73,7 +73,7 @@ impl IndexedPiece {
 
     /// Where the documents of a range end whose keys are wanted; those must come first.
     fn end_of(&self, range: Range<usize>, is_wanted: impl Fn(&[u8]) -> bool) -> usize {
-        range.start + self.index[range].partition_point(|one| is_wanted(spanned(&self.keys, &one.key)))
+        range.start + self.index[range].partition_point(|entry| is_wanted(spanned(&self.keys, &entry.key)))
     }
 }
 
@@ -81,13 +81,16 @@ impl IndexedPiece {
 #[derive(Clone)]
 struct Held {
     piece: Arc<IndexedPiece>,
-    left: Range<usize>,
+    remaining: Range<usize>,
 }
 
 impl Held {
     /// The key after so many quarters of those that are left.
     fn quartile(&self, quarters: usize) -> Option<&[u8]> {
-        Some(self.piece.key(self.left.clone().nth(quarters * self.left.len() / 4)?))
+        Some(
+            self.piece
+                .key(self.remaining.clone().nth(quarters * self.remaining.len() / 4)?),
+        )
     }
 }
 
@@ -121,7 +124,8 @@ pub struct SortedDocument<'a> {
 impl Window {
     /// Adds a piece: documents back to back, no more than fit into a frame. They are not copied.
     pub fn push(&mut self, documents: Bytes) -> Result<(), BsonError> {
-        let (mut spans, mut at) = (Vec::new(), 0);
+        let mut spans = Vec::new();
+        let mut at = 0;
         while at < documents.len() {
             let end = at + raw::split_document(&documents[at..])?.0.len();
             spans.push(at as u32..end as u32);
@@ -130,10 +134,11 @@ impl Window {
         self.push_within(documents, &spans)
     }
 
-    /// The same for documents that lie anywhere in a buffer, such as a server's reply.
+    /// Like [`Window::push`], for documents that lie anywhere in a buffer, such as a server's reply.
     pub fn push_within(&mut self, documents: Bytes, spans: &[Span]) -> Result<(), BsonError> {
         // The key of an ObjectId has 13 bytes.
-        let (mut keys, mut index) = (Vec::with_capacity(13 * spans.len()), Vec::with_capacity(spans.len()));
+        let mut keys = Vec::with_capacity(13 * spans.len());
+        let mut index = Vec::with_capacity(spans.len());
         let mut memory = 0;
         for span in spans {
             let from = keys.len() as u32;
@@ -144,8 +149,10 @@ impl Window {
                 document: span.clone(),
             });
         }
+
         let index = sorted(index, &keys);
-        let (left, memory) = (0..index.len(), memory + keys.len() + size_of_val(&index[..]));
+        let remaining = 0..index.len();
+        let memory = memory + keys.len() + size_of_val(&index[..]);
         let piece = Arc::new(IndexedPiece {
             documents,
             extent: spans
@@ -156,7 +163,7 @@ impl Window {
             index,
             memory,
         });
-        self.held.push_back(Held { piece, left });
+        self.held.push_back(Held { piece, remaining });
         self.bytes += memory;
         Ok(())
     }
@@ -169,14 +176,19 @@ impl Window {
     /// Removes the oldest piece: takes its documents, and those of other pieces that belong before or between them.
     pub fn take_oldest(&mut self) -> Sorted {
         let oldest = self.held.front().cloned();
-        oldest.iter().for_each(|held| held.piece.prefetch());
+        if let Some(held) = &oldest {
+            held.piece.prefetch();
+        }
         let greatest = oldest
             .as_ref()
-            .and_then(|held| Some(held.piece.key(held.left.clone().last()?)));
-        // With random keys only a few documents would stay, and each of them would soon end another short run.
+            .and_then(|held| Some(held.piece.key(held.remaining.clone().last()?)));
+
+        // Keys count as random if the oldest piece's median lies in the middle half of the newest piece. Then all are taken:
+        // only a few documents would stay, and each of them would soon end another short run.
         let is_random = oldest.as_ref().zip(self.held.back()).is_some_and(|(oldest, newest)| {
             (newest.quartile(1)..newest.quartile(3)).contains(&oldest.quartile(2)) && newest.quartile(3) <= greatest
         });
+
         let sorted = self.take(|key| is_random || Some(key) <= greatest);
         self.bytes -= self.held.pop_front().map_or(0, |held| held.piece.memory);
         sorted
@@ -190,11 +202,12 @@ impl Window {
     /// Takes the documents up to some key.
     fn take(&mut self, is_due: impl Fn(&[u8]) -> bool) -> Sorted {
         let mut pieces = Vec::new();
-        for (position, Held { piece, left }) in self.held.iter_mut().enumerate() {
-            if left.start < left.end && is_due(piece.key(left.start)) {
-                let (piece, due) = (piece.clone(), left.start..piece.end_of(left.clone(), &is_due));
-                left.start = due.end;
-                pieces.push((position, Held { piece, left: due }));
+        for (position, Held { piece, remaining }) in self.held.iter_mut().enumerate() {
+            if remaining.start < remaining.end && is_due(piece.key(remaining.start)) {
+                let due = remaining.start..piece.end_of(remaining.clone(), &is_due);
+                let piece = piece.clone();
+                remaining.start = due.end;
+                pieces.push((position, Held { piece, remaining: due }));
             }
         }
         let runs = merged(&pieces);
@@ -205,27 +218,30 @@ impl Window {
 /// Sorts an index by its keys. Of several entries with one key, the last stays.
 fn sorted(index: Vec<Indexed>, keys: &[u8]) -> Vec<Indexed> {
     let key = |at: usize| spanned(keys, &index[at].key);
-    let starts = || index.iter().map(|one| key_start(spanned(keys, &one.key)));
-    if starts().is_sorted_by(|one, next| one < next) {
+    let starts = || index.iter().map(|entry| key_start(spanned(keys, &entry.key)));
+    if starts().is_sorted_by(|previous, next| previous < next) {
         return index;
     }
-    // Sorting plain numbers needs no branch. Each has the first bits in which the keys differ, and then the position.
+
+    // Sorting plain numbers needs no branch. A number's high bits are the first bits in which the keys differ, and its low
+    // bits are the position in `index`.
     let first = key_start(key(0));
-    let shared = starts().fold(1, |all, start| all | (start ^ first)).leading_zeros();
-    let positions = index.len().next_power_of_two() as u64 - 1;
-    let number = |(at, start): (usize, u128)| (start << shared >> 64) as u64 & !positions | at as u64;
+    let shared_bits = starts().fold(1, |all, start| all | (start ^ first)).leading_zeros();
+    let position_mask = index.len().next_power_of_two() as u64 - 1;
+    let number = |(at, start): (usize, u128)| (start << shared_bits >> 64) as u64 & !position_mask | at as u64;
     let mut numbers: Vec<u64> = starts().enumerate().map(number).collect();
     numbers.sort_unstable();
-    let (mut sorted, position) = (Vec::with_capacity(index.len()), |number: &u64| {
-        (number & positions) as usize
-    });
-    for alike in numbers.chunk_by_mut(|one, next| (one ^ next) & !positions == 0) {
-        if let [only] = alike {
+
+    // Numbers with equal high bits are ordered by their whole keys, and among equal keys the latest comes first.
+    let position = |number: &u64| (number & position_mask) as usize;
+    let mut sorted = Vec::with_capacity(index.len());
+    for ties in numbers.chunk_by_mut(|left, right| (left ^ right) & !position_mask == 0) {
+        if let [only] = ties {
             sorted.push(index[position(only)].clone());
             continue;
         }
-        alike.sort_unstable_by_key(|number| (key(position(number)), Reverse(*number)));
-        let copies = alike.chunk_by(|one, next| key(position(one)) == key(position(next)));
+        ties.sort_unstable_by_key(|number| (key(position(number)), Reverse(*number)));
+        let copies = ties.chunk_by(|left, right| key(position(left)) == key(position(right)));
         sorted.extend(copies.map(|copies| index[position(&copies[0])].clone()));
     }
     sorted
@@ -234,23 +250,30 @@ fn sorted(index: Vec<Indexed>, keys: &[u8]) -> Vec<Indexed> {
 /// Merges sorted pieces into runs. Pieces mostly overlap at their ends only, so a run is found by bisection.
 fn merged(pieces: &[(usize, Held)]) -> Vec<(usize, Range<usize>)> {
     // The least key comes first, and of equal ones that of the latest piece.
-    let next = |which: usize, at: usize| (Reverse(pieces[which].1.piece.key(at)), which, at);
+    let head = |piece_index: usize, at: usize| (Reverse(pieces[piece_index].1.piece.key(at)), piece_index, at);
     let firsts = pieces
         .iter()
         .enumerate()
-        .map(|(which, (_, held))| next(which, held.left.start));
-    let (mut heads, mut runs, mut last) = (firsts.collect::<BinaryHeap<_>>(), Vec::new(), None);
-    while let Some((Reverse(key), which, at)) = heads.pop() {
-        let Held { piece, left } = &pieces[which].1;
+        .map(|(piece_index, (_, held))| head(piece_index, held.remaining.start));
+    let mut heads: BinaryHeap<_> = firsts.collect();
+
+    let mut runs = Vec::new();
+    let mut last_key = None;
+    while let Some((Reverse(key), piece_index, at)) = heads.pop() {
+        let Held { piece, remaining } = &pieces[piece_index].1;
+        // The run ends before the least key of any other piece.
         let end = match heads.peek() {
-            Some((Reverse(other), ..)) if at + 1 < left.end && piece.key(at + 1) >= *other => at + 1,
-            Some((Reverse(other), ..)) => piece.end_of(at + 1..left.end, |key| key < *other),
-            None => left.end,
+            Some((Reverse(other), ..)) if at + 1 < remaining.end && piece.key(at + 1) >= *other => at + 1,
+            Some((Reverse(other), ..)) => piece.end_of(at + 1..remaining.end, |key| key < *other),
+            None => remaining.end,
         };
-        runs.push((which, at + usize::from(last == Some(key))..end));
-        last = Some(piece.key(end - 1));
-        if end < left.end {
-            heads.push(next(which, end));
+
+        // If the previous run ended with this key, it came from a later piece, and this older document is skipped.
+        let start = at + usize::from(last_key == Some(key));
+        runs.push((piece_index, start..end));
+        last_key = Some(piece.key(end - 1));
+        if end < remaining.end {
+            heads.push(head(piece_index, end));
         }
     }
     runs
@@ -259,13 +282,13 @@ fn merged(pieces: &[(usize, Held)]) -> Vec<(usize, Range<usize>)> {
 impl Sorted {
     /// The documents.
     pub fn iter(&self) -> impl Iterator<Item = SortedDocument<'_>> {
-        self.runs.iter().flat_map(|(which, range)| {
-            let (position, Held { piece, .. }) = &self.pieces[*which];
-            piece.index[range.clone()].iter().map(|one| SortedDocument {
-                key: spanned(&piece.keys, &one.key),
-                document: spanned(&piece.documents, &one.document),
+        self.runs.iter().flat_map(|(piece_index, range)| {
+            let (position, Held { piece, .. }) = &self.pieces[*piece_index];
+            piece.index[range.clone()].iter().map(|entry| SortedDocument {
+                key: spanned(&piece.keys, &entry.key),
+                document: spanned(&piece.documents, &entry.document),
                 piece: *position,
-                at: one.document.start,
+                at: entry.document.start,
             })
         })
     }

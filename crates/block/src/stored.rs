@@ -43,7 +43,7 @@ impl ColumnPacker {
     }
 }
 
-/// The raw length and the columns of a block that is stored so.
+/// The raw length and the columns of a block that is stored by columns.
 pub(crate) fn columns_of(stored: &Bytes) -> Option<(usize, Bytes)> {
     section::split(stored).filter(|(len, body)| body.len() < *len && body.starts_with(&columns::MAGIC))
 }
@@ -56,8 +56,10 @@ pub fn unpack(stored: &Bytes) -> Option<Bytes> {
     if len > columns::MAX_BYTES {
         return None;
     }
+
     let streams = columns::decompress(&body, len)?;
-    let (mut decoder, mut leaf) = (Decoder::new(&streams)?, LeafInPlace::new(len, Decoder::SLACK));
+    let mut decoder = Decoder::new(&streams)?;
+    let mut leaf = LeafInPlace::new(len, Decoder::SLACK);
     for _ in 0..decoder.documents {
         leaf.document(|out| decoder.document(out))?;
     }

@@ -18,7 +18,7 @@ struct Field<'a> {
     column: Column<'a>,
 }
 
-/// The values of a field that are left. Its own tag makes the choice one jump.
+/// The values of a field that are left. `repr(u8)` gives the enum an explicit discriminant, so a `match` is one jump.
 #[repr(u8)]
 enum Column<'a> {
     Fixed(u8, std::vec::IntoIter<[u8; SHORT]>),
@@ -37,15 +37,18 @@ pub struct Decoder<'a> {
     tags: &'a [u8],
 }
 
-/// The streams of an encoding whose documents have at most `most` bytes together; `None` if it is damaged.
-pub fn decompress(encoded: &Bytes, most: usize) -> Option<Streams<Bytes>> {
+/// The streams of an encoding whose documents have at most `max_bytes` bytes together; `None` if it is damaged.
+pub fn decompress(encoded: &Bytes, max_bytes: usize) -> Option<Streams<Bytes>> {
     let mut rest = encoded.strip_prefix(&MAGIC)?;
     let mut stream = || {
         let stream = encoded.slice_ref(take_counted(&mut rest)?);
-        section::split(&stream).filter(|(len, _)| *len <= most + FIELDS_MAX_EXCESS)?;
+        section::split(&stream).filter(|(len, _)| *len <= max_bytes + FIELDS_MAX_EXCESS)?;
         section::decompress(&stream)
     };
-    let (regular, random, text) = (stream()?, stream()?, stream()?);
+
+    let regular = stream()?;
+    let random = stream()?;
+    let text = stream()?;
     rest.is_empty().then_some(Streams { regular, random, text })
 }
 
@@ -57,8 +60,10 @@ impl<'a> Decoder<'a> {
     pub fn new(Streams { regular, random, text }: &'a Streams<Bytes>) -> Option<Self> {
         let [regular, random, text] = [regular, random, text].map(|stream| &stream[..]);
         let mut from = Streams { regular, random, text };
-        let (documents, tags) = (take_length(&mut from.regular)?, take_counted(&mut from.regular)?);
-        // Each value has a tag.
+        let documents = take_length(&mut from.regular)?;
+        let tags = take_counted(&mut from.regular)?;
+
+        // Each value has a tag, so the number of tags bounds what damaged counts can make the columns allocate.
         let mut budget = tags.len();
         let fields = (0..*from.regular.split_off_first()?).map(|_| Field::decode(&mut from, &mut budget));
         Some(Decoder {
@@ -77,7 +82,8 @@ impl<'a> Decoder<'a> {
 
     /// Writes the next document or array to `out[start..]`, and returns where it ends.
     fn elements<const ARRAY: bool>(&mut self, out: &mut [u8], start: usize, depth: usize) -> Option<usize> {
-        let (mut at, mut position) = (start + 4, 0);
+        let mut at = start + 4;
+        let mut position = 0;
         loop {
             let tag = *self.tags.split_off_first()?;
             if tag == END {
@@ -85,19 +91,26 @@ impl<'a> Decoder<'a> {
                 put(out, start, ((at + 1 - start) as u32).to_le_bytes())?;
                 return Some(at + 1);
             }
+
             let field = self.fields.get_mut(tag as usize - 1)?;
+            // The prefix of an item of an array is only its type, and that of any other field is longer.
             if ARRAY != (field.prefix_len == 1) {
                 return None;
             }
             if ARRAY {
                 let (name, len) = item_name(position);
                 put(out, at, (name << 8 | u128::from(*field.prefix.first()?)).to_le_bytes())?;
-                (at, position) = (at + 1 + len, position + 1);
+                at += 1 + len;
+                position += 1;
             } else {
                 at = copy(out, at, field.prefix, field.prefix_len)?;
             }
+
             at = match &mut field.column {
-                Column::Fixed(width, values) => put(out, at, values.next()?).map(|()| at + *width as usize)?,
+                Column::Fixed(width, values) => {
+                    put(out, at, values.next()?)?;
+                    at + *width as usize
+                }
                 Column::Strings(values) => values.write_string(out, at)?,
                 Column::Dictionary(values) => values.write_string(out, at)?,
                 Column::Binary(values) => values.write_binary(out, at)?,
@@ -111,7 +124,8 @@ impl<'a> Decoder<'a> {
 
 impl<'a> Field<'a> {
     fn decode(from: &mut Streams<&'a [u8]>, budget: &mut usize) -> Option<Self> {
-        let (prefix_len, prefix) = (usize::from(*from.regular.split_off_first()?), from.regular);
+        let prefix_len = usize::from(*from.regular.split_off_first()?);
+        let prefix = from.regular;
         let column = match Shape::of(from.regular.split_off(..prefix_len)?)? {
             Shape::Fixed(width) => {
                 let values = fixed::decode(from, width.into(), budget)?;

@@ -12,8 +12,10 @@ const KEPT_OFFSETS: usize = 2048;
 
 struct Field<'a> {
     prefix: &'a [u8],
-    /// The start of the prefix as a number, and which bits of it count.
-    start: (u128, u128),
+    /// The start of the prefix as a number.
+    start: u128,
+    /// The bits of `start` that belong to the prefix.
+    start_mask: u128,
     shape: Shape,
     /// The field that followed it last. Documents of one collection are alike, so it is tried first.
     next: u8,
@@ -27,7 +29,8 @@ impl<'a> Field<'a> {
     fn new(prefix: &'a [u8], shape: Shape, offsets: Vec<u32>) -> Self {
         Field {
             prefix,
-            start: (short(prefix), mask(prefix.len())),
+            start: short(prefix),
+            start_mask: mask(prefix.len()),
             shape,
             next: END,
             inner: Vec::new(),
@@ -37,7 +40,7 @@ impl<'a> Field<'a> {
 
     #[inline(always)]
     fn begins(&self, element: &[u8]) -> bool {
-        short(element) & self.start.1 == self.start.0
+        short(element) & self.start_mask == self.start
             && (self.prefix.len() <= SHORT || element.starts_with(self.prefix))
     }
 }
@@ -75,6 +78,7 @@ impl Encoder {
         }
         splitter.write(&mut self.streams, starts.len())?;
         self.tags = splitter.recycle();
+
         let Streams { regular, random, text } = &self.streams;
         out.put_slice(&MAGIC);
         for stream in [regular, random, text] {
@@ -92,21 +96,29 @@ impl<'a> Splitter<'a> {
     /// Takes the document or array that `rest` begins with, and returns what follows it.
     fn elements<const ARRAY: bool>(&mut self, mut rest: &'a [u8], outer: u8, depth: usize) -> Option<&'a [u8]> {
         let left_at_end = rest.len().checked_sub(take_length(&mut rest)?)?;
+        // At the start of each round, `tag` is a guess at the next field.
         let mut tag = self.fields[outer as usize].inner.first().copied().unwrap_or(END);
-        let (mut before, mut position) = (END, 0);
+        let mut previous_tag = END;
+        let mut position = 0;
+
         while *rest.first()? != END {
             if !self.fields[tag as usize].begins(rest) {
                 tag = self.find(rest, outer, depth)?;
-                self.fields[before as usize].next = tag;
+                self.fields[previous_tag as usize].next = tag;
             }
             self.tags.push(tag);
+
             let field = &mut self.fields[tag as usize];
             rest = rest.get(field.prefix.len()..)?;
             if ARRAY {
                 let (name, len) = item_name(position);
-                rest = rest.get(len..).filter(|_| short(rest) & mask(len) == name)?;
+                if short(rest) & mask(len) != name {
+                    return None;
+                }
+                rest = rest.get(len..)?;
                 position += 1;
             }
+
             let next = field.next;
             field.offsets.push((self.raw.len() - rest.len()) as u32);
             rest = match field.shape {
@@ -122,10 +134,13 @@ impl<'a> Splitter<'a> {
                 Shape::Document => self.elements::<false>(rest, tag, depth + 1)?,
                 Shape::Array => self.elements::<true>(rest, tag, depth + 1)?,
             };
-            (before, tag) = (tag, next);
+            previous_tag = tag;
+            tag = next;
         }
+
         self.tags.push(END);
-        Some(&rest[1..]).filter(|rest| rest.len() == left_at_end)
+        let after = &rest[1..];
+        (after.len() == left_at_end).then_some(after)
     }
 
     /// The tag of the field of an element within `outer`; a new field is added.
@@ -136,6 +151,8 @@ impl<'a> Splitter<'a> {
         if let Some(tag) = known.find(|tag| self.fields[*tag as usize].begins(element)) {
             return Some(tag);
         }
+
+        // The prefix is the type, and in a document also the name, and the length and subtype of a UUID.
         let mut len = 1;
         if within.shape == Shape::Document {
             len += element.iter().position(|byte| *byte == 0)?;
@@ -143,11 +160,12 @@ impl<'a> Splitter<'a> {
                 len += UUID_LENGTH.len() + 1;
             }
         }
-        let fits = len <= usize::from(u8::MAX) && depth < MAX_DEPTH;
-        let (prefix, tag) = (
-            element.get(..len).filter(|_| fits)?,
-            u8::try_from(self.fields.len()).ok()?,
-        );
+        if len > usize::from(u8::MAX) || depth >= MAX_DEPTH {
+            return None;
+        }
+        let prefix = element.get(..len)?;
+        let tag = u8::try_from(self.fields.len()).ok()?;
+
         let offsets = self.spare.pop().unwrap_or_default();
         self.fields.push(Field::new(prefix, Shape::of(prefix)?, offsets));
         self.fields[outer as usize].inner.push(tag);
@@ -159,10 +177,12 @@ impl<'a> Splitter<'a> {
         for stream in [&mut out.regular, &mut out.random, &mut out.text] {
             stream.clear();
         }
+
         out.regular.put_u32_le(documents as u32);
         out.regular.put_u32_le(self.tags.len() as u32);
         out.regular.put_slice(&self.tags);
         out.regular.put_u8((self.fields.len() - 1) as u8);
+
         for field in &self.fields[1..] {
             out.regular.put_u8(field.prefix.len() as u8);
             out.regular.put_slice(field.prefix);

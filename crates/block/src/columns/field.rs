@@ -48,6 +48,7 @@ impl Shape {
                 _ => return None,
             }
         }
+
         Some(match kind {
             kind::UNDEFINED | kind::NULL | kind::MIN_KEY | kind::MAX_KEY => Shape::Fixed(0),
             kind::BOOL => Shape::Fixed(1),
@@ -67,9 +68,11 @@ impl Shape {
 /// The name of the item at a position of an array, with its final zero, as a little-endian number; and its length.
 #[inline]
 pub fn item_name(mut position: u32) -> (u128, usize) {
-    let (mut name, mut len) = (0, 1);
+    let mut name = 0;
+    let mut len = 1;
     loop {
-        (name, len) = (name << 8 | u128::from(b'0' + (position % 10) as u8), len + 1);
+        name = name << 8 | u128::from(b'0' + (position % 10) as u8);
+        len += 1;
         position /= 10;
         if position == 0 {
             return (name, len);
@@ -91,7 +94,8 @@ pub fn short(bytes: &[u8]) -> u128 {
 pub fn mask(len: usize) -> u128 {
     // Shifting 128 bits by a variable takes eight instructions.
     const MASKS: [u128; SHORT + 1] = {
-        let (mut masks, mut len) = ([0; SHORT + 1], 1);
+        let mut masks = [0; SHORT + 1];
+        let mut len = 1;
         while len <= SHORT {
             masks[len] = u128::MAX >> (8 * (SHORT - len));
             len += 1;
@@ -113,7 +117,7 @@ pub fn copy(out: &mut [u8], at: usize, from: &[u8], len: usize) -> Option<usize>
     Some(at + len)
 }
 
-/// Apart from [`copy`], or the compiler joins both of its cases into one call of `memcpy`.
+/// A function of its own, since the compiler would otherwise join both cases of [`copy`] into one call of `memcpy`.
 #[inline(never)]
 fn copy_exactly(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
     to.get_mut(..len)?.copy_from_slice(from.get(..len)?);

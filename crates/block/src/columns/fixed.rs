@@ -28,12 +28,14 @@ const SAMPLE: usize = 32;
 pub fn encode(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32], width: usize) {
     let values = |from: usize| offsets.iter().map(move |at| short(&raw[*at as usize + from..]));
     let plane = |from: usize| offsets.iter().map(move |at| raw[*at as usize + from]);
+
     let first = values(0).next().unwrap_or(0);
     let changed = values(0).fold(0, |all, value| all | (value ^ first)).to_le_bytes();
     let mut encodings = [CONSTANT; SHORT];
     for at in (0..width).filter(|at| changed[*at] != 0) {
         encodings[at] = encoding(plane(at));
     }
+
     out.regular.put_u32_le(offsets.len() as u32);
     out.regular.put_slice(&encodings[..width]);
     for (at, encoding, planes) in runs(&encodings[..width]) {
@@ -42,6 +44,7 @@ pub fn encode(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32], width: us
             PLAIN => out.regular.extend(plane(at)),
             DIFFERENCES => out.regular.extend(differences(plane(at))),
             _ => {
+                // Each write has `SHORT` bytes, and the next one overwrites the excess.
                 let mut end = out.random.len();
                 out.random.resize(end + offsets.len() * planes + SHORT, 0);
                 for value in values(at) {
@@ -58,19 +61,24 @@ pub fn encode(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32], width: us
 pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Option<Vec<[u8; SHORT]>> {
     let count = take_length(&mut from.regular)?;
     *budget = budget.checked_sub(count)?;
-    let (mut values, mut constant) = (vec![[0; SHORT]; count], [0; SHORT]);
+
+    let mut values = vec![[0; SHORT]; count];
+    let mut constant = [0; SHORT];
     for (at, encoding, planes) in runs(from.regular.split_off(..width)?) {
         match encoding {
             CONSTANT => constant[at] = *from.regular.split_off_first()?,
             PLAIN | DIFFERENCES => {
-                let (mut before, kept) = (0u8, if encoding == PLAIN { 0 } else { u8::MAX });
+                // The mask lets one loop without a branch decode both encodings.
+                let previous_mask = if encoding == PLAIN { 0 } else { u8::MAX };
+                let mut previous = 0u8;
                 for (value, byte) in values.iter_mut().zip(from.regular.split_off(..count)?) {
-                    before = (before & kept).wrapping_add(*byte);
-                    value[at] = before;
+                    previous = (previous & previous_mask).wrapping_add(*byte);
+                    value[at] = previous;
                 }
             }
             RANDOM => {
-                let (bytes, mask) = (from.random, mask(planes));
+                let bytes = from.random;
+                let mask = mask(planes);
                 from.random = bytes.get(count * planes..)?;
                 for (number, value) in values.iter_mut().enumerate() {
                     add(value, (short(&bytes[number * planes..]) & mask) << (8 * at));
@@ -79,6 +87,7 @@ pub fn decode(from: &mut Streams<&[u8]>, width: usize, budget: &mut usize) -> Op
             _ => return None,
         }
     }
+
     let constant = u128::from_le_bytes(constant);
     values.iter_mut().for_each(|value| add(value, constant));
     Some(values)
@@ -91,26 +100,32 @@ fn add(value: &mut [u8; SHORT], bits: u128) {
 
 /// The planes that are stored together: the first of them, their encoding and their number.
 fn runs(encodings: &[u8]) -> impl Iterator<Item = (usize, u8, usize)> {
-    let runs = encodings.chunk_by(|one, next| [*one, *next] == [RANDOM; 2]);
-    runs.scan(0, |at, run| {
-        Some((std::mem::replace(at, *at + run.len()), run[0], run.len()))
+    let runs = encodings.chunk_by(|left, right| *left == RANDOM && *right == RANDOM);
+    runs.scan(0, |next_plane, run| {
+        let first_plane = *next_plane;
+        *next_plane += run.len();
+        Some((first_plane, run[0], run.len()))
     })
 }
 
 /// The encoding of a plane that is not constant.
 fn encoding(plane: impl ExactSizeIterator<Item = u8> + Clone) -> u8 {
     let sample = plane.take(SAMPLE);
-    let (all, bytes) = (sample.len(), distinct(sample.clone()));
+    let sample_len = sample.len();
+    let distinct_bytes = distinct(sample.clone());
     // A plane with few values compresses well as it is.
-    let steps = if bytes > 4 {
+    let distinct_differences = if distinct_bytes > 4 {
         distinct(differences(sample))
     } else {
-        bytes
+        distinct_bytes
     };
-    match () {
-        () if 2 * steps <= bytes => DIFFERENCES,
-        () if 4 * bytes > 3 * all => RANDOM,
-        () => PLAIN,
+
+    if 2 * distinct_differences <= distinct_bytes {
+        DIFFERENCES
+    } else if 4 * distinct_bytes > 3 * sample_len {
+        RANDOM
+    } else {
+        PLAIN
     }
 }
 

@@ -46,7 +46,7 @@ pub fn encode_binary(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32]) ->
     Some(())
 }
 
-/// The same for strings.
+/// Appends the column of the strings that begin at these offsets of `raw`.
 pub fn encode_strings(out: &mut Streams<Vec<u8>>, raw: &[u8], offsets: &[u32]) -> Option<()> {
     if let Some((entries, numbers)) = dictionary(raw, offsets) {
         for entry in entries.iter().map(|entry| entry.to_le_bytes()) {
@@ -79,6 +79,7 @@ fn append(out: &mut Vec<u8>, from: &[u8], len: usize) -> Option<()> {
     out.push(len.min(LONG as usize) as u8);
     match from.first_chunk::<{ 2 * SHORT }>() {
         Some(first) if len <= first.len() => {
+            // Copying a fixed size and truncating is faster than a call of `memcpy`.
             let end = out.len() + len;
             out.extend_from_slice(first);
             out.truncate(end);
@@ -97,13 +98,17 @@ fn append(out: &mut Vec<u8>, from: &[u8], len: usize) -> Option<()> {
 /// long or too many.
 fn dictionary(raw: &[u8], offsets: &[u32]) -> Option<(Vec<u128>, Vec<u8>)> {
     const FREE: u8 = u8::MAX;
-    let (mut entries, mut numbers) = (Vec::<u128>::new(), Vec::with_capacity(offsets.len()));
+    let mut entries = Vec::<u128>::new();
+    let mut numbers = Vec::with_capacity(offsets.len());
     let mut slots = [FREE; 1 << SLOT_BITS];
+
     for at in offsets {
         let (len, text) = counted(raw, *at).filter(|(len, _)| *len <= SHORT)?;
         let entry = short(text) & mask(len - 1) | (len as u128 - 1) << (8 * (SHORT - 1));
-        let mixed = (entry as u64 ^ ((entry >> 64) as u64).rotate_left(29)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut slot = (mixed >> (64 - SLOT_BITS)) as usize;
+
+        // Linear probing: the loop ends at the slot with the number of this entry, which it adds if it meets a free slot.
+        let hash = (entry as u64 ^ ((entry >> 64) as u64).rotate_left(29)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut slot = (hash >> (64 - SLOT_BITS)) as usize;
         while entries.get(slots[slot] as usize) != Some(&entry) {
             if slots[slot] != FREE {
                 slot = (slot + 1) % slots.len();
@@ -116,6 +121,7 @@ fn dictionary(raw: &[u8], offsets: &[u32]) -> Option<(Vec<u128>, Vec<u8>)> {
         }
         numbers.push(slots[slot]);
     }
+
     (2 * entries.len() <= numbers.len()).then_some((entries, numbers))
 }
 
@@ -138,13 +144,14 @@ impl<'a> Values<'a> {
         copy(out, at + 4, value, len)
     }
 
-    /// The same for a string.
+    /// Writes the next value as BSON has a string, and returns where it ends.
     #[inline(always)]
     pub fn write_string(&mut self, out: &mut [u8], at: usize) -> Option<usize> {
         let (len, value) = self.next()?;
         put(out, at, (len as u32 + 1).to_le_bytes())?;
         let end = copy(out, at + 4, value, len)?;
-        put(out, end, [0]).map(|()| end + 1)
+        put(out, end, [0])?;
+        Some(end + 1)
     }
 
     /// The length of the next value, and bytes that begin with it.
@@ -171,6 +178,7 @@ impl<'a> Dictionary<'a> {
         };
         let entries = (0..entries).map(entry).collect::<Option<_>>()?;
         from.text = text.0;
+
         let numbers = from.regular.split_off(..len)?.iter();
         Some(Dictionary { entries, numbers })
     }
