@@ -16,9 +16,9 @@ pub const DEFAULT_PAGER_DUTY_URL: &str = "https://events.pagerduty.com/v2/enqueu
 /// Letters and digits of a PagerDuty integration key.
 const PAGER_DUTY_KEY_CHARS: usize = 32;
 /// RFC 5321 requires every mail server to accept this many recipients of one mail.
-const RECIPIENTS_MOST: usize = 100;
+const RECIPIENTS_MAX: usize = 100;
 /// RFC 5321 limits a path to 256 bytes, two of which are its angle brackets.
-const ADDRESS_MOST: usize = 254;
+const ADDRESS_MAX_BYTES: usize = 254;
 /// The port where clients submit mail; the connection begins without TLS (RFC 6409).
 const SUBMISSION_PORT: u16 = 587;
 /// The port where clients submit mail with TLS from the first byte (RFC 8314).
@@ -155,21 +155,23 @@ fn pager_duty(lookup: &Lookup<'_>) -> Result<Option<PagerDuty>, SettingsError> {
 
 fn email(lookup: &Lookup<'_>) -> Result<Option<Email>, SettingsError> {
     let to = lookup.get(keys::ALERTS_EMAIL, Vec::new(), addresses)?;
-    let is_used = |is_set: bool| {
+    let require_recipients = |is_set: bool| {
         if is_set && to.is_empty() {
             Err("it is only used for alerts.email, which is not set".to_owned())
         } else {
             Ok(())
         }
     };
+
     let from = lookup.get(keys::ALERTS_EMAIL_FROM, None, |text| {
         let from = (!text.is_empty()).then(|| address(text)).transpose()?;
-        is_used(from.is_some()).map(|()| from)
+        require_recipients(from.is_some()).map(|()| from)
     })?;
     let smtp = lookup.get(keys::ALERTS_SMTP, None, |text| {
         let smtp = (!text.is_empty()).then(|| smtp(text)).transpose()?;
-        is_used(smtp.is_some()).map(|()| smtp)
+        require_recipients(smtp.is_some()).map(|()| smtp)
     })?;
+
     // The error cannot point to a setting that is missing, so it points to that of the recipients.
     lookup.get(keys::ALERTS_EMAIL, None, |_| match (&from, &smtp) {
         _ if to.is_empty() => Ok(None),
@@ -199,6 +201,7 @@ fn header(text: &str) -> Result<Option<(String, Secret)>, String> {
     if text.is_empty() {
         return Ok(None);
     }
+
     let is_of_name = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
     let is_of_value = |c: char| c == ' ' || c.is_ascii_graphic();
     let parts = text.split_once(':').map(|(name, value)| (name.trim(), value.trim()));
@@ -232,10 +235,10 @@ fn pager_duty_key(text: &str) -> Result<Option<Secret>, String> {
 
 /// One e-mail address without a display name.
 fn address(text: &str) -> Result<String, String> {
-    let is_free = |c: char| !c.is_whitespace() && !c.is_control() && !"<>()[]\\,;:\"@".contains(c);
+    let is_allowed = |c: char| !c.is_whitespace() && !c.is_control() && !"<>()[]\\,;:\"@".contains(c);
     let fits = text.split_once('@').is_some_and(|(user, domain)| {
-        let is_whole = |part: &str| !part.is_empty() && part.chars().all(is_free);
-        is_whole(user) && is_whole(domain) && text.len() <= ADDRESS_MOST
+        let is_valid_part = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
+        is_valid_part(user) && is_valid_part(domain) && text.len() <= ADDRESS_MAX_BYTES
     });
     if fits {
         Ok(text.to_owned())
@@ -250,9 +253,9 @@ fn address(text: &str) -> Result<String, String> {
 fn addresses(text: &str) -> Result<Vec<String>, String> {
     let parts = text.split([',', ';', ' ', '\t', '\n']).filter(|part| !part.is_empty());
     let found = parts.map(address).collect::<Result<Vec<_>, _>>()?;
-    if found.len() > RECIPIENTS_MOST {
+    if found.len() > RECIPIENTS_MAX {
         Err(format!(
-            "there are more than {RECIPIENTS_MOST} addresses, which mail servers reject: use a mailing list"
+            "there are more than {RECIPIENTS_MAX} addresses, which mail servers reject: use a mailing list"
         ))
     } else {
         Ok(found)
@@ -261,34 +264,39 @@ fn addresses(text: &str) -> Result<Vec<String>, String> {
 
 /// `smtp(s)://USER:PASSWORD@HOST:PORT`. It may contain a password, so the error does not quote it.
 fn smtp(text: &str) -> Result<Smtp, String> {
-    let cure = || {
+    let usage = || {
         "write smtp://HOST:PORT or smtp://USER:PASSWORD@HOST:PORT, or smtps:// for a port that starts with TLS; in user and \
          password write %25 for % and %3A for :"
             .to_owned()
     };
-    let (scheme, rest) = text.split_once("://").ok_or_else(cure)?;
-    let (is_implicit, standard) = match scheme.to_ascii_lowercase().as_str() {
+
+    let (scheme, rest) = text.split_once("://").ok_or_else(usage)?;
+    let (is_implicit, default_port) = match scheme.to_ascii_lowercase().as_str() {
         "smtp" => (false, SUBMISSION_PORT),
         "smtps" => (true, SUBMISSIONS_PORT),
-        _ => return Err(cure()),
+        _ => return Err(usage()),
     };
+
     // User names are often e-mail addresses, so the last @ is the one before the host.
     let (login, server) = match rest.trim_end_matches('/').rsplit_once('@') {
-        Some((login, server)) => (Some(self::login(login).ok_or_else(cure)?), server),
+        Some((login, server)) => (Some(self::login(login).ok_or_else(usage)?), server),
         None => (None, rest.trim_end_matches('/')),
     };
+
     let (host, port) = match server.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => {
-            (host, port.parse().ok().filter(|port| *port > 0).ok_or_else(cure)?)
+            (host, port.parse().ok().filter(|port| *port > 0).ok_or_else(usage)?)
         }
-        _ => (server, standard),
+        _ => (server, default_port),
     };
+
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let host = match bare {
         Some(bare) if bare.parse::<IpAddr>().is_ok() => bare,
         None if !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/?#:[]".contains(c)) => host,
-        _ => return Err(cure()),
+        _ => return Err(usage()),
     };
+
     Ok(Smtp {
         host: host.to_owned(),
         port,
@@ -321,15 +329,19 @@ fn proxy(text: &str) -> Result<Option<Secret>, String> {
     if text.is_empty() {
         return Ok(None);
     }
+
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-    let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim_end_matches('/'));
+    let scheme = scheme.to_ascii_lowercase();
+    let rest = rest.trim_end_matches('/');
+
     let host = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
     let has_port = host
         .rsplit_once(':')
         .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0));
-    let is_whole =
+    let is_only_authority =
         !rest.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '?' | '#')) && rest.matches('@').count() < 2;
-    if matches!(scheme.as_str(), "http" | "https") && has_port && is_whole {
+
+    if matches!(scheme.as_str(), "http" | "https") && has_port && is_only_authority {
         Ok(Some(Secret(format!("{scheme}://{rest}"))))
     } else {
         Err(

@@ -48,7 +48,7 @@ pub fn written_copies(text: &str) -> Result<Vec<WrittenCopy>, String> {
 pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
     let mut all: Vec<CopySettings> = Vec::new();
     for (number, entry) in (1..).zip(written_copies(text)?) {
-        let copy = checked(entry).map_err(|fault| format!("entry {number}: {fault}"))?;
+        let copy = checked(entry).map_err(|error| format!("entry {number}: {error}"))?;
         if all.iter().any(|other| other.name == copy.name || other.uri == copy.uri) {
             return Err(format!(
                 "entry {number} repeats the name or the store of an earlier entry"
@@ -56,6 +56,7 @@ pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
         }
         all.push(copy);
     }
+
     match all.len() {
         ..=limits::COPIES_MAX => Ok(all),
         count => Err(format!(
@@ -68,29 +69,30 @@ pub(crate) fn copies(text: &str) -> Result<Vec<CopySettings>, String> {
 fn checked(entry: WrittenCopy) -> Result<CopySettings, String> {
     let name = DeploymentName::new(written::value(&entry.name));
     let name = name.map_err(|_| "its name must follow the rules for deployment names, such as vault or site-2")?;
+
     let uri: StoreUri = written::value(&entry.uri).parse()?;
     if matches!(uri, StoreUri::Mongodb(_)) || uri.as_of().is_some() {
         return Err("its uri must be a directory, or a bucket without asOf".to_owned());
     }
+
     let extend_locks = on_or_off(entry.extend_locks.as_deref().map_or("off", written::value))?;
     if extend_locks && !matches!(uri, StoreUri::S3(_)) {
         return Err(format!(
             "Headwater cannot lock objects in {uri}: use an s3:// bucket, or turn extendLocks off"
         ));
     }
+
     let retention = entry.retention.unwrap_or_default().parse(|period, text| {
         let text = text.as_deref().map(written::value);
         text.map(parser(period.unit)).transpose()
     })?;
+    let interval = entry.interval.as_deref().map_or(DEFAULT_INTERVAL, written::value);
+
     Ok(CopySettings {
         name: name.to_string(),
         uri,
         retention,
-        interval_seconds: time_between(
-            entry.interval.as_deref().map_or(DEFAULT_INTERVAL, written::value),
-            "1s",
-            "1h",
-        )? / 1000,
+        interval_seconds: time_between(interval, "1s", "1h")? / 1000,
         extend_locks,
     })
 }

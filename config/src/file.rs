@@ -27,6 +27,7 @@ pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>
         file: name.to_owned(),
         fault,
     })?;
+
     let mut values = BTreeMap::new();
     for (path, value) in found.into_iter().flat_map(|found| found.0) {
         let last = path.rsplit('.').next().unwrap_or(&path);
@@ -39,6 +40,7 @@ pub fn parse(name: &str, text: &str) -> Result<BTreeMap<&'static str, FileValue>
             };
             return Err(unknown(format!("{name}:{line}"), &path, meant));
         };
+
         if let Some(value) = value
             && values.insert(key.path, value).is_some()
         {
@@ -143,25 +145,13 @@ impl<'de> Visitor<'de> for Section<'_> {
             } else {
                 format!("{}.{name}", self.path)
             };
+
             let below = format!("{path}.");
             if KEYS.iter().any(|key| key.path.starts_with(&below)) {
                 let found = &mut *self.found;
                 entries.next_value_seed(Section { path, found })?;
             } else if Key::named(&path).is_some() {
-                let written = |text: String, line: u64| FileValue { text, line };
-                let value = match [CLUSTER_JOIN.path, ALERTS_EMAIL.path].contains(&path.as_str()) {
-                    true => entries
-                        .next_value::<Option<Spanned<Several>>>()?
-                        .map(|found| written(found.value.0, found.referenced.line())),
-                    // JSON is YAML, so the list becomes a text like that of its variable.
-                    false if path == STORE_COPIES.path => entries
-                        .next_value::<Option<Spanned<Vec<WrittenCopy>>>>()
-                        .map_err(|fault| serde::de::Error::custom(format!("{path} takes a list of copies: {fault}")))?
-                        .map(|found| written(serde_json::json!(found.value).to_string(), found.referenced.line())),
-                    false => entries
-                        .next_value::<Option<Spanned<String>>>()?
-                        .map(|found| written(found.value, found.referenced.line())),
-                };
+                let value = next_value(&mut entries, &path)?;
                 self.found.push((path, value));
             } else {
                 entries.next_value::<IgnoredAny>()?;
@@ -170,6 +160,29 @@ impl<'de> Visitor<'de> for Section<'_> {
         }
         Ok(())
     }
+}
+
+/// Reads the value of the setting at `path` as a text; `None` if it has no value.
+fn next_value<'de, A: MapAccess<'de>>(entries: &mut A, path: &str) -> Result<Option<FileValue>, A::Error> {
+    let written = |text: String, line: u64| FileValue { text, line };
+
+    if [CLUSTER_JOIN.path, ALERTS_EMAIL.path].contains(&path) {
+        let list = entries.next_value::<Option<Spanned<Several>>>()?;
+        return Ok(list.map(|found| written(found.value.0, found.referenced.line())));
+    }
+
+    if path == STORE_COPIES.path {
+        let copies = entries
+            .next_value::<Option<Spanned<Vec<WrittenCopy>>>>()
+            .map_err(|error| {
+                <A::Error as serde::de::Error>::custom(format!("{path} takes a list of copies: {error}"))
+            })?;
+        // JSON is YAML, so the list becomes a text like that of its variable.
+        return Ok(copies.map(|found| written(serde_json::json!(found.value).to_string(), found.referenced.line())));
+    }
+
+    let text = entries.next_value::<Option<Spanned<String>>>()?;
+    Ok(text.map(|found| written(found.value, found.referenced.line())))
 }
 
 /// The line of a key, counted from 1.

@@ -47,7 +47,7 @@ pub fn variable(path: &str) -> String {
     out
 }
 
-/// The node's own folder.
+/// The node's own directory.
 pub const NODE_DIR: Key = Key {
     path: "node.dir",
     meaning: "data directory of this node: control state, cache, keys",
@@ -72,7 +72,7 @@ pub const NET_TLS_KEY_FILE: Key = Key {
     path: "net.tls.keyFile",
     meaning: "PEM file with the private key of the certificate",
 };
-/// The authorities that it trusts.
+/// The authorities that the node trusts.
 pub const NET_TLS_CA_FILE: Key = Key {
     path: "net.tls.caFile",
     meaning: "PEM file with the certificate authorities that sign the certificates of other nodes; empty for the system's",
@@ -174,7 +174,7 @@ pub const CHECKS_FULL_SCAN_INTERVAL: Key = Key {
     path: "checks.fullScanInterval",
     meaning: "period in which the daily scrub verifies all stored data once; 0s disables it",
 };
-/// How fast it is read.
+/// How fast checks read.
 pub const CHECKS_READ_RATE: Key = Key {
     path: "checks.readRate",
     meaning: "maximum bytes per second that checks read",

@@ -2,7 +2,7 @@
 //!
 //! The order of precedence is flag, environment, file, default. The file is YAML and looks like `mongod.conf`;
 //! `headwater.example.yaml` beside this crate shows every key. This crate reads neither files nor the environment: the
-//! program passes their contents in.
+//! program passes their contents in. Begin with [`Settings::resolve`].
 //!
 //! - [`keys`]: the table of keys, with the environment variable of each.
 //! - [`file`](mod@file): parses a settings file into values with line numbers.

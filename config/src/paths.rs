@@ -18,7 +18,7 @@ use crate::keys::{ENCRYPTION_MASTER_KEY_FILE, STORE_COPIES, STORE_OPLOG_URI, STO
 /// so that earlier releases can read such a file too.
 pub const SELF_CONTAINED: &str = "# headwater: files are beside this one";
 
-/// A URI in which each option that names a file has the path that `change` gives for its name and its present path, if any.
+/// Rewrites the options of a URI that name files. `change` gets the name and the path of each, and returns a new path or `None`.
 pub fn with_files(uri: &str, mut change: impl FnMut(&str, &str) -> Option<String>) -> String {
     let Some((address, options)) = uri.split_once('?') else {
         return uri.to_owned();

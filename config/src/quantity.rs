@@ -42,6 +42,7 @@ pub fn milliseconds(text: &str) -> Result<u64, InvalidQuantity> {
     sum_of_parts(text.trim()).ok_or_else(|| InvalidQuantity::Duration(text.to_owned()))
 }
 
+/// Adds up parts such as `1h` and `30m`. Each unit must be smaller than the one before, and there must be at least one.
 fn sum_of_parts(mut rest: &str) -> Option<u64> {
     let mut sum = 0_u64;
     let mut finer_than = u64::MAX;
@@ -51,6 +52,7 @@ fn sum_of_parts(mut rest: &str) -> Option<u64> {
         let tail = tail.trim_start();
         let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
         let (name, tail) = tail.split_at(letters);
+
         let size = unit(&TIME_UNITS, name).filter(|size| *size < finer_than)?;
         sum = sum.checked_add(number.parse::<u64>().ok()?.checked_mul(size)?)?;
         finer_than = size;
@@ -76,6 +78,7 @@ pub fn duration_text(mut ms: u64) -> String {
     if ms == 0 {
         return "0s".to_owned();
     }
+
     let mut out = String::new();
     for (name, size) in TIME_UNITS.iter().rev().filter(|(name, _)| *name != "w") {
         if ms >= *size {
@@ -91,9 +94,12 @@ fn units(text: &str, unit: &str, unit_ms: u64) -> Result<u32, String> {
     if let Ok(count) = text.trim().parse() {
         return Ok(count);
     }
-    let ms = milliseconds(text).map_err(|e| e.to_string())?;
-    let count = u32::try_from(ms / unit_ms).ok().filter(|_| ms % unit_ms == 0);
-    count.ok_or_else(|| format!("{text} is not a whole number of {unit}"))
+
+    let ms = milliseconds(text).map_err(|error| error.to_string())?;
+    match u32::try_from(ms / unit_ms) {
+        Ok(count) if ms % unit_ms == 0 => Ok(count),
+        _ => Err(format!("{text} is not a whole number of {unit}")),
+    }
 }
 
 /// Parses a whole number of hours.

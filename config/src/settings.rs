@@ -12,13 +12,13 @@ use crate::copies::{CopySettings, copies};
 use crate::file::{self, FileValue};
 use crate::keys::{self, Key};
 use crate::paths;
-use crate::quantity::{bytes, milliseconds};
+use crate::quantity::{bytes, duration_text, milliseconds};
 
 /// A settings file with every key, what it means, and its default.
 pub const EXAMPLE: &str = include_str!("../headwater.example.yaml");
 /// Where the service listens by default: only reachable from this machine.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:7480";
-/// The default folder of a node.
+/// The default directory of a node.
 pub const DEFAULT_DIR: &str = "/var/lib/headwater";
 /// Default seconds between snapshots.
 pub const DEFAULT_SNAPSHOT_INTERVAL_SECONDS: u64 = 6 * 3600;
@@ -29,7 +29,7 @@ pub const DEFAULT_HEARTBEAT_MS: u64 = 120;
 /// Settings that passed every check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The node's own folder.
+    /// The node's own directory.
     pub dir: PathBuf,
     /// Where the service listens.
     pub listen: SocketAddr,
@@ -39,7 +39,7 @@ pub struct Settings {
     pub tls: Option<Tls>,
     /// Nodes of the cluster to join, `host:port`; empty to start a new cluster.
     pub join: Vec<String>,
-    /// The file with the cluster's key; `None` for the one in the node's own folder.
+    /// The file with the cluster's key; `None` for the one in the node's own directory.
     pub cluster_key: Option<PathBuf>,
     /// Milliseconds between the heartbeats of the cluster's leader. Each must be answered before the next.
     pub heartbeat_ms: u64,
@@ -75,7 +75,7 @@ pub struct Settings {
     pub block_cache_bytes: usize,
     /// Days in which everything stored is read once; 0 for never.
     pub scrub_cycle_days: u64,
-    /// Bytes per second that are read for it.
+    /// Bytes per second that checks read.
     pub check_bytes_per_second: u64,
     /// Seconds between replay checks; 0 for none.
     pub verification_interval_seconds: u64,
@@ -197,7 +197,8 @@ impl Settings {
     /// ```
     pub fn resolve(sources: &Sources<'_>) -> Result<Settings, SettingsError> {
         let lookup = Lookup::new(sources)?;
-        let dir = lookup.get(keys::NODE_DIR, DEFAULT_DIR.into(), folder)?;
+        let dir = lookup.get(keys::NODE_DIR, DEFAULT_DIR.into(), directory)?;
+
         Ok(Settings {
             listen: lookup.get(keys::NET_LISTEN, SocketAddr::from(([127, 0, 0, 1], 7480)), address)?,
             advertise: lookup.get(keys::NET_ADVERTISE, None, |text| Ok(peers(text)?.into_iter().next()))?,
@@ -211,19 +212,13 @@ impl Settings {
             })?,
             api_keys: api_keys(&lookup)?,
             store: lookup.get(keys::STORE_URI, StoreUri::File(dir.join("store")), StoreUri::from_str)?,
-            oplog_store: lookup.get(keys::STORE_OPLOG_URI, None, place_if_any)?,
-            sync_store: lookup.get(keys::STORE_SYNC_URI, None, place_if_any)?,
+            oplog_store: lookup.get(keys::STORE_OPLOG_URI, None, store_if_any)?,
+            sync_store: lookup.get(keys::STORE_SYNC_URI, None, store_if_any)?,
             deletion_delay_seconds: lookup.get(keys::STORE_DELETION_DELAY, None, |text| match text {
                 "" => Ok(None),
                 text => Ok(Some(time_between(text, "0s", "52w")?.div_ceil(1000))),
             })?,
-            oplog_interval_ms: lookup.get(keys::STORE_OPLOG_INTERVAL, None, |text| {
-                let [least, most] = [limits::OPLOG_SLICE_MAX_AGE_MS, limits::requests::OPLOG_INTERVAL_MAX_MS]
-                    .map(crate::quantity::duration_text);
-                (!text.is_empty())
-                    .then(|| time_between(text, &least, &most))
-                    .transpose()
-            })?,
+            oplog_interval_ms: lookup.get(keys::STORE_OPLOG_INTERVAL, None, oplog_interval)?,
             extend_locks: lookup.get(keys::STORE_EXTEND_LOCKS, false, on_or_off)?,
             copies: lookup.get(keys::STORE_COPIES, Vec::new(), copies)?,
             master_keys: master_keys(&lookup)?,
@@ -235,17 +230,12 @@ impl Settings {
             )?,
             window_image_budget_bytes: lookup.get(keys::SNAPSHOTS_WINDOW_IMAGE_BUDGET, None, |text| match text {
                 "" => Ok(None),
-                text => bytes(text).map(Some).map_err(|e| e.to_string()),
+                text => bytes(text).map(Some).map_err(|error| error.to_string()),
             })?,
             window_image_entries: lookup.get(
                 keys::SNAPSHOTS_WINDOW_IMAGE_ENTRIES,
                 limits::WINDOW_IMAGE_ENTRIES,
-                |text| {
-                    let digits = text.replace(['_', ' '], "");
-                    digits
-                        .parse()
-                        .map_err(|_| format!("{text:?} is not a number of entries; write one such as 2000000"))
-                },
+                entry_count,
             )?,
             memtable_budget_bytes: lookup.get(keys::HEAD_MEMTABLE_BUDGET, limits::MEMTABLE_BUDGET_BYTES, size)?,
             block_cache_bytes: lookup.get(keys::HEAD_BLOCK_CACHE, limits::BLOCK_CACHE_BYTES, size)?,
@@ -308,17 +298,19 @@ impl<'a> Lookup<'a> {
     }
 
     /// The text with the highest precedence for a key, and where it comes from. An empty environment variable is ignored.
-    fn nearest(&self, key: Key) -> Option<(String, String)> {
+    fn origin_and_text(&self, key: Key) -> Option<(String, String)> {
         let flag = self.sources.flags.iter().find(|(k, ..)| *k == key);
         if let Some((_, flag, text)) = flag {
             return Some(((*flag).to_owned(), text.clone()));
         }
+
         for path in [Some(key.path), key.former()].into_iter().flatten() {
             let variable = keys::variable(path);
             if let Some(text) = (self.sources.env)(&variable).filter(|text| !written::value(text).is_empty()) {
                 return Some((variable, text));
             }
         }
+
         let name = self.sources.file.map_or("", |(name, _)| name);
         self.file
             .get(key.path)
@@ -332,7 +324,7 @@ impl<'a> Lookup<'a> {
         default: T,
         read: impl Fn(&str) -> Result<T, String>,
     ) -> Result<T, SettingsError> {
-        let Some((origin, text)) = self.nearest(key) else {
+        let Some((origin, text)) = self.origin_and_text(key) else {
             return Ok(default);
         };
         read(written::value(&text)).map_err(|fault| SettingsError::Value {
@@ -370,6 +362,7 @@ fn tls(lookup: &Lookup<'_>) -> Result<Option<Tls>, SettingsError> {
         (Some(_), None) => Err("certFile is missing".to_owned()),
         (key, _) => Ok(key),
     })?;
+
     // The error points to the certificate, because the key is not set anywhere.
     lookup.get(keys::NET_TLS_CERT_FILE, None, |text| match (path_if_any(text)?, &key) {
         (None, _) => Ok(None),
@@ -382,17 +375,34 @@ fn tls(lookup: &Lookup<'_>) -> Result<Option<Tls>, SettingsError> {
     })
 }
 
+fn oplog_interval(text: &str) -> Result<Option<u64>, String> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let least = duration_text(limits::OPLOG_SLICE_MAX_AGE_MS);
+    let most = duration_text(limits::requests::OPLOG_INTERVAL_MAX_MS);
+    time_between(text, &least, &most).map(Some)
+}
+
+fn entry_count(text: &str) -> Result<u64, String> {
+    let digits = text.replace(['_', ' '], "");
+    digits
+        .parse()
+        .map_err(|_| format!("{text:?} is not a number of entries; write one such as 2000000"))
+}
+
 fn percent(text: &str) -> Result<u64, String> {
     let number = text.strip_suffix('%').unwrap_or(text).trim().parse();
     let fits = number.ok().filter(|number| *number <= 100);
     fits.ok_or_else(|| format!("{text:?} is not a percentage from 0% to 100%"))
 }
 
-fn place_if_any(text: &str) -> Result<Option<StoreUri>, String> {
+fn store_if_any(text: &str) -> Result<Option<StoreUri>, String> {
     (!text.is_empty()).then(|| text.parse()).transpose()
 }
 
-fn folder(text: &str) -> Result<PathBuf, String> {
+fn directory(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() {
         Err("the path is empty".to_owned())
     } else {
@@ -423,9 +433,12 @@ fn address(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("{text:?} is not an address with a port; use, for example, {DEFAULT_LISTEN}"))
 }
 
+/// Parses a duration into milliseconds, and requires it to lie within these bounds.
 pub(crate) fn time_between(text: &str, least: &str, most: &str) -> Result<u64, String> {
-    let read = |text| milliseconds(text).map_err(|e| e.to_string());
-    let (value, from, to) = (read(text)?, read(least)?, read(most)?);
+    let read = |text| milliseconds(text).map_err(|error| error.to_string());
+    let value = read(text)?;
+    let from = read(least)?;
+    let to = read(most)?;
     if (from..=to).contains(&value) {
         Ok(value)
     } else {
@@ -447,16 +460,17 @@ pub fn on_or_off(text: &str) -> Result<bool, String> {
 }
 
 fn master_keys(lookup: &Lookup<'_>) -> Result<Option<MasterKeySource>, SettingsError> {
-    let some = |text: &str| Ok((!text.trim().is_empty()).then(|| text.trim().to_owned()));
+    let text_if_any = |text: &str| Ok((!text.trim().is_empty()).then(|| text.trim().to_owned()));
     let current = lookup.get(keys::ENCRYPTION_MASTER_KEY, None, |text| {
         let name = (!text.is_empty()).then(|| MasterKeyId::new(text)).transpose();
-        name.map_err(|e| e.to_string())
+        name.map_err(|error| error.to_string())
     })?;
-    let file = lookup.get(keys::ENCRYPTION_MASTER_KEY_FILE, None, some)?;
+    let file = lookup.get(keys::ENCRYPTION_MASTER_KEY_FILE, None, text_if_any)?;
+
     lookup.get(
         keys::ENCRYPTION_MASTER_KEY_COMMAND,
         file.clone().map(|file| MasterKeySource::File(file.into())),
-        |text| match (some(text)?, &file, &current) {
+        |text| match (text_if_any(text)?, &file, &current) {
             (None, file, _) => Ok(file.clone().map(|file| MasterKeySource::File(file.into()))),
             (Some(_), Some(_), _) => Err("masterKeyFile is set too; remove one of them".to_owned()),
             (Some(_), None, None) => Err("set masterKey to the name of the current key".to_owned()),
@@ -469,8 +483,9 @@ fn master_keys(lookup: &Lookup<'_>) -> Result<Option<MasterKeySource>, SettingsE
 }
 
 fn size(text: &str) -> Result<usize, String> {
-    let (least, most) = (MIB, 64_usize << 30);
-    let value = bytes(text).map_err(|e| e.to_string())?;
+    let least = MIB;
+    let most = 64_usize << 30;
+    let value = bytes(text).map_err(|error| error.to_string())?;
     let fits = usize::try_from(value).ok().filter(|v| (least..=most).contains(v));
     fits.ok_or_else(|| format!("{text} is outside {} to {} KiB", least >> 10, most >> 10))
 }

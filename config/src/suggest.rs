@@ -4,7 +4,7 @@
 pub(crate) fn nearest<'a>(typed: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     known
         .map(|name| (strsim::levenshtein(&typed.to_lowercase(), &name.to_lowercase()), name))
-        .filter(|(far, name)| *far <= name.len().div_ceil(3))
+        .filter(|(distance, name)| *distance <= name.len().div_ceil(3))
         .min()
         .map(|(_, name)| name)
 }

@@ -27,24 +27,30 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<Option<T>, String> {
     if text.lines().map(str::trim).all(is_blank) {
         return Ok(None);
     }
+
     // Thousands of deployments may share one anchor. The limits on nodes and events still end a file whose anchors multiply.
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_merge_keys: 50_000, max_nodes: 500_000 },
     };
+    // An error comes without its snippet, since the lines around it may contain a password.
     serde_saphyr::from_str_with_options(&text, options)
         .map(Some)
-        .map_err(|error| {
-            // The lines around the error may contain a password.
-            let fault = without_uris(&error.without_snippet().to_string());
-            let fault = REWORDED.iter().fold(fault, |fault, (from, to)| fault.replace(from, to));
-            let slip = (1..)
-                .zip(text.lines())
-                .find_map(|(number, line)| Some((number, slip(line)?)));
-            match slip {
-                Some((number, advice)) => format!("{fault}; line {number} {advice}"),
-                None => fault,
-            }
-        })
+        .map_err(|error| explain(&error.without_snippet().to_string(), &text))
+}
+
+/// Rewords a message of the parser for users, and adds the first common mistake in the text.
+fn explain(message: &str, text: &str) -> String {
+    let mut message = without_uris(message);
+    for (from, to) in REWORDED {
+        message = message.replace(from, to);
+    }
+
+    for (number, line) in (1..).zip(text.lines()) {
+        if let Some(advice) = common_mistake(line) {
+            return format!("{message}; line {number} {advice}");
+        }
+    }
+    message
 }
 
 /// Hides URIs in a message. One that is misplaced becomes a key or another value, which errors quote.
@@ -56,13 +62,14 @@ pub fn without_uris(message: &str) -> String {
 }
 
 /// A common mistake that the parser's message does not explain.
-fn slip(line: &str) -> Option<&'static str> {
+fn common_mistake(line: &str) -> Option<&'static str> {
     let content = line.trim_start();
     let lacks_space = content.split_once(':').is_some_and(|(key, value)| {
         key.chars().all(char::is_alphabetic)
             && value.starts_with(|c: char| !c.is_whitespace())
             && !value.starts_with("//")
     });
+
     if content.starts_with("```") {
         Some("is a Markdown code fence: remove it")
     } else if !content.is_empty() && line.trim_start_matches(' ').starts_with('\t') {
@@ -92,7 +99,7 @@ impl Scalar {
             "" => Err("the value is empty; write one, or remove the key".to_owned()),
             text => parse(text).map(Some),
         };
-        parsed.map_err(|fault| format!("{key} at line {}: {}", found.referenced.line(), without_uris(&fault)))
+        parsed.map_err(|error| format!("{key} at line {}: {}", found.referenced.line(), without_uris(&error)))
     }
 }
 
