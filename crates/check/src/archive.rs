@@ -17,6 +17,7 @@ impl Run {
         if packs.is_empty() {
             return self.sound(&object).await.map(|()| false);
         }
+
         let (state, record) = self.set.record()?;
         let detail = format!(
             "{} packs were moved to an archive class: restore them there, remove the lifecycle rule that moved them, and run \
@@ -28,35 +29,33 @@ impl Run {
         tracing::error!("damage: {detail}");
         self.standing.faults += 1;
         self.standing.findings.push(detail.clone());
+
         if self.kind == CheckKind::Scrub {
             // The scrub counts as done for today.
             self.cycle = state
                 .integrity_of(&self.set.id)
                 .and_then(|known| known.scrub_cycle.clone());
         }
+
         let damage = Damage {
             kind: DamageKind::Blocks,
             detail,
             found_ms: self.set.ctx.now_ms(),
             blocks: 0,
-            // Which of them needs a pack is in nodes that may be archived too.
+            // All snapshots count: the tree nodes that say which of them needs a pack may be archived too.
             snapshots: state.stored_snapshots(&self.set.id).map(|(id, _)| id.clone()).collect(),
             head: false,
             oplog: None,
             ranges: Vec::new(),
             unreadable: Default::default(),
         };
-        let (set, epoch) = (self.set.id.clone(), record.epoch);
-        submit(
-            &self.set.ctx.control,
-            Command::ReportDamage {
-                set,
-                epoch,
-                object,
-                damage,
-            },
-        )
-        .await?;
+        let command = Command::ReportDamage {
+            set: self.set.id.clone(),
+            epoch: record.epoch,
+            object,
+            damage,
+        };
+        submit(&self.set.ctx.control, command).await?;
         Ok(true)
     }
 }

@@ -54,13 +54,14 @@ pub(super) async fn repair_or_record(
     mut finding: Finding,
     is_partial: bool,
 ) -> Result<RecordedDamage, WorkError> {
-    // Its pack is removed because no snapshot needs it.
+    // The pack is about to be removed because no snapshot needs it, but a window image still might.
     if finding.is_needless {
         window_images::drop_after_damage(set).await?;
     }
-    if let Some(repaired) = repaired(set, &mut finding).await? {
+    if let Some(repaired) = try_repair(set, &mut finding).await? {
         return Ok(repaired);
     }
+
     // An image that is being written now either sees which blocks are lost, or is seen here.
     let _no_new_image = set.images.write().await;
     if finding.kind.is_of_blocks() || finding.kind == DamageKind::Image {
@@ -81,26 +82,31 @@ pub(super) async fn repair_or_record(
         None if finding.lost.is_empty() => Affected::default(),
         None => affected(set, &finding.lost).await?,
     };
+
     let (state, record) = set.record()?;
     // An initial sync needs blocks that no image refers to yet.
     let is_needed = head || is_unsure || !snapshots.is_empty() || record.phase != Phase::Complete;
     let store = set.repository.blocks();
     if !is_needed && !finding.lost.is_empty() && finding.lost.is_subset(&store.blocks_in(&finding.object)) {
         store.give_up(&std::mem::take(&mut finding.lost));
-        if let Some(repaired) = repaired(set, &mut finding).await? {
+        if let Some(repaired) = try_repair(set, &mut finding).await? {
             return Ok(repaired);
         }
     }
+
     let ranges = listed(ranges, key_of(&set.ctx, set.id.deployment()).is_some());
     let known = state
         .integrity_of(&set.id)
         .and_then(|known| known.damage.get(&finding.object));
     let mut blocks = finding.lost.len() as u64;
-    if let Some(known) = known.filter(|_| is_partial) {
+    if let Some(known) = known
+        && is_partial
+    {
         snapshots.extend(known.snapshots.iter().cloned());
         head |= known.head;
         blocks = blocks.max(known.blocks);
     }
+
     let text = describe(&finding, &snapshots, head, &ranges);
     let has_ranges = state.has(Feature::DamagedRanges);
     tracing::error!("damage: {text}");
@@ -125,13 +131,14 @@ pub(super) async fn repair_or_record(
 }
 
 /// Repairs a pack, and clears its damage. `None` if something stays lost.
-async fn repaired(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<RecordedDamage>, WorkError> {
+async fn try_repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<Option<RecordedDamage>, WorkError> {
     if !finding.kind.is_of_blocks() {
         return Ok(None);
     }
     let Some(how) = repair(set, finding).await? else {
         return Ok(None);
     };
+
     let text = format!("{}: {}; {how}", finding.object, finding.detail);
     tracing::error!("damage, repaired: {text}");
     clear_damage(set, &finding.object).await?;
@@ -148,12 +155,14 @@ async fn repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<O
             "repaired: nothing of it is missing, and it will be removed".to_owned(),
         ));
     }
+
     let wanted = store.blocks_in(&finding.object);
     // Either it is not known which blocks the pack had, or the finding is about no pack: nothing can be written again.
     let is_unknown = finding.lost.is_empty() && store.damaged_packs().contains(&finding.object);
     if is_unknown || !finding.lost.is_subset(&wanted) {
         return Ok(None);
     }
+
     // If nothing is lost, this completes an interrupted repair: readers on other nodes may still use the old pack.
     let plan = store.plan_repair(&finding.object).await?;
     tracing::warn!(
@@ -164,21 +173,27 @@ async fn repair(set: &Arc<ReplicaSetContext>, finding: &mut Finding) -> Result<O
         lost = plan.lost.len(),
         "a damaged pack is repaired as far as possible"
     );
+
     finding.lost = store.repair(&plan).await?;
     let healed = heal_blocks(set, &finding.lost).await;
     if healed > 0 {
         finding.lost = store.repair(&store.plan_repair(&plan.pack).await?).await?;
     }
-    if finding.lost.is_empty() {
-        remove(set, &plan.pack).await?;
+    if !finding.lost.is_empty() {
+        return Ok(None);
     }
-    Ok(finding.lost.is_empty().then(|| {
-        let (memory, packs) = (plan.in_memory.len(), plan.elsewhere.len());
-        let copied = if healed > 0 { format!(" {healed} in a second copy,") } else { String::new() };
-        format!(
-            "repaired: {memory} blocks were in memory, {packs} in other packs,{copied} the others were moved; nothing is lost"
-        )
-    }))
+
+    remove(set, &plan.pack).await?;
+    let memory = plan.in_memory.len();
+    let packs = plan.elsewhere.len();
+    let copied = if healed > 0 {
+        format!(" {healed} in a second copy,")
+    } else {
+        String::new()
+    };
+    Ok(Some(format!(
+        "repaired: {memory} blocks were in memory, {packs} in other packs,{copied} the others were moved; nothing is lost"
+    )))
 }
 
 /// Records that a pack from which nothing is read any more will be deleted, and deletes it. The next owner must not
@@ -236,16 +251,15 @@ async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Res
         is_unsure: state.restores.values().any(is_restored) || checkpoints::images(&state, &set.id).is_some(),
         ..Affected::default()
     };
+
     for ((incarnation, name), needed) in living {
         // An image with an unreadable manifest is a finding of its own.
-        let Some(image) = manifest(set, incarnation, &name)
-            .await
-            .ok()
-            .and_then(|bytes| Image::decode(&bytes).ok())
-        else {
+        let stored = manifest(set, incarnation, &name).await.ok();
+        let Some(image) = stored.and_then(|bytes| Image::decode(&bytes).ok()) else {
             affected.is_unsure = true;
             continue;
         };
+
         match survey.image(&image).await? {
             loss if loss.is_nothing() => continue,
             ImageLoss::Ranges(ranges) => affected.ranges = LostRange::joined([affected.ranges, ranges].concat()),
@@ -271,7 +285,10 @@ fn listed(ranges: Vec<LostRange>, is_encrypted: bool) -> Vec<String> {
     };
     let mut lines: Vec<String> = ranges.into_iter().map(line).collect();
     lines.dedup();
-    if let more @ 1.. = lines.split_off(lines.len().min(limits::LOST_RANGES_KEPT)).len() {
+
+    if lines.len() > limits::LOST_RANGES_KEPT {
+        let more = lines.len() - limits::LOST_RANGES_KEPT;
+        lines.truncate(limits::LOST_RANGES_KEPT);
         lines.push(format!("and {more} more"));
     }
     lines
@@ -286,6 +303,7 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ran
     if finding.kind == DamageKind::Source {
         return format!("{object}: {detail}");
     }
+
     let concerned = match (&finding.oplog, concerned.is_empty()) {
         (Some((_, after, until)), _) => {
             format!("no point in time after {} up to {} can be restored", after.ts, until.ts)
@@ -303,18 +321,21 @@ fn describe(finding: &Finding, snapshots: &BTreeSet<SnapshotId>, head: bool, ran
 
 /// Handles damaged blocks that readers found in daily work like those that a check finds.
 pub(super) async fn record_damage_from_reads(set: &Arc<ReplicaSetContext>) -> Result<(), WorkError> {
-    let (store, mut repaired) = (set.repository.blocks(), Vec::new());
+    let store = set.repository.blocks();
+    let mut repaired = Vec::new();
     for (id, pack) in store.take_read_errors() {
         // The block was repaired since.
         if !store.blocks_in(&pack).contains(&id) {
             tracing::trace!(target: "mark", "integrity: a reader met what is repaired by now");
             continue;
         }
+
         let state = set.state()?;
         let known = state.integrity_of(&set.id);
         if known.is_some_and(|known| known.damage.contains_key(&pack)) {
             continue;
         }
+
         let finding = Finding {
             lost: BTreeSet::from([id]),
             ..Finding::blocks(
@@ -334,25 +355,24 @@ pub(super) async fn count_repairs(set: &ReplicaSetContext, findings: Vec<String>
     if findings.is_empty() {
         return Ok(());
     }
+
     // The queue of checks may be full; the log has the repairs too.
     let Ok(number) = ask_check(&set.ctx, &set.id, CheckKind::Structure, set.ctx.now_ms()).await else {
         return Ok(());
     };
+
     let standing = Box::new(CheckProgress {
         repaired: findings.len() as u64,
         findings,
         ..CheckProgress::default()
     });
-    let (id, epoch) = (set.id.clone(), set.record()?.1.epoch);
-    submit(
-        &set.ctx.control,
-        Command::UpdateCheck {
-            set: id,
-            epoch,
-            number,
-            standing,
-        },
-    )
-    .await?;
+    let (_, record) = set.record()?;
+    let command = Command::UpdateCheck {
+        set: set.id.clone(),
+        epoch: record.epoch,
+        number,
+        standing,
+    };
+    submit(&set.ctx.control, command).await?;
     Ok(())
 }

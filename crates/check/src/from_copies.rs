@@ -13,6 +13,7 @@ pub(super) async fn heal_blocks(set: &ReplicaSetContext, lost: &BTreeSet<BlockId
     if lost.is_empty() {
         return 0;
     }
+
     let mut left = Vec::from_iter(lost.iter().copied());
     for copy in set.copies.answering_now().await {
         match set.repository.blocks().take_from(copy.blocks(), &left).await {
@@ -47,6 +48,7 @@ pub(super) async fn heal_oplog(
     if !set.copies.exist() {
         return Ok(None);
     }
+
     let healed = async { set.oplog_to_read(incarnation).await?.heal(after, touched::keys).await };
     match healed.await {
         // Its manifest is damaged, it has expired meanwhile, or nothing can be written.

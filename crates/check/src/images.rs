@@ -21,22 +21,26 @@ use super::living::{ImageUser, living_images};
 use super::run::Run;
 
 /// How many recovery images are checked if each is replaced while it is read.
-const RECOVERY_IMAGES_MOST: u32 = 3;
+const RECOVERY_IMAGES_MAX: u32 = 3;
 
 impl Run {
     /// Checks every image that is in use, or only that of the requested snapshot.
     pub async fn images(&mut self) -> Result<(), WorkError> {
-        let (store, before) = (self.set.repository.blocks().clone(), self.standing.counts);
+        let store = self.set.repository.blocks().clone();
+        let counts_before = self.standing.counts;
+
         // The blocks of a known pack are healed with that pack. A node that returns may show that its children are lost too.
         let findings = loop {
             let findings = self.block_findings().await?;
             let lost = findings.iter().flat_map(|finding| &finding.lost).copied();
-            match heal_blocks(&self.set, &lost.filter(|id| !store.contains(*id)).collect()).await {
+            let in_no_pack = lost.filter(|id| !store.contains(*id)).collect();
+            match heal_blocks(&self.set, &in_no_pack).await {
                 0 => break findings,
                 count => self.healed(&format!("{count} blocks")),
             }
-            self.standing.counts = before;
+            self.standing.counts = counts_before;
         };
+
         for finding in findings {
             self.find(finding).await?;
         }
@@ -52,8 +56,10 @@ impl Run {
     /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
     /// check, and only the damaged packs are read.
     pub async fn reassess_blocks(&mut self) -> Result<(), WorkError> {
-        let (store, state) = (self.set.repository.blocks().clone(), self.set.state()?);
+        let store = self.set.repository.blocks().clone();
+        let state = self.set.state()?;
         let mut findings = self.block_findings().await?;
+
         let known = state
             .integrity_of(&self.set.id)
             .into_iter()
@@ -69,6 +75,7 @@ impl Run {
                 });
             }
         }
+
         for finding in findings {
             repair_or_record(&self.set, finding, false).await?;
         }
@@ -84,13 +91,17 @@ impl Run {
         if self.kind == CheckKind::Data && self.snapshot.is_some() {
             inspection.read_leaves = true;
         }
-        let before = self.standing.counts;
-        let (mut walked, mut recovery_images, mut all_read) = (BTreeSet::new(), 0, true);
+
+        let counts_before = self.standing.counts;
+        let mut walked = BTreeSet::new();
+        let mut recovery_images = 0;
+        let mut all_read = true;
         loop {
+            // Images come and go during the walk, so each round chooses from the present state.
             let state = self.set.state()?;
             let wanted = |needed: &ImageUser| match &self.snapshot {
                 Some(id) => needed.snapshots.contains(id),
-                None => !needed.snapshots.is_empty() || recovery_images < RECOVERY_IMAGES_MOST,
+                None => !needed.snapshots.is_empty() || recovery_images < RECOVERY_IMAGES_MAX,
             };
             let mut left = living_images(&state, &self.set.id).into_iter();
             let Some((name, needed)) = left.find(|(name, needed)| !walked.contains(name) && wanted(needed)) else {
@@ -98,6 +109,7 @@ impl Run {
             };
             recovery_images += u32::from(needed.head);
             walked.insert(name.clone());
+
             let image = self.manifest(&name, &needed).await?;
             all_read &= image.is_some();
             if let Some(image) = image {
@@ -109,13 +121,15 @@ impl Run {
                     inspection.faults.truncate(known);
                 }
             }
+
             let counts = &mut self.standing.counts;
-            counts.images = before.images + walked.len() as u64;
-            counts.nodes = before.nodes + inspection.nodes;
-            counts.leaves = before.leaves + inspection.leaves;
-            counts.bytes = before.bytes + inspection.bytes;
+            counts.images = counts_before.images + walked.len() as u64;
+            counts.nodes = counts_before.nodes + inspection.nodes;
+            counts.leaves = counts_before.leaves + inspection.leaves;
+            counts.bytes = counts_before.bytes + inspection.bytes;
             self.report_progress().await?;
         }
+
         if self.snapshot.is_none() {
             self.window_images(&blocks, &mut inspection).await?;
         }
@@ -124,27 +138,33 @@ impl Run {
                 "the snapshot is not complete, or was dropped".to_owned(),
             ));
         }
+
         // Blocks that the head has written again since their pack was lost count as present. The flush makes that true
         // for other nodes, too.
         store.flush().await?;
+
         // An initial sync needs leaves that no image refers to yet.
         let is_all = all_read && self.set.record()?.1.phase == Phase::Complete;
-        let extent = (self.snapshot.is_some(), self.snapshot.is_none() && is_all);
+        let is_partial = self.snapshot.is_some();
+        let is_complete = !is_partial && is_all;
         let mut findings = by_object(
             inspection.faults,
             |id| store.pack_of(&id),
             &store.damaged_packs(),
-            extent,
+            is_partial,
+            is_complete,
         );
-        for (key, wrong) in stored.unsound() {
+
+        for (key, detail) in stored.unsound() {
             let finding = findings.entry(key.clone()).or_insert_with(|| Finding::blocks(key, ""));
-            finding.detail = wrong.clone();
+            finding.detail = detail.clone();
             finding.lost.extend(store.blocks_in(key));
         }
+
         let unlocated = layout::packs::unknown(self.set.repository.replica_set());
         match findings.get_mut(LOST_PACK) {
             Some(finding) => finding.object = unlocated,
-            None if extent.1 => self.sound(&unlocated).await?,
+            None if is_complete => self.sound(&unlocated).await?,
             None => {}
         }
         Ok(findings.into_values().collect())
@@ -161,6 +181,7 @@ impl Run {
             if let Some(image) = &image {
                 inspection.image(blocks, image).await?;
             }
+
             let is_damaged = inspection.faults.drain(known..).count() > 0 || image.is_none();
             // It may have expired during the check.
             if is_damaged && self.set.record()?.1.window_images.contains(&named) {
@@ -180,22 +201,25 @@ impl Run {
             self.healed(&format!("the manifest of image {}", name.1));
             read = Ok(manifest);
         }
+
         let decoded = match read {
             Ok(bytes) => Image::decode(&bytes).map_err(|error| error.to_string()),
             Err(StoreError::Damaged { detail, .. }) => Err(detail),
             Err(StoreError::NotFound(_)) => Err("it is missing".to_owned()),
             Err(other) => return Err(other.into()),
         };
+
         let directory = layout::images::directory(&layout::prefix(self.set.repository.replica_set()), name.0);
         let object = layout::images::key(&directory, &name.1);
-        let wrong = match &decoded {
+        let problem = match &decoded {
             Ok(image) => needed.image.as_ref().and_then(|named| mismatch(image, named)),
             Err(detail) => Some(detail.clone()),
         };
-        let Some(detail) = wrong else {
+        let Some(detail) = problem else {
             self.sound(&object).await?;
             return Ok(decoded.ok());
         };
+
         let now = self.set.state()?;
         if living_images(&now, &self.set.id).contains_key(name) {
             self.find(Finding {
@@ -215,13 +239,15 @@ fn mismatch(image: &Image, named: &ImageRef) -> Option<String> {
     let counts = (image.totals.documents, image.totals.collections, image.totals.bytes);
     let recorded = (named.at, named.replay_from, named.incarnation);
     let recorded_counts = (named.documents, named.collections, named.logical_bytes);
-    ((own, counts) != (recorded, recorded_counts)).then(|| {
-        format!(
-            "it holds {counts:?} documents, collections and bytes at {}, but the control state records {recorded_counts:?} \
-             at {}",
-            image.applied, named.at
-        )
-    })
+    if own == recorded && counts == recorded_counts {
+        return None;
+    }
+
+    Some(format!(
+        "it holds {counts:?} documents, collections and bytes at {}, but the control state records {recorded_counts:?} \
+         at {}",
+        image.applied, named.at
+    ))
 }
 
 /// Groups faulty blocks by the pack that should have them. Unless the walk `is_partial`, every pack with an unreadable
@@ -230,7 +256,8 @@ fn by_object(
     faults: Vec<BlockError>,
     pack_of: impl Fn(headwater_model::BlockId) -> Option<String>,
     damaged: &[String],
-    (is_partial, is_complete): (bool, bool),
+    is_partial: bool,
+    is_complete: bool,
 ) -> BTreeMap<String, Finding> {
     let mut findings: BTreeMap<String, Finding> = BTreeMap::new();
     let is_needless = is_complete && faults.iter().all(|fault| pack_of(fault.id).is_some());
@@ -248,6 +275,7 @@ fn by_object(
         finding.kind = kind;
         finding.lost.insert(fault.id);
     }
+
     for pack in damaged {
         if is_partial && !findings.contains_key(pack) {
             continue;

@@ -1,5 +1,7 @@
-//! The Check child: carries out checks one after the other, requests those that are due, and handles damage that
-//! readers found in daily work.
+//! Verifies the backup of a replica set, repairs damage where it can, and records the rest.
+//!
+//! Begin with [`CheckActor`]. It carries out checks one after the other (`run.rs`), requests those that are due, and
+//! handles the damage that readers have met. `source.rs` compares a backup with its source.
 //!
 //! After a crash a check goes on where it was, because its cursor and its findings are in the control state. One pack,
 //! one slice and one path of nodes are in memory at a time. A finding counts only after a comparison with the present
@@ -56,7 +58,7 @@ pub struct CheckActor {
     compared: Instant,
     /// When the fence was last looked for.
     fence_seen: Instant,
-    /// When this child last requested a comparison because the head has lost blocks, and the pause after that.
+    /// When this actor last requested a comparison because the head has lost blocks, and the pause after that.
     healing_asked: Option<(Instant, Duration)>,
     /// When collections that had entered the backup were last copied, and the pause after that.
     copied: Option<(Instant, Duration)>,
@@ -95,6 +97,7 @@ impl CheckActor {
         if record.phase != Phase::Complete {
             return Ok(());
         }
+
         let now_ms = self.set.ctx.host.clock.now_ms();
         let cycle = known.and_then(|known| known.scrub_cycle.as_ref());
         let stored = self.set.repository.blocks().stats().stored_bytes;
@@ -103,20 +106,20 @@ impl CheckActor {
             ScrubStep::Read { .. } => self.ask(CheckKind::Scrub, now_ms).await?,
             ScrubStep::Wait { .. } | ScrubStep::Off => {}
         }
+
         let tuning = &self.set.ctx.tuning;
+        let Some(known) = known else { return Ok(()) };
+        let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= now_ms);
         // Daemons below level 2 do not know this kind of check.
-        let comparison = known
-            .filter(|_| level.has(Feature::SourceComparison))
-            .and_then(|known| scrub::comparison_due(known, tuning.comparison_interval_s, now_ms));
-        if comparison.is_some_and(|due_ms| due_ms <= now_ms) {
+        if level.has(Feature::SourceComparison)
+            && is_due(scrub::comparison_due(known, tuning.comparison_interval_s, now_ms))
+        {
             self.ask_comparison(false).await?;
         }
-        match known
-            .and_then(|known| scrub::verification_due(known, self.set.ctx.tuning.verification_interval_s, now_ms))
-        {
-            Some(due_ms) if due_ms <= now_ms => self.ask(CheckKind::RestoreVerification(None), now_ms).await,
-            _ => Ok(()),
+        if is_due(scrub::verification_due(known, tuning.verification_interval_s, now_ms)) {
+            self.ask(CheckKind::RestoreVerification(None), now_ms).await?;
         }
+        Ok(())
     }
 
     /// Compares names, options and indexes of all collections with the source, if it is time to. A source in
@@ -127,11 +130,12 @@ impl CheckActor {
         {
             return Ok(());
         }
+
         self.compared = Instant::now();
         match source::record_definitions(&self.set, &self.reach).await {
             // The next comparison may succeed, and the state of agent and source is reported elsewhere.
-            Err(WorkError::Blocked(why) | WorkError::Retry(why)) => {
-                tracing::info!("the definitions were not compared: {why}")
+            Err(WorkError::Blocked(reason) | WorkError::Retry(reason)) => {
+                tracing::info!("the definitions were not compared: {reason}")
             }
             Err(fenced) => return Err(fenced),
             Ok(true) => self.ask_comparison(true).await?,
@@ -143,19 +147,21 @@ impl CheckActor {
     /// Copies the collections that have entered the backup. A failure is returned as text, since it must not hold up checks.
     async fn copy_entered(&mut self) -> Result<Option<String>, WorkError> {
         let live = &self.set.live_status;
-        let rests = self.copied.is_some_and(|(at, pause)| at.elapsed() < pause);
-        if live.uncovered().is_none() || !live.last_report().is_streamed() || rests {
+        let is_pausing = self.copied.is_some_and(|(at, pause)| at.elapsed() < pause);
+        if live.uncovered().is_none() || !live.last_report().is_streamed() || is_pausing {
             return Ok(None);
         }
+
         let recent = self.copied.filter(|(at, pause)| at.elapsed() < *pause + COPY_PAUSE.end);
         let failure = match source::entering::copy_all(&self.set, &self.reach).await {
             Ok(false) => return Ok(None),
             Ok(true) => None,
-            Err(WorkError::Blocked(why) | WorkError::Retry(why)) => {
-                Some(format!("a collection cannot be copied: {why}"))
+            Err(WorkError::Blocked(reason) | WorkError::Retry(reason)) => {
+                Some(format!("a collection cannot be copied: {reason}"))
             }
             Err(fenced) => return Err(fenced),
         };
+
         let pause = recent.map_or(COPY_PAUSE.start, |(_, pause)| (2 * pause).min(COPY_PAUSE.end));
         self.copied = Some((Instant::now(), pause));
         Ok(failure)
@@ -179,10 +185,13 @@ impl CheckActor {
     /// Checks the structure if the fence is gone, since whatever deleted it may have deleted more. A store without a claim may
     /// only be unmounted; the node reports that, and nothing is recorded as damage.
     async fn watch_fence(&mut self) -> Result<(), WorkError> {
-        let fence = self.set.repository.fence();
-        let Some(fence) = fence.filter(|_| self.fence_seen.elapsed() >= FENCE_EVERY) else {
+        let Some(fence) = self.set.repository.fence() else {
             return Ok(());
         };
+        if self.fence_seen.elapsed() < FENCE_EVERY {
+            return Ok(());
+        }
+
         self.fence_seen = Instant::now();
         // The node reports a store that does not answer, and the writers notice a successor.
         let is_lost = matches!(fence.is_there().await, Ok(false))
@@ -193,6 +202,20 @@ impl CheckActor {
             fence.write().await?;
         }
         Ok(())
+    }
+
+    /// Waits until the next comparison or replay check is due.
+    fn until_next_check(&self, known: Option<&Integrity>) -> NextStep {
+        let tuning = &self.set.ctx.tuning;
+        let now_ms = self.set.ctx.now_ms();
+        let Some(known) = known else { return NextStep::Idle };
+
+        let due = [
+            scrub::comparison_due(known, tuning.comparison_interval_s, now_ms),
+            scrub::verification_due(known, tuning.verification_interval_s, now_ms),
+        ];
+        let next_ms = due.into_iter().flatten().filter(|ms| *ms > now_ms).min();
+        next_ms.map_or(NextStep::Idle, |ms| NextStep::after_ms(ms - now_ms))
     }
 
     async fn ask_comparison(&self, full: bool) -> Result<(), WorkError> {
@@ -236,9 +259,10 @@ impl Work for CheckActor {
         damage::record_damage_from_reads(&self.set).await?;
         oplog_damage::confirm_suspected(&self.set).await?;
         oplog_damage::forget_expired(&self.set).await?;
-        if let Some(why) = self.copy_entered().await? {
-            return Ok(NextStep::Retry(COPY_PAUSE.start, why));
+        if let Some(reason) = self.copy_entered().await? {
+            return Ok(NextStep::Retry(COPY_PAUSE.start, reason));
         }
+
         let (state, record) = self.set.record()?;
         let known = state.integrity_of(&self.set.id);
         let Some((number, check)) = known.and_then(|known| next(&known.checks)) else {
@@ -248,16 +272,9 @@ impl Work for CheckActor {
                 self.request_healing(&state).await?;
                 self.compare_definitions().await?;
             }
-            let (tuning, now_ms) = (&self.set.ctx.tuning, self.set.ctx.now_ms());
-            let due = known.into_iter().flat_map(|known| {
-                let comparison = scrub::comparison_due(known, tuning.comparison_interval_s, now_ms);
-                comparison
-                    .into_iter()
-                    .chain(scrub::verification_due(known, tuning.verification_interval_s, now_ms))
-            });
-            let next_ms = due.filter(|ms| *ms > now_ms).min();
-            return Ok(next_ms.map_or(NextStep::Idle, |ms| NextStep::after_ms(ms - now_ms)));
+            return Ok(self.until_next_check(known));
         };
+
         Run::new(self.set.clone(), self.reach.clone(), number, check)?
             .carry_out()
             .await?;
@@ -265,7 +282,8 @@ impl Work for CheckActor {
     }
 
     fn gauge(&self) -> Option<Gauge> {
-        let (set, blocks) = (self.set.clone(), self.set.block_gauge());
+        let set = self.set.clone();
+        let blocks = self.set.block_gauge();
         Some(Box::new(move || {
             let state = set.ctx.control.state();
             let running = state.integrity_of(&set.id).and_then(|known| next(&known.checks));

@@ -24,6 +24,7 @@ pub(super) fn living_images(state: &State, set: &ReplicaSetId) -> BTreeMap<(Inca
             None => needed.head = true,
         }
     };
+
     for (id, snapshot) in state.stored_snapshots(set) {
         if let Some(image) = &snapshot.image {
             add(image, Some(id));

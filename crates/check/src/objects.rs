@@ -24,7 +24,8 @@ impl Run {
         let store = self.set.repository.blocks().clone();
         store.load_all_packs().await?;
         let listed = store.packs().await?;
-        let all: u64 = listed.iter().map(|pack| pack.size).sum();
+        let total_bytes: u64 = listed.iter().map(|pack| pack.size).sum();
+
         let mut budget = u64::MAX;
         if is_scrub {
             let state = self.set.state()?;
@@ -32,13 +33,14 @@ impl Run {
                 .integrity_of(&self.set.id)
                 .and_then(|known| known.scrub_cycle.clone());
             let now_ms = self.set.ctx.host.clock.now_ms();
-            budget = match scrub::due(known.as_ref(), all, self.set.ctx.tuning.scrub_schedule, now_ms) {
+            budget = match scrub::due(known.as_ref(), total_bytes, self.set.ctx.tuning.scrub_schedule, now_ms) {
                 ScrubStep::Read { bytes } => bytes,
                 ScrubStep::Begin | ScrubStep::Wait { .. } | ScrubStep::Off => 0,
             };
             self.cursor.packs_after = known.as_ref().map_or_else(String::new, |cycle| cycle.after.clone());
             self.cycle = known;
         }
+
         let left = listed.into_iter().filter(|pack| pack.key > self.cursor.packs_after);
         let left: Vec<_> = left.collect();
         let expected: u64 = left.iter().map(|pack| pack.size).sum::<u64>().min(budget);
@@ -46,15 +48,18 @@ impl Run {
             self.standing.counts.objects_total = self.standing.counts.objects + left.len() as u64;
             self.standing.counts.bytes_total = self.standing.counts.bytes + expected;
         }
-        let (began, mut read) = (Instant::now(), 0_u64);
-        let mut whole = true;
+
+        let began = Instant::now();
+        let mut read_bytes = 0_u64;
+        let mut has_read_all = true;
         for pack in left {
-            if read >= budget {
-                whole = false;
+            if read_bytes >= budget {
+                has_read_all = false;
                 break;
             }
+
             self.pack(&pack.key).await?;
-            read += pack.size;
+            read_bytes += pack.size;
             self.cursor.packs_after = pack.key.clone();
             if let Some(cycle) = &mut self.cycle {
                 cycle.after = pack.key;
@@ -62,11 +67,12 @@ impl Run {
             }
             self.report_progress().await?;
             if is_scrub {
-                self.throttle(began, read).await;
+                self.throttle(began, read_bytes).await;
             }
         }
+
         if let Some(cycle) = &mut self.cycle {
-            cycle.whole |= whole;
+            cycle.whole |= has_read_all;
         }
         self.cursor.packs_done = true;
         Ok(())
@@ -85,17 +91,20 @@ impl Run {
             // A groom has removed the pack meanwhile. If anything still needs it, the check of the images says so.
             return Ok(());
         };
+
         self.standing.counts.objects += 1;
         self.standing.counts.bytes += verdict.bytes;
         if verdict.is_sound() {
             return self.sound(key).await;
         }
+
         let wanted = store.blocks_in(key);
         if wanted.is_empty() && self.cursor.found.contains(key) {
             // The index of the pack is unreadable. The check of the images has already reported which blocks are lost,
             // and what needs them.
             return Ok(());
         }
+
         let finding = match verdict.fault {
             Some(detail) => Finding {
                 kind: DamageKind::PackIndex,
@@ -127,7 +136,7 @@ impl Run {
             let store = match self.set.oplog_to_read(incarnation).await {
                 Ok(oplog) => oplog,
                 Err(StoreError::Damaged { key, detail }) => {
-                    self.broken(incarnation, key, detail, None).await?;
+                    self.record_broken(incarnation, key, detail, None).await?;
                     continue;
                 }
                 Err(other) => return Err(other.into()),
@@ -135,28 +144,31 @@ impl Run {
             if store.range().is_none() {
                 continue;
             }
+
             let mut structure = store.check_structure().await;
             let mut has_healed = false;
             for fault in structure.iter().flat_map(|(_, faults)| faults) {
-                has_healed |= self.heals(incarnation, fault).await?;
+                has_healed |= self.try_heal(incarnation, fault).await?;
             }
             if has_healed {
                 structure = store.check_structure().await;
             }
+
             match structure {
                 Ok((objects, faults)) => {
                     self.standing.counts.objects_total += objects;
                     for fault in faults {
-                        self.walked(incarnation, fault).await?;
+                        self.record_walked(incarnation, fault).await?;
                     }
                 }
                 // If a single slice is damaged, the walk below finds out which one.
                 Err(StoreError::Damaged { key, detail }) if !read || layout::oplog::is_manifest(&key) => {
-                    self.broken(incarnation, key, detail, None).await?;
+                    self.record_broken(incarnation, key, detail, None).await?;
                 }
                 Err(StoreError::Damaged { .. }) => {}
                 Err(other) => return Err(other.into()),
             }
+
             if read {
                 self.walk(incarnation, &store).await?;
             }
@@ -164,6 +176,7 @@ impl Run {
         Ok(())
     }
 
+    /// Reads the oplog of one incarnation, from where this check or the cycle of scrubs has left off.
     async fn walk(
         &mut self,
         incarnation: Incarnation,
@@ -180,8 +193,11 @@ impl Run {
             // An ended incarnation was read when it was the current one.
             return Ok(());
         }
+
         let mut walk = store.walk(from)?;
-        let (start, began, mut bytes) = (walk.position(), Instant::now(), 0);
+        let start = walk.position();
+        let began = Instant::now();
+        let mut bytes = 0;
         while let Some(walked) = walk.next().await? {
             if let Walked::Sound {
                 key,
@@ -197,13 +213,15 @@ impl Run {
                     self.sound(key).await?;
                 }
             }
-            if self.heals(incarnation, &walked).await? {
+
+            if self.try_heal(incarnation, &walked).await? {
                 // A slice that was missing has its place in the index now.
                 store.refresh().await?;
                 walk = store.walk(Some(walk.position()))?;
             } else {
-                self.walked(incarnation, walked).await?;
+                self.record_walked(incarnation, walked).await?;
             }
+
             self.cursor.oplog.insert(incarnation.0, walk.position());
             if let Some(cycle) = &mut self.cycle {
                 cycle.oplog = Some((incarnation, walk.position()));
@@ -214,7 +232,7 @@ impl Run {
         Ok(())
     }
 
-    async fn walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), WorkError> {
+    async fn record_walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), WorkError> {
         match walked {
             Walked::Sound { entries, bytes, .. } => {
                 let counts = &mut self.standing.counts;
@@ -230,12 +248,12 @@ impl Run {
                 after,
                 until,
                 detail,
-            } => self.broken(incarnation, key, detail, Some((after, until))).await,
+            } => self.record_broken(incarnation, key, detail, Some((after, until))).await,
         }
     }
 
     /// Heals an object of the oplog from a copy, and returns whether that worked.
-    async fn heals(&mut self, incarnation: Incarnation, walked: &Walked) -> Result<bool, WorkError> {
+    async fn try_heal(&mut self, incarnation: Incarnation, walked: &Walked) -> Result<bool, WorkError> {
         let Walked::Broken { key, after, .. } = walked else {
             return Ok(false);
         };
@@ -243,10 +261,11 @@ impl Run {
             return Ok(false);
         };
         self.healed(&healed);
-        self.sound(key).await.map(|()| true)
+        self.sound(key).await?;
+        Ok(true)
     }
 
-    async fn broken(
+    async fn record_broken(
         &mut self,
         incarnation: Incarnation,
         object: String,
@@ -258,6 +277,7 @@ impl Run {
         if floor >= Some(range.map_or(Optime::LAST, |(_, until)| until)) {
             return Ok(());
         }
+
         self.find(Finding {
             kind: DamageKind::Oplog,
             oplog: range.map(|(after, until)| (incarnation, after, until)),

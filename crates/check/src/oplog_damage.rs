@@ -16,21 +16,21 @@ use super::damage::{clear_damage, count_repairs, repair_or_record};
 use super::finding::Finding;
 use super::from_copies::{heal_oplog, healed_text};
 
-/// Heals the suspected places from a copy, or else records them. After a failure the rest stay suspected.
+/// Heals the oplog at the suspected positions from a copy, or else records its damage. After a failure the rest stay suspected.
 pub(super) async fn confirm_suspected(set: &Arc<ReplicaSetContext>) -> Result<(), WorkError> {
-    let mut places = set.ctx.read_damage.take_oplog(&set.id);
+    let mut positions = set.ctx.read_damage.take_oplog(&set.id);
     let mut repairs = Vec::new();
-    while let Some(&(incarnation, after)) = places.first() {
+    while let Some(&(incarnation, after)) = positions.first() {
         match confirm(set, incarnation, after).await {
             Ok(healed) => repairs.extend(healed.iter().map(|key| healed_text(key))),
             Err(error) => {
-                for (incarnation, after) in places {
+                for (incarnation, after) in positions {
                     suspect_oplog(&set.ctx, &set.id, incarnation, after);
                 }
                 return Err(error);
             }
         }
-        places.pop_first();
+        positions.pop_first();
     }
     count_repairs(set, repairs).await
 }

@@ -40,6 +40,7 @@ pub(super) struct Run {
     pub reach: Reach,
     pub kind: CheckKind,
     pub snapshot: Option<SnapshotId>,
+    /// The progress and the findings so far.
     pub standing: CheckProgress,
     pub cursor: Cursor,
     /// For a daily scrub: the scrub cycle that it belongs to.
@@ -56,12 +57,13 @@ impl Run {
         let text = check.standing.cursor_json.as_str();
         let cursor = match text {
             "" => Cursor::default(),
-            text => serde_json::from_str(text).map_err(|e| WorkError::Retry(format!("check {number}: {e}")))?,
+            text => serde_json::from_str(text).map_err(|error| WorkError::Retry(format!("check {number}: {error}")))?,
         };
         tracing::info!(check = number, kind = ?check.kind, "a check {}", match text {
             "" => "begins",
             _ => "continues where it was interrupted",
         });
+
         let now = Instant::now();
         Ok(Run {
             kind: check.kind.clone(),
@@ -78,17 +80,18 @@ impl Run {
         })
     }
 
-    /// Carries the check out. After a fault that may pass, it resumes from its last report.
+    /// Carries the check out. After a transient error, it resumes from its last report.
     pub async fn carry_out(mut self) -> Result<(), WorkError> {
-        let outcome = self.look().await;
+        let outcome = self.inspect().await;
         match outcome {
             Ok(()) => self.standing.state = CheckState::Finished,
             Err(WorkError::Blocked(text)) => {
                 self.standing.state = CheckState::Failed;
                 self.standing.error = Some(text);
             }
-            Err(passing) => return Err(passing),
+            Err(error) => return Err(error),
         }
+
         if self.standing.state == CheckState::Finished {
             self.clear_repaired().await?;
             self.end_scrub_step().await?;
@@ -96,6 +99,7 @@ impl Run {
         self.standing.ended_ms = Some(self.set.ctx.host.clock.now_ms());
         self.standing.cursor_json.clear();
         self.submit().await?;
+
         let standing = &self.standing;
         tracing::info!(
             check = self.number,
@@ -108,13 +112,14 @@ impl Run {
         Ok(())
     }
 
-    async fn look(&mut self) -> Result<(), WorkError> {
+    async fn inspect(&mut self) -> Result<(), WorkError> {
         if let CheckKind::RestoreVerification(at) = self.kind {
             return self.prove(at).await;
         }
         if let CheckKind::Source { full, dry_run } = self.kind {
             return self.compare(full, dry_run).await;
         }
+
         if self.find_archived().await? {
             return Ok(());
         }
@@ -122,6 +127,7 @@ impl Run {
             self.images().await?;
             self.cursor.images_done = true;
         }
+
         match self.kind {
             // The blocks of a single snapshot were read together with its image.
             CheckKind::Data | CheckKind::Structure if self.snapshot.is_some() => Ok(()),
@@ -137,9 +143,9 @@ impl Run {
     /// Records damage: in the control state, and in the findings of this check.
     pub async fn find(&mut self, finding: Finding) -> Result<(), WorkError> {
         let object = finding.object.clone();
-        let first = self.cursor.found.insert(object);
+        let is_new = self.cursor.found.insert(object);
         let recorded = super::damage::repair_or_record(&self.set, finding, self.snapshot.is_some()).await?;
-        if first {
+        if is_new {
             self.standing.faults += u64::from(!recorded.repaired);
             self.standing.repaired += u64::from(recorded.repaired);
             self.standing.findings.push(recorded.text);
@@ -164,6 +170,7 @@ impl Run {
         if self.kind != CheckKind::Data || self.snapshot.is_some() || too_many || !self.cursor.packs_done {
             return Ok(());
         }
+
         let state = self.set.state()?;
         let known = state
             .integrity_of(&self.set.id)
@@ -198,7 +205,7 @@ impl Run {
         }
 
         self.last_report = Instant::now();
-        self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|e| WorkError::Retry(e.to_string()))?;
+        self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|error| WorkError::Retry(error.to_string()))?;
         self.submit_scrub_cycle().await?;
         self.submit().await
     }

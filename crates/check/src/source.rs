@@ -34,7 +34,7 @@ use sides::{Reach, Sides};
 
 /// How long ranges are read at one position of the head. A source without reads of the past has the more suspects the
 /// older the position is, and each new position copies the index of the memtable.
-const POSITION_SERVES: Duration = Duration::from_secs(5);
+const POSITION_MAX_AGE: Duration = Duration::from_secs(5);
 /// After so many failures without progress the comparison ends with the last reason…
 const FAILURES: u32 = 4;
 /// …and with this pause after each, they outlast an election at the source, which takes up to 12 s.
@@ -52,22 +52,24 @@ impl Run {
             let last = state.integrity_of(&self.set.id).and_then(scrub::last_comparison);
             self.standing.comparison = Some(start(last, full, self.set.ctx.host.clock.now_ms()));
         }
+
         let mut failures = 0;
         loop {
             let before = self.standing.comparison.clone();
-            let why = match self.continue_comparison(full, dry_run).await {
-                Err(WorkError::Retry(why)) => why,
+            let reason = match self.continue_comparison(full, dry_run).await {
+                Err(WorkError::Retry(reason)) => reason,
                 ended => return ended,
             };
+
             failures = if self.standing.comparison == before {
                 failures + 1
             } else {
                 1
             };
             if failures >= FAILURES {
-                return Err(WorkError::Blocked(format!("the source cannot be compared: {why}")));
+                return Err(WorkError::Blocked(format!("the source cannot be compared: {reason}")));
             }
-            tracing::info!("the comparison with the source is interrupted, and continues: {why}");
+            tracing::info!("the comparison with the source is interrupted, and continues: {reason}");
             tokio::time::sleep(FAILURE_PAUSE).await;
         }
     }
@@ -81,6 +83,7 @@ impl Run {
         if !dry_run && healing::may_help(&*self.set.state()?, &self.set.id) {
             self.heal().await?;
         }
+
         let mode = if dry_run { Mode::Report } else { Mode::Repair };
         let mut comparer = Comparer::new(Sides::open(&self.set, &self.reach).await?, self.standing.clone(), mode);
         let total = comparer.sides.head(|head, _| stored_bytes(head)).await?;
@@ -90,35 +93,38 @@ impl Run {
             (total / CYCLE_DAYS).max(DAILY_BYTES)
         };
         comparer.progress.counts.bytes_total = total.min(budget);
+
         if !comparer.position.has_definitions {
             comparer.definitions().await?;
             comparer.position.has_definitions = true;
             self.save(&comparer).await?;
         }
+
         let mut is_complete = false;
         while !is_complete && comparer.progress.counts.bytes < budget {
             let position = comparer.position.clone();
             let report = self.set.live_status.last_report();
-            match comparer
+            let ranges = comparer
                 .sides
                 .head(move |head, _| open(head, position, &report))
-                .await??
-            {
-                Some(ranges) => is_complete = self.compare_ranges(&mut comparer, ranges).await?,
-                None => is_complete = true,
-            }
+                .await??;
+            is_complete = match ranges {
+                Some(ranges) => self.compare_ranges(&mut comparer, ranges).await?,
+                None => true,
+            };
         }
         comparer.repair().await?;
+
         if is_complete {
             // Earlier differences may have disappeared by themselves, with their documents or collections.
-            for object in differing(&self.set)?
-                .iter()
-                .filter(|_| !comparer.position.has_differences)
-            {
-                clear_damage(&self.set, object).await?;
+            let recorded = differing(&self.set)?;
+            if !comparer.position.has_differences {
+                for object in &recorded {
+                    clear_damage(&self.set, object).await?;
+                }
             }
             if full && !comparer.position.has_differences {
-                // This trouble asks for a full comparison, so one that finds nothing to repair ends it too.
+                // The warning about changes without a document advises a full comparison, so a clean one ends it.
                 self.set.live_status.clear_missing(comparer.position.begun_ms);
             }
             comparer.position = end_of_cycle(&comparer.position);
@@ -126,19 +132,20 @@ impl Run {
         self.save(&comparer).await
     }
 
-    /// Compares ranges of one collection for as long as their position serves. Returns whether no collection can follow.
+    /// Compares ranges of one collection until their position of the head is too old. Returns whether no collection can follow.
     async fn compare_ranges(&mut self, comparer: &mut Comparer, mut ranges: Ranges) -> Result<bool, WorkError> {
         let opened = Instant::now();
         loop {
             let range = ranges.next().await?;
             comparer.range(&ranges, &range).await?;
+
             comparer.position.collection = match range.bounds.to {
                 Some(_) => Some(ranges.of.uuid),
                 None => next_uuid(ranges.of.uuid),
             };
             comparer.position.from = range.bounds.to;
             self.save(comparer).await?;
-            if comparer.position.from.is_none() || opened.elapsed() >= POSITION_SERVES {
+            if comparer.position.from.is_none() || opened.elapsed() >= POSITION_MAX_AGE {
                 return Ok(comparer.position.collection.is_none());
             }
         }
@@ -208,7 +215,11 @@ fn open(head: &Head, position: Comparison, report: &AgentReport) -> Result<Optio
     let Some(next) = left.find(|collection| is_readable(collection) && !has_views(collection)) else {
         return Ok(None);
     };
-    let from = position.from.filter(|_| position.collection == Some(next.uuid()));
+    let from = if position.collection == Some(next.uuid()) {
+        position.from
+    } else {
+        None
+    };
     Ranges::open(head, next, from).map(Some)
 }
 

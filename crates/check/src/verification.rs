@@ -1,6 +1,6 @@
-//! Replay check: one instant is rebuilt in two ways, and both must give the same documents.
+//! Replay check: one point in time is rebuilt in two ways, and both must give the same documents.
 //!
-//! It shows two things. The image nearest to the instant, which the daily work made by applying, flushing and compacting,
+//! It shows two things. The image nearest to that point, which the daily work made by applying, flushing and compacting,
 //! equals an older image with the oplog replayed on top. And manifests, the oplog, and blocks that changed in between are
 //! readable. It does not show that the source has the same data, nor that blocks which both images share are whole; a
 //! check of the data does that. Collections whose layers have the same blocks in both are equal, and are not read.
@@ -32,7 +32,7 @@ use super::run::Run;
 const OBJECT: &str = "proof";
 
 impl Run {
-    /// Verifies the requested instant, or one chosen at random.
+    /// Verifies the requested point in time, or one chosen at random.
     pub async fn prove(&mut self, wanted: Option<Ts>) -> Result<(), WorkError> {
         let mut found = inventory(&self.set).await.map_err(retryable)?;
         found.0.retain(|base| !base.is_damaged());
@@ -44,28 +44,12 @@ impl Run {
                 verification::pick(&spans, self.set.ctx.host.entropy.number()).ok_or_else(only_one_plan)?
             }
         };
+
         let ways = verification::verification_plans(bases, ranges, *current, at).ok_or_else(only_one_plan)?;
-        let comparison = {
-            let (set, ways, number) = (self.set.clone(), ways.clone(), self.set.ctx.host.entropy.number());
-            let (mut answer, answered) = oneshot::channel();
-            let proving = async move {
-                let comparison = tokio::select! {
-                    biased;
-                    () = answer.closed() => Err(TaskEnded::Aborted),
-                    comparison = caught(compare(&set, &ways, number)) => comparison,
-                };
-                for way in [0, 1] {
-                    scratch::remove_scratch(&set.ctx, scratch(number, way)).await;
-                }
-                let _ = answer.send(comparison);
-            };
-            // The comparison ends with this actor. The task is detached only to remove the scratch files then.
-            self.set.ctx.host.spawn(proving).detach();
-            let ended = answered.await.unwrap_or(Err(TaskEnded::Aborted));
-            ended??
-        };
+        let comparison = self.compare_in_task(ways.clone()).await?;
         self.standing.counts.bytes = comparison.bytes;
         let differing = comparison.differing;
+
         self.standing.verification = Some(VerificationResult {
             at,
             ways: format!("{} and {}", describe_plan(&ways.near), describe_plan(&ways.far)),
@@ -79,6 +63,7 @@ impl Run {
             documents: comparison.documents,
             bytes: comparison.bytes,
         });
+
         if differing.is_empty() {
             self.sound(OBJECT).await
         } else {
@@ -93,6 +78,28 @@ impl Run {
             .await
         }
     }
+
+    /// Runs [`compare`] in a task of its own, which removes its scratch files however the comparison ends.
+    async fn compare_in_task(&self, ways: VerificationPlans) -> Result<Compared, WorkError> {
+        let set = self.set.clone();
+        let number = self.set.ctx.host.entropy.number();
+        let (mut answer, answered) = oneshot::channel();
+        let proving = async move {
+            let comparison = tokio::select! {
+                biased;
+                () = answer.closed() => Err(TaskEnded::Aborted),
+                comparison = caught(compare(&set, &ways, number)) => comparison,
+            };
+            for way in [0, 1] {
+                scratch::remove_scratch(&set.ctx, scratch(number, way)).await;
+            }
+            let _ = answer.send(comparison);
+        };
+
+        // The comparison ends with this actor. The task is detached only to remove the scratch files then.
+        self.set.ctx.host.spawn(proving).detach();
+        answered.await.unwrap_or(Err(TaskEnded::Aborted))?
+    }
 }
 
 fn only_one_plan() -> WorkError {
@@ -102,10 +109,10 @@ fn only_one_plan() -> WorkError {
     ))
 }
 
-fn retryable(refusal: RequestError) -> WorkError {
-    match refusal.kind {
-        RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => WorkError::Retry(refusal.message),
-        _ => WorkError::Blocked(refusal.message),
+fn retryable(error: RequestError) -> WorkError {
+    match error.kind {
+        RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => WorkError::Retry(error.message),
+        _ => WorkError::Blocked(error.message),
     }
 }
 
@@ -128,7 +135,7 @@ fn describe_plan(plan: &Plan) -> String {
     }
 }
 
-/// Numbers of temporary folders, in a range that restores do not use.
+/// Numbers of temporary directories, in a range that restores do not use.
 /// `number` is random, since each replica set counts its own checks.
 fn scratch(number: u64, way: u64) -> u64 {
     (1 << 63) | (number << 1) | way
@@ -142,17 +149,19 @@ struct Compared {
 }
 
 async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number: u64) -> Result<Compared, WorkError> {
-    let near = made(set, &ways.near, scratch(number, 0)).await?;
-    let far = made(set, &ways.far, scratch(number, 1)).await?;
+    let near = materialize(set, &ways.near, scratch(number, 0)).await?;
+    let far = materialize(set, &ways.far, scratch(number, 1)).await?;
+
     let mut compared = Compared::default();
     let uuids =
-        |made: &PointInTimeData| -> Vec<CollectionUuid> { made.head().collections().map(|c| c.uuid()).collect() };
+        |data: &PointInTimeData| -> Vec<CollectionUuid> { data.head().collections().map(|c| c.uuid()).collect() };
     let all: BTreeSet<CollectionUuid> = uuids(&near).into_iter().chain(uuids(&far)).collect();
     if near.at() != far.at() {
         compared
             .differing
             .push(format!("one ends at {}, the other at {}", near.at(), far.at()));
     }
+
     for uuid in all {
         match (near.head().collection(uuid), far.head().collection(uuid)) {
             (Some(one), Some(other)) => {
@@ -163,11 +172,11 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
                         .differing
                         .push(format!("{} is defined differently", one.namespace()));
                 }
-                let digest = if one.layers() == other.layers() || one.is_partial() || other.is_partial() {
+                if one.layers() == other.layers() || one.is_partial() || other.is_partial() {
                     continue;
-                } else {
-                    near.head().digest(uuid).await.map_err(damaged)?
-                };
+                }
+
+                let digest = near.head().digest(uuid).await.map_err(damaged)?;
                 let again = far.head().digest(uuid).await.map_err(damaged)?;
                 compared.documents += digest.documents;
                 compared.bytes += digest.bytes + again.bytes;
@@ -203,7 +212,7 @@ fn damaged(error: HeadError) -> WorkError {
     }
 }
 
-async fn made(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, WorkError> {
+async fn materialize(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, WorkError> {
     let scratch = scratch::scratch(set, scratch).await;
     let scratch = scratch.map_err(|error| retryable(error.into()))?;
     materialize_as_planned(set, plan, scratch, Extent::Everything)

@@ -24,7 +24,7 @@ use crate::damage::{clear_damage, repair_or_record};
 use crate::finding::Finding;
 
 /// How often a document is read that changes each time. After that it is left to the next comparison.
-const LOOKS: usize = 3;
+const READ_ATTEMPTS: usize = 3;
 /// How long corrections wait for others. Each repair is a snapshot, and a failover repeats what came after the last.
 pub(super) const CORRECTIONS_WAIT: Duration = Duration::from_secs(120);
 /// The memory that a correction takes beside its document.
@@ -107,10 +107,11 @@ impl Comparer {
             // The documents of a missing collection can be compared once the head has that collection.
             self.repair().await?;
         }
+
         let open = |head: &Head, _: &Repair| {
             let views = head
                 .collections()
-                .filter(|one| has_views(one) && one.namespace().is_backed_up());
+                .filter(|collection| has_views(collection) && collection.namespace().is_backed_up());
             views
                 .map(|views| Ranges::open(head, views, None))
                 .collect::<Result<Vec<_>, _>>()
@@ -124,9 +125,10 @@ impl Comparer {
 
     /// Compares a range.
     pub async fn range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), WorkError> {
-        let (namespace, most) = (&ranges.of.namespace, limits::COMPARED_RANGE_MAX_DOCUMENTS as u64);
+        let namespace = &ranges.of.namespace;
+        let max_documents = limits::COMPARED_RANGE_MAX_DOCUMENTS as u64;
         // The other half of the limit is for documents that only the source has.
-        if range.digest.documents > most / 2 {
+        if range.digest.documents > max_documents / 2 {
             self.position.has_gaps = true;
             self.sides.left_open();
             let count = range.digest.documents;
@@ -135,6 +137,7 @@ impl Comparer {
             ));
             return Ok(());
         }
+
         // A secondary that lacks a document would agree with a head that has lost it.
         let member = if self.mode == Mode::Heal { Primary } else { Secondary };
         match documents::suspects(&self.sides, member, ranges, range).await? {
@@ -146,10 +149,11 @@ impl Comparer {
                 }
             }
             None => {
-                let what = format!("more than {} documents are missing in the backup", most / 2);
+                let what = format!("more than {} documents are missing in the backup", max_documents / 2);
                 self.leave(namespace, &what, 1, &self.resync()).await?;
             }
         }
+
         self.position.documents += range.digest.documents;
         self.progress.counts.bytes += range.bytes;
         self.repair_if_due().await
@@ -170,9 +174,13 @@ impl Comparer {
         if self.mode == Mode::Heal {
             return self.settle_lost(of, suspects).await;
         }
-        for _ in 0..LOOKS {
+
+        for _ in 0..READ_ATTEMPTS {
             let first = documents::compare(&self.sides, of, Secondary, suspects).await?;
-            let different = first.different.into_iter().map(|one| (one.key, one.suspect));
+            let different = first
+                .different
+                .into_iter()
+                .map(|difference| (difference.key, difference.suspect));
             let mut second = documents::compare(&self.sides, of, Primary, different.collect()).await?;
             if let Some(equal) = second.equal.first() {
                 self.on_secondary_only(&of.namespace, &self.document(of, &equal.id));
@@ -181,6 +189,7 @@ impl Comparer {
             suspects = first.undecided;
             suspects.append(&mut second.undecided);
         }
+
         if !suspects.is_empty() {
             self.sides.left_open();
         }
@@ -190,7 +199,7 @@ impl Comparer {
     /// Copies the suspects that are lost. Any other difference is left to a comparison that reports it and places a hold.
     async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), WorkError> {
         suspects.retain(|key, _| self.lost.iter().any(|range| range.contains(key)));
-        for _ in 0..LOOKS {
+        for _ in 0..READ_ATTEMPTS {
             let seen = documents::compare(&self.sides, of, Primary, suspects).await?;
             self.correct(of, seen.different).await?;
             suspects = seen.undecided;
@@ -201,15 +210,24 @@ impl Comparer {
         Ok(())
     }
 
-    async fn correct(&mut self, of: &Compared, all: Vec<Difference>) -> Result<(), WorkError> {
-        let Some(first) = all.first() else { return Ok(()) };
+    async fn correct(&mut self, of: &Compared, differences: Vec<Difference>) -> Result<(), WorkError> {
+        let Some(first) = differences.first() else {
+            return Ok(());
+        };
         let what = format!("{} {}", self.document(of, &first.suspect.id), first.what);
-        let bytes: usize = all.iter().flat_map(|one| &one.source).map(|copy| copy.len()).sum();
-        if self.found(&of.namespace, &what, all.len() as u64, bytes as u64).await? {
-            for one in all {
+        let bytes: usize = differences
+            .iter()
+            .flat_map(|difference| &difference.source)
+            .map(|copy| copy.len())
+            .sum();
+        if self
+            .found(&of.namespace, &what, differences.len() as u64, bytes as u64)
+            .await?
+        {
+            for difference in differences {
                 self.sides
                     .repair
-                    .correct_document(of.uuid, one.key, one.source.as_deref());
+                    .correct_document(of.uuid, difference.key, difference.source.as_deref());
             }
         }
         Ok(())
@@ -217,16 +235,22 @@ impl Comparer {
 
     /// Names a document by its `_id`, unless the deployment is encrypted: findings and alerts are not.
     fn document(&self, of: &Compared, id: &[u8]) -> String {
-        let (set, state) = (&self.sides.set, self.sides.set.ctx.control.state());
+        let set = &self.sides.set;
+        let state = self.sides.set.ctx.control.state();
         let is_plain = state
             .deployments
             .get(set.id.deployment())
             .is_some_and(|known| known.key.is_none());
-        let id: Option<bson::Document> = bson::deserialize_from_slice(id).ok().filter(|_| is_plain);
+        let id: Option<bson::Document> = if is_plain {
+            bson::deserialize_from_slice(id).ok()
+        } else {
+            None
+        };
         let kind = if of.layout == Layout::Views { "view" } else { "document" };
         let Some(id) = id.and_then(|mut id| id.remove("_id")) else {
             return format!("a {kind}");
         };
+
         let id = id.into_relaxed_extjson().to_string();
         let (shown, rest) = id.split_at(id.floor_char_boundary(limits::SHOWN_ID_BYTES));
         format!("the {kind} with _id {shown}{}", if rest.is_empty() { "" } else { "…" })
@@ -235,7 +259,7 @@ impl Comparer {
     /// Records differences, of which `what` is the first. Returns whether the caller shall correct them.
     async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, WorkError> {
         if self.mode == Mode::Report || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
-            let cure = if self.mode == Mode::Report {
+            let fix = if self.mode == Mode::Report {
                 format!(
                     "`headwater verify source {} --full` repairs it",
                     self.sides.set.id.deployment()
@@ -243,9 +267,10 @@ impl Comparer {
             } else {
                 self.resync()
             };
-            self.leave(namespace, what, count, &cure).await?;
+            self.leave(namespace, what, count, &fix).await?;
             return Ok(false);
         }
+
         let pending = self.pending.get_or_insert_with(|| Pending {
             since: Instant::now(),
             bytes: 0,
@@ -254,12 +279,14 @@ impl Comparer {
         let bytes = bytes + count * CORRECTION_BYTES;
         pending.bytes += bytes;
         self.position.copied_bytes += bytes;
-        let (_, all) = pending
+
+        let (_, total) = pending
             .collections
             .entry(namespace.clone())
             .or_insert((what.to_owned(), 0));
-        *all += count;
-        if self.mode == Mode::Repair && *all == count && !self.unrepaired.contains(namespace) {
+        *total += count;
+        // Only the first differences of a collection are recorded as damage.
+        if self.mode == Mode::Repair && *total == count && !self.unrepaired.contains(namespace) {
             self.record_damage(namespace, what).await?;
         }
         Ok(true)
@@ -271,15 +298,15 @@ impl Comparer {
     }
 
     /// Records differences that stay.
-    async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, cure: &str) -> Result<(), WorkError> {
+    async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, fix: &str) -> Result<(), WorkError> {
         self.progress.faults += count;
         self.position.has_differences = true;
         self.sides.left_open();
         if self.unrepaired.insert(namespace.clone()) {
             if self.mode != Mode::Heal {
-                self.record_damage(namespace, &format!("{what}; {cure}")).await?;
+                self.record_damage(namespace, &format!("{what}; {fix}")).await?;
             }
-            self.warn(format!("{namespace}: {what}; {cure}"));
+            self.warn(format!("{namespace}: {what}; {fix}"));
         }
         Ok(())
     }
@@ -327,7 +354,9 @@ impl Comparer {
         let Some((namespace, (what, _))) = collections.first_key_value() else {
             return Ok(());
         };
-        let (set, example) = (self.sides.set.clone(), format!("{namespace}: {what}"));
+
+        let set = self.sides.set.clone();
+        let example = format!("{namespace}: {what}");
         if self.progress.repaired == 0 {
             // The backup may have the last copy of what the source has lost. The hold keeps it, and its alert outlasts
             // the repair, so it comes first.
@@ -336,6 +365,7 @@ impl Comparer {
             set.place_hold(before, HoldCause::ChangedWithoutOplog, &reason).await?;
             self.sides.reach(Ts(before.0.saturating_add(1))).await?;
         }
+
         let at = self.sides.publish_repair(RepairKind::Difference(example)).await?;
         for (namespace, (what, count)) in collections {
             self.progress.repaired += count;

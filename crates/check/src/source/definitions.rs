@@ -23,7 +23,7 @@ pub(super) struct Redefinition {
     pub source: Option<CollectionMeta>,
 }
 
-/// The collections that a member defines differently. They stay watched until the next look.
+/// The collections that a member defines differently. The head watches them for changes until the next comparison.
 pub(super) async fn compare(
     sides: &Sides,
     member: ComparedMember,
@@ -36,13 +36,15 @@ pub(super) async fn compare(
         (head.applied().ts, kept.map(definition).collect::<Definitions>())
     };
     let (at, known) = sides.head(watch).await?;
+
     let answer = sides.source(member, at, CompareRead::Definitions).await?;
     let answer = answer.ok_or_else(|| WorkError::Retry("a collection was dropped while it was listed".to_owned()))?;
     let listed = answer.documents.iter().map(|meta| bson::deserialize_from_slice(meta));
     let mut found = differences(known, listed.collect::<Result<_, _>>().map_err(malformed)?);
+
     // The agent only assumes the indexes of what it may not read.
     let report = sides.set.live_status.last_report();
-    found.retain(|_, one| !report.is_unreadable(&one.namespace));
+    found.retain(|_, redefinition| !report.is_unreadable(&redefinition.namespace));
     if !found.is_empty() {
         sides.reach(answer.until).await?;
         found.retain(|uuid, _| !sides.repair.was_redefined(*uuid));
@@ -84,10 +86,12 @@ fn differences(mut known: Definitions, listed: Vec<CollectionMeta>) -> BTreeMap<
             },
         );
     }
+
     // Agents before 0.4.0 do not list the catalog of search indexes.
     known.retain(|_, (namespace, _)| !namespace.is_search_catalog());
     for (uuid, (namespace, _)) in known {
-        let (what, source) = ("the collection does not exist at the source".to_owned(), None);
+        let what = "the collection does not exist at the source".to_owned();
+        let source = None;
         found.insert(
             uuid,
             Redefinition {

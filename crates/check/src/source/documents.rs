@@ -28,6 +28,7 @@ pub(super) async fn suspects(
     range: &Range,
 ) -> Result<Option<Suspects>, WorkError> {
     let read = |wanted: Wanted| sides.source(member, ranges.at.ts, ranges.of.read(wanted));
+
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
         Some(source) if source.digest.documents > limits::COMPARED_RANGE_MAX_DOCUMENTS as u64 => {
@@ -36,7 +37,8 @@ pub(super) async fn suspects(
             }
             // The source was read later than the head, so a bulk load may explain this. The next attempt has it.
             sides.reach(source.until).await?;
-            let (namespace, name) = (&ranges.of.namespace, sides.set.id.deployment());
+            let namespace = &ranges.of.namespace;
+            let name = sides.set.id.deployment();
             return Err(WorkError::Retry(format!(
                 "{namespace} has far more documents there; unless they are being loaded, run `headwater deployment resync {name}`"
             )));
@@ -47,6 +49,7 @@ pub(super) async fn suspects(
     let Some(source) = source else {
         return Ok(Some(Suspects::new()));
     };
+
     let source = by_key(source.documents.iter().map(|sent| summary(sent)))?;
     let backup = by_key(range.documents.iter().cloned())?;
     Ok(Some(unequal(backup, source, ranges.of.awaits_trim)))
@@ -62,10 +65,11 @@ fn summary(sent: &[u8]) -> Summary {
 }
 
 fn by_key(all: impl Iterator<Item = Summary>) -> Result<Suspects, WorkError> {
-    all.map(|one| Ok((DocumentKey::of_document(&one.id).map_err(malformed)?, one)))
+    all.map(|summary| Ok((DocumentKey::of_document(&summary.id).map_err(malformed)?, summary)))
         .collect()
 }
 
+/// The documents that only one side has, or whose fingerprints differ. With `awaits_trim`, the backup may have more.
 fn unequal(mut backup: Suspects, mut source: Suspects, awaits_trim: bool) -> Suspects {
     source.retain(|key, theirs| {
         backup
@@ -80,7 +84,9 @@ fn unequal(mut backup: Suspects, mut source: Suspects, awaits_trim: bool) -> Sus
 
 /// Takes as many suspects as one order and its answer can hold, and at least one.
 pub(super) fn next_batch(suspects: &mut Suspects) -> Suspects {
-    let (mut batch, mut id_bytes, mut bytes) = (Suspects::new(), 0, 0);
+    let mut batch = Suspects::new();
+    let mut id_bytes = 0;
+    let mut bytes = 0;
     while batch.len() < limits::FETCH_BATCH
         && id_bytes < limits::FETCH_BATCH_BYTES
         && bytes < limits::COMPARED_RANGE_BYTES
@@ -105,7 +111,7 @@ pub(super) struct Difference {
 /// What a look at some suspects has shown.
 #[derive(Default)]
 pub(super) struct Verdicts {
-    /// They stay watched until the next look.
+    /// The head watches them for changes until the next comparison.
     pub different: Vec<Difference>,
     pub equal: Vec<Summary>,
     /// They changed while they were read.
@@ -123,15 +129,19 @@ pub(super) async fn compare(
     if suspects.is_empty() {
         return Ok(verdicts);
     }
-    let (uuid, keys) = (of.uuid, suspects.keys().cloned().collect::<Vec<_>>());
+
+    let uuid = of.uuid;
+    let keys = suspects.keys().cloned().collect::<Vec<_>>();
     let watch = move |head: &Head, repair: &Repair| {
-        head.collection(uuid).filter(|one| !one.is_partial())?;
+        head.collection(uuid).filter(|collection| !collection.is_partial())?;
         Some((HeadPosition::of(head), head.watch(repair, uuid, &keys)))
     };
     let Some((at, backup)) = sides.head(watch).await? else {
         return Ok(verdicts);
     };
-    let (backup, ids) = (backup?, suspects.values().map(|suspect| hex::encode(&suspect.id)));
+
+    let backup = backup?;
+    let ids = suspects.values().map(|suspect| hex::encode(&suspect.id));
     let Some(answer) = sides
         .source(member, at.ts, of.read(Wanted::Copies(ids.collect())))
         .await?
@@ -139,11 +149,13 @@ pub(super) async fn compare(
         return Ok(verdicts);
     };
     sides.reach(answer.until).await?;
+
     let may_lag = at.may_lag(&answer);
     let mut copies = BTreeMap::new();
     for copy in answer.documents {
         copies.insert(DocumentKey::of_document(&copy).map_err(malformed)?, copy);
     }
+
     for (key, suspect) in suspects {
         let source = copies.remove(&key);
         match difference(of, backup.get(&key).await?.as_deref(), source.as_deref()) {

@@ -27,26 +27,31 @@ pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Res
     let uncopied = move |head: &Head, _: &Repair| {
         let expected = head
             .uncopied(head.filter())
-            .filter(|one| report.is_expected(one.namespace()));
+            .filter(|collection| report.is_expected(collection.namespace()));
         Vec::from_iter(expected.map(Collection::uuid))
     };
     let all = sides.head(uncopied).await?;
+
     // A transaction that was prepared before a collection entered is stored without its changes there, so the pages must have those.
     sides.await_prepared().await?;
 
-    let (mut published, mut has_news, mut outcome) = (Instant::now(), false, Ok(!all.is_empty()));
+    let mut published = Instant::now();
+    let mut has_unpublished = false;
+    let mut outcome = Ok(!all.is_empty());
     for uuid in &all {
         match copy(&sides, *uuid).await {
-            Ok(()) => has_news = true,
+            Ok(()) => has_unpublished = true,
             // A collection that the source does not let the agent read must not keep the others out.
-            Err(fault) if sides.reach(Ts::ZERO).await.is_ok() && set.live_status.last_report().is_streamed() => {
-                outcome = Err(fault)
+            Err(error) if sides.reach(Ts::ZERO).await.is_ok() && set.live_status.last_report().is_streamed() => {
+                outcome = Err(error)
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         }
-        if has_news && (all.last() == Some(uuid) || published.elapsed() >= CORRECTIONS_WAIT) {
-            patiently(async || sides.publish_additions(RepairKind::Copy).await).await?;
-            (published, has_news) = (Instant::now(), false);
+
+        if has_unpublished && (all.last() == Some(uuid) || published.elapsed() >= CORRECTIONS_WAIT) {
+            with_retries(async || sides.publish_additions(RepairKind::Copy).await).await?;
+            published = Instant::now();
+            has_unpublished = false;
         }
     }
     outcome
@@ -56,20 +61,21 @@ async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), WorkError> {
     sides
         .change_head(Ts::ZERO, move |head, repair| head.begin_copy(repair, uuid))
         .await?;
+
     let mut next = NextPage::After(None);
     while let NextPage::After(last) = next {
         let after = last.map(|last| hex::encode(id_of(&last)));
-        next = patiently(async || page(sides, uuid, after.clone()).await).await?;
+        next = with_retries(async || page(sides, uuid, after.clone()).await).await?;
     }
     Ok(())
 }
 
 /// Repeats a step, so that an election or a long checkpoint does not cost the pages that are there.
-async fn patiently<T>(step: impl AsyncFn() -> Result<T, WorkError>) -> Result<T, WorkError> {
+async fn with_retries<T>(step: impl AsyncFn() -> Result<T, WorkError>) -> Result<T, WorkError> {
     for _ in 0..FAILURES {
         match step().await {
-            Err(WorkError::Retry(why)) => {
-                tracing::info!("the copy of a collection is interrupted, and continues: {why}")
+            Err(WorkError::Retry(reason)) => {
+                tracing::info!("the copy of a collection is interrupted, and continues: {reason}")
             }
             ended => return ended,
         }
@@ -93,16 +99,19 @@ async fn page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -> Res
     if after.is_none() {
         tracing::info!(collection = %of.namespace, "copying a collection that has entered the backup");
     }
+
     let read = of.read(Wanted::Page { after, is_capped });
     let Some(answer) = sides.source(ComparedMember::Secondary, at, read).await? else {
         return Ok(NextPage::None);
     };
+
     let bytes = answer.documents.iter().map(|document| document.len() as u64).sum();
     // Servers reject the greatest value as a lower bound.
     let is_greatest =
         |document: &[u8]| !is_capped && raw::id_of(document).is_ok_and(|id| id.kind == raw::kind::MAX_KEY);
     let is_last =
         !is_page_full(answer.digest.documents, bytes) || answer.documents.last().is_none_or(|last| is_greatest(last));
+
     let at_least = if is_capped { answer.until } else { Ts::ZERO };
     let end = move |head: &mut Head, repair: &Repair| head.end_page(repair, answer.documents, is_last);
     Ok(sides.change_head(at_least, end).await??)

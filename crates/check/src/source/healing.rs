@@ -25,7 +25,7 @@ use super::comparer::{Comparer, Mode};
 use super::documents::Suspects;
 use super::ranges::{Compared, Ranges, Summary};
 use super::sides::Sides;
-use super::{POSITION_SERVES, is_readable};
+use super::{POSITION_MAX_AGE, is_readable};
 use crate::run::Run;
 
 /// Holes that are compared together: the keys after the first, up to the second. `None` is no bound.
@@ -45,13 +45,11 @@ fn spans(holes: &[Hole], is_bound: impl Fn(&DocumentKey) -> bool) -> Vec<Span> {
         records: hole.records,
     };
     let mut all: Vec<Span> = holes.iter().map(span).collect();
-    if !all
-        .iter()
-        .flat_map(|span| span.after.iter().chain(&span.until))
-        .all(is_bound)
-    {
+    let mut bounds = all.iter().flat_map(|span| span.after.iter().chain(&span.until));
+    if !bounds.all(is_bound) {
         all.iter_mut().for_each(|span| (span.after, span.until) = (None, None));
     }
+
     all.sort_by(|a, b| a.after.cmp(&b.after));
     all.dedup_by(|next, kept| {
         let has_room = kept.records < limits::COMPARED_RANGE_DOCUMENTS as u64;
@@ -65,7 +63,7 @@ fn spans(holes: &[Hole], is_bound: impl Fn(&DocumentKey) -> bool) -> Vec<Span> {
     all
 }
 
-fn of_blocks<'a>(state: &'a State, set: &ReplicaSetId) -> impl Iterator<Item = &'a Damage> {
+fn block_damage<'a>(state: &'a State, set: &ReplicaSetId) -> impl Iterator<Item = &'a Damage> {
     let known = state.integrity_of(set).into_iter();
     known
         .flat_map(|known| known.damage.values())
@@ -79,13 +77,13 @@ fn newest_snapshot<'a>(state: &'a State, set: &'a ReplicaSetId) -> Option<&'a Sn
 
 /// Whether any block is lost. The head may need one that its recovery image does not, because it has moved on since.
 pub(super) fn may_help(state: &State, set: &ReplicaSetId) -> bool {
-    of_blocks(state, set).next().is_some()
+    block_damage(state, set).next().is_some()
 }
 
 /// Whether the recovery image or the newest snapshot needs a lost block.
 pub(crate) fn is_due(state: &State, set: &ReplicaSetId) -> bool {
     let newest = || newest_snapshot(state, set);
-    of_blocks(state, set).any(|damage| damage.head || newest().is_some_and(|id| damage.snapshots.contains(id)))
+    block_damage(state, set).any(|damage| damage.head || newest().is_some_and(|id| damage.snapshots.contains(id)))
 }
 
 impl Run {
@@ -97,11 +95,12 @@ impl Run {
             Mode::Heal,
         );
         let stacks = |head: &Head, _: &Repair| -> Vec<(Compared, Vec<Layer>)> {
-            let readable = head.collections().filter(|one| is_readable(one));
+            let readable = head.collections().filter(|collection| is_readable(collection));
             readable
-                .map(|one| (Compared::of(head, one), one.layers().to_vec()))
+                .map(|collection| (Compared::of(head, collection), collection.layers().to_vec()))
                 .collect()
         };
+
         let mut survey = lost_blocks::survey(&self.set).await?;
         let mut healed = 0;
         for (of, layers) in comparer.sides.head(stacks).await? {
@@ -109,7 +108,9 @@ impl Run {
             if holes.is_empty() {
                 continue;
             }
-            let (namespace, name) = (&of.namespace, self.set.id.deployment());
+
+            let namespace = &of.namespace;
+            let name = self.set.id.deployment();
             if of.awaits_trim {
                 // The head evicts by the order of the documents, which copies do not have.
                 comparer.warn(format!(
@@ -117,15 +118,18 @@ impl Run {
                 ));
                 continue;
             }
+
             let lost: BTreeSet<BlockId> = holes.iter().map(|hole| hole.block).collect();
             self.set.repository.blocks().add_lost(lost.iter().copied());
             comparer.sides.repair.omit(of.uuid, lost.clone());
             let ranges = holes.iter().map(|hole| LostRange::of(of.uuid, namespace, hole));
             comparer.lost = LostRange::joined(ranges.collect());
+
             let mut is_settled = true;
             for span in spans(&holes, |key| of.bound(key).is_some()) {
                 is_settled &= compare_span(&mut comparer, &of, &span).await?;
             }
+
             // Removing one hole reads its neighbours, so all go at once.
             if is_settled {
                 comparer.sides.repair.replace(of.uuid, lost);
@@ -135,10 +139,12 @@ impl Run {
                 ));
             }
         }
+
         // Copies take effect even if a hole stays, so that the next attempt has less to copy.
         if healed > 0 || comparer.durable_progress().is_none() {
             comparer.repair().await?;
         }
+
         self.standing.repaired += healed;
         self.standing.findings.append(&mut comparer.progress.findings);
         self.reassess_blocks().await?;
@@ -150,7 +156,7 @@ impl Run {
         let (state, record) = self.set.record()?;
         let id = &self.set.id;
         let is_damaged = newest_snapshot(&state, id).is_some_and(|newest| state.damage_of(id, newest).is_some());
-        if !is_damaged || of_blocks(&state, id).any(|damage| damage.head) {
+        if !is_damaged || block_damage(&state, id).any(|damage| damage.head) {
             return Ok(());
         }
         snapshot::request(&self.set, record.incarnation, snapshot::REPAIR).await
@@ -162,19 +168,22 @@ async fn compare_span(comparer: &mut Comparer, of: &Compared, span: &Span) -> Re
     comparer.sides.take_left_open();
     let mut from = span.after.as_ref().and_then(|key| of.bound(key));
     loop {
-        let (uuid, end, begin) = (of.uuid, span.until.clone(), from.take());
+        let uuid = of.uuid;
+        let end = span.until.clone();
+        let begin = from.take();
         let open = move |head: &Head, _: &Repair| {
-            let open = |one: &Collection| Ranges::open(head, one, begin).map(|ranges| ranges.ending(end));
+            let open = |collection: &Collection| Ranges::open(head, collection, begin).map(|ranges| ranges.ending(end));
             head.collection(uuid)
-                .filter(|one| is_readable(one))
+                .filter(|collection| is_readable(collection))
                 .map(open)
                 .transpose()
         };
         let Some(mut ranges) = comparer.sides.head(open).await?? else {
             return Ok(false);
         };
+
         let opened = Instant::now();
-        while from.is_none() || opened.elapsed() < POSITION_SERVES {
+        while from.is_none() || opened.elapsed() < POSITION_MAX_AGE {
             let range = ranges.next().await?;
             comparer.range(&ranges, &range).await?;
             if ranges.has_ended() {

@@ -92,7 +92,7 @@ fn may_begin_range(order: Order, document: &[u8]) -> bool {
             Order::Collated => !has_text,
             Order::Unknown => false,
         };
-        // Servers refuse the greatest value as a lower bound.
+        // Servers reject the greatest value as a lower bound.
         is_ordered && id.kind != kind::MAX_KEY && id.value.len() <= limits::COMPARED_BOUND_MAX_BYTES
     })
 }
@@ -176,6 +176,7 @@ impl Ranges {
                 range.bounds.to = self.end.as_ref().and_then(|end| self.of.bound(end));
                 return Ok(range);
             };
+
             let is_full = range.bytes >= limits::COMPARED_RANGE_BYTES
                 || range.documents.len() >= limits::COMPARED_RANGE_DOCUMENTS;
             if is_full && may_begin_range(self.of.order, document) {
@@ -183,7 +184,9 @@ impl Ranges {
                 range.bounds.to.clone_from(&self.from);
                 return Ok(range);
             }
-            let (fingerprint, length) = (self.of.layout.fingerprint(document), document.len() as u64);
+
+            let fingerprint = self.of.layout.fingerprint(document);
+            let length = document.len() as u64;
             range.digest.add(fingerprint);
             range.bytes += length;
             if range.documents.len() < limits::COMPARED_RANGE_MAX_DOCUMENTS {

@@ -1,4 +1,4 @@
-//! The two sides of a comparison: the head, which another child has, and the source, which the agent reads.
+//! The two sides of a comparison: the head, which another actor has, and the source, which the agent reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +71,7 @@ impl Reach {
     ) -> Result<T, WorkError> {
         let (answer, answered) = oneshot::channel();
         let read = Box::new(move |head: &mut Head| _ = answer.send(read(head)));
-        of_head(set, self.head.read(ReadRequest { at_least, read }), answered).await
+        await_head(set, self.head.read(ReadRequest { at_least, read }), answered).await
     }
 }
 
@@ -86,7 +86,7 @@ pub(super) struct Sides {
     left_open: AtomicBool,
 }
 
-async fn of_head<T>(
+async fn await_head<T>(
     set: &ReplicaSetContext,
     request: impl Future<Output = ()>,
     answer: oneshot::Receiver<T>,
@@ -173,8 +173,9 @@ impl Sides {
 
     /// Lets the corrections take effect, and returns at which position.
     pub async fn publish_repair(&self, kind: RepairKind) -> Result<Ts, WorkError> {
-        let (repair, (answer, answered)) = (self.repair.clone(), oneshot::channel());
-        of_head(
+        let repair = self.repair.clone();
+        let (answer, answered) = oneshot::channel();
+        await_head(
             &self.set,
             self.reach.head.repair(RepairRequest { repair, kind, answer }),
             answered,
@@ -216,6 +217,7 @@ impl Sides {
             member,
             read,
         };
+
         match self.reach.source.ask(order, AGENT_WITHIN).await {
             Some((CompareOutcome::Read { digest, until }, documents)) => {
                 let mut read_until = self.read_until.lock();
@@ -242,7 +244,7 @@ impl Sides {
 /// Why an order got no report. An agent that has lost its source takes no orders, and reports that fault instead.
 fn unanswered(reported: Option<StreamProblem>) -> WorkError {
     WorkError::Retry(match reported {
-        Some(fault) => fault.to_string(),
+        Some(problem) => problem.to_string(),
         None => format!(
             "no agent has answered within {} s; is one running, and is it of release 0.2.0 or newer?",
             AGENT_WITHIN.as_secs()
@@ -250,7 +252,7 @@ fn unanswered(reported: Option<StreamProblem>) -> WorkError {
     })
 }
 
-/// The fault for BSON that cannot be compared.
+/// The error for BSON that cannot be compared.
 pub(super) fn malformed(error: impl std::fmt::Display) -> WorkError {
     WorkError::Blocked(format!("a document cannot be compared: {error}"))
 }
