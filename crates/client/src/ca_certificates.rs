@@ -14,13 +14,13 @@ pub fn read(ca_file: Option<&Path>) -> Outcome<Option<Vec<u8>>> {
     ca_file.map(read_file).transpose()
 }
 
-/// The same for a process that outlives the renewal of its authorities.
+/// Like [`read`], for a process that outlives the renewal of its authorities.
 pub fn watch(ca_file: Option<&Path>, host: &Host) -> Outcome<Authorities> {
     Authorities::watch(ca_file, host.blocking.clone(), read_file)
 }
 
 fn read_file(path: &Path) -> Outcome<Vec<u8>> {
-    let pem = read_pem(path).map_err(|e| file_error("read", path, &e))?;
+    let pem = read_pem(path).map_err(|error| file_error("read", path, &error))?;
     match Certificate::from_pem_bundle(&pem) {
         Ok(found) if !found.is_empty() => Ok(pem),
         _ => {

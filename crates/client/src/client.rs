@@ -55,14 +55,18 @@ impl Client {
     pub fn new(access: Access) -> Outcome<Self> {
         headwater_host::real::use_ring();
         let secured = access.services.iter().any(|url| ca_certificates::is_secured(url));
-        let unusable = |e: reqwest::Error| {
-            let failure = CommandError::new(Exit::Failed, format!("the HTTP client cannot start: {}", innermost(&e)));
+        let unusable = |error: reqwest::Error| {
+            let failure = CommandError::new(
+                Exit::Failed,
+                format!("the HTTP client cannot start: {}", innermost(&error)),
+            );
             if secured {
                 failure.help("pass the CA certificate of the backup server with --ca-file")
             } else {
                 failure
             }
         };
+
         let builder = reqwest::Client::builder();
         let builder = ca_certificates::with_ca(builder, secured, access.ca_pem.as_deref()).map_err(unusable)?;
         let http = builder
@@ -114,9 +118,9 @@ impl Client {
     /// Sends a GET request that takes long, to the first address that answers a quick one.
     pub async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
         let quick = self.stream(CLUSTER).await?;
-        let mut one = self.clone();
-        one.access.services = vec![quick.url().origin().ascii_serialization()];
-        one.get(path).await
+        let mut client = self.clone();
+        client.access.services = vec![quick.url().origin().ascii_serialization()];
+        client.get(path).await
     }
 
     /// Sends a POST request.
@@ -134,6 +138,7 @@ impl Client {
             if failure.is_unanswered {
                 unanswered_since.get_or_insert_with(Instant::now);
             }
+
             let is_over = unanswered_since.is_none_or(|since| since.elapsed() >= REPEAT_FOR);
             if is_over || !matches!(failure.exit, Exit::Unreachable | Exit::Retry) {
                 return answer;
@@ -192,7 +197,7 @@ impl Client {
         path: &str,
         body: Option<&B>,
     ) -> Outcome<Response> {
-        let mut last =
+        let mut last_error =
             CommandError::new(Exit::Usage, "no service address is set").help("pass --service http://HOST:PORT");
         let services = &self.access.services;
         for (number, service) in services.iter().enumerate() {
@@ -203,7 +208,7 @@ impl Client {
                 match self.cluster_at(service, deadline).await {
                     Ok(cluster) => reject_if_too_old(needs, &cluster)?,
                     Err(error) if matches!(error.exit, Exit::Unreachable | Exit::Retry) => {
-                        last = error;
+                        last_error = error;
                         continue;
                     }
                     Err(error) => return Err(error),
@@ -218,23 +223,26 @@ impl Client {
                 Some(body) => request.json(body),
                 None => request,
             };
-            let is_skipped = has_next && method == Method::GET;
-            let deadline = if is_skipped { TURN_DEADLINE } else { SILENCE_DEADLINE };
+
+            // A GET changes nothing, so the next address may get it even if this one has received it.
+            let may_try_next = has_next && method == Method::GET;
+            let deadline = if may_try_next { TURN_DEADLINE } else { SILENCE_DEADLINE };
             let sent = match tokio::time::timeout(deadline, request.send()).await {
                 Ok(sent) => sent,
-                Err(_) if is_skipped => continue,
+                Err(_) if may_try_next => continue,
                 Err(_) => return Err(silent()),
             };
-            last = match sent {
-                Err(error) if is_skipped => broken(&error),
+
+            last_error = match sent {
+                Err(error) if may_try_next => broken(&error),
                 Ok(response) if response.status().is_success() => return Ok(response),
-                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => refusal_of(response).await,
-                Ok(response) => return Err(refusal_of(response).await),
+                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => error_of(response).await,
+                Ok(response) => return Err(error_of(response).await),
                 Err(error) if error.is_connect() => unreachable(service, &error),
                 Err(error) => return Err(broken(&error)),
             };
         }
-        Err(last)
+        Err(last_error)
     }
 
     async fn cluster_at(&self, service: &str, deadline: Duration) -> Outcome<ClusterView> {
@@ -244,7 +252,7 @@ impl Client {
             .bearer_auth(&self.access.key);
         match request.timeout(deadline).send().await {
             Ok(response) if response.status().is_success() => read(response).await,
-            Ok(response) => Err(refusal_of(response).await),
+            Ok(response) => Err(error_of(response).await),
             Err(error) if error.is_connect() => Err(unreachable(service, &error)),
             Err(error) => Err(broken(&error)),
         }
@@ -268,7 +276,7 @@ fn reject_if_too_old(needs: &Needs, cluster: &ClusterView) -> Outcome {
 /// The next piece of an answer; `None` at its end.
 pub async fn next_piece(response: &mut Response) -> Outcome<Option<Bytes>> {
     let piece = tokio::time::timeout(SILENCE_DEADLINE, response.chunk()).await;
-    piece.map_err(|_| silent())?.map_err(|e| broken(&e))
+    piece.map_err(|_| silent())?.map_err(|error| broken(&error))
 }
 
 async fn body(mut response: Response) -> Outcome<Vec<u8>> {
@@ -280,20 +288,20 @@ async fn body(mut response: Response) -> Outcome<Vec<u8>> {
 }
 
 async fn read<T: DeserializeOwned>(response: Response) -> Outcome<T> {
-    serde_json::from_slice(&body(response).await?).map_err(|e| unreadable(&e))
+    serde_json::from_slice(&body(response).await?).map_err(|error| unreadable(&error))
 }
 
 /// The failure of an answer that is not the expected JSON.
-pub fn unreadable(e: &serde_json::Error) -> CommandError {
-    let failure = CommandError::new(Exit::Failed, format!("cannot read the service's response: {e}"));
+pub fn unreadable(error: &serde_json::Error) -> CommandError {
+    let failure = CommandError::new(Exit::Failed, format!("cannot read the service's response: {error}"));
     failure.help("use the same version of headwater on both sides")
 }
 
-async fn refusal_of(response: Response) -> CommandError {
+async fn error_of(response: Response) -> CommandError {
     let status = response.status();
     let body = body(response).await.unwrap_or_default();
     match serde_json::from_slice::<RequestError>(&body) {
-        Ok(refusal) => refusal.into(),
+        Ok(error) => error.into(),
         Err(_) => {
             let failure = CommandError::new(
                 Exit::Failed,
@@ -325,8 +333,8 @@ fn silent() -> CommandError {
     unanswered(&format!("no data was received for {} s", SILENCE_DEADLINE.as_secs()))
 }
 
-fn unanswered(why: &str) -> CommandError {
-    let message = format!("the connection to the service was lost: {why}");
+fn unanswered(reason: &str) -> CommandError {
+    let message = format!("the connection to the service was lost: {reason}");
     let failure = CommandError {
         is_unanswered: true,
         ..CommandError::new(Exit::Unreachable, message)

@@ -28,7 +28,7 @@ pub enum Exit {
     Damaged = 10,
     /// An alert is open.
     Alert = 11,
-    /// The target refused some parts or cannot hold them, or the backup has lost them; everything else was restored.
+    /// The target rejected some parts or cannot hold them, or the backup has lost them; everything else was restored.
     /// Or an undo has left conflicts, or damage of its incident.
     Incomplete = 12,
     /// The service is busy or full; the same command may succeed later.
@@ -81,7 +81,7 @@ impl Exit {
         }
     }
 
-    /// The meaning and the cure, for `headwater explain exit`.
+    /// The meaning and the fix, for `headwater explain exit`.
     pub fn explanation(self) -> (&'static str, &'static str) {
         match self {
             Exit::Ok => ("The command succeeded.", "No action is needed."),

@@ -78,11 +78,11 @@ impl fmt::Display for CommandError {
 /// The cause at the bottom of an error. In errors of the HTTP client it is the only informative one, and it contains no
 /// address.
 pub fn innermost(error: &dyn std::error::Error) -> String {
-    let mut at = error;
-    while let Some(source) = at.source() {
-        at = source;
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
     }
-    at.to_string()
+    cause.to_string()
 }
 
 /// The exit code for an error that the service returned.
@@ -99,11 +99,11 @@ pub fn exit_of(kind: RequestErrorKind) -> Exit {
 }
 
 impl From<RequestError> for CommandError {
-    fn from(refusal: RequestError) -> Self {
-        let kind = refusal.kind;
+    fn from(error: RequestError) -> Self {
+        let kind = error.kind;
         let failure = CommandError {
-            still_planning: refusal.still_planning,
-            ..CommandError::new(exit_of(kind), refusal.message)
+            still_planning: error.still_planning,
+            ..CommandError::new(exit_of(kind), error.message)
         };
         match failure.exit {
             Exit::Auth if kind == RequestErrorKind::Forbidden => failure

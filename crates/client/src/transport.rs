@@ -20,7 +20,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest that any call waits, whatever deadline its caller set.
 const CALL_DEADLINE: Duration = Duration::from_secs(120);
 /// What a node with another cluster key does.
-const KEY_REFUSED: &str = "rejects this node's cluster key: start all daemons with the same --cluster-key";
+const KEY_REJECTED: &str = "rejects this node's cluster key: start all daemons with the same --cluster-key";
 
 /// A client for requests to other daemons. Clones share their state.
 #[derive(Clone)]
@@ -34,8 +34,8 @@ struct Inner {
     /// The cluster and the number of this node; unknown until it has joined.
     home: OnceLock<(String, u64)>,
     addresses: Addresses,
-    /// Nodes that refused the cluster's key at the last call, so that the log says it once for each.
-    refusing: Mutex<BTreeSet<String>>,
+    /// Nodes that rejected the cluster's key at the last call, so that the log says it once for each.
+    rejecting: Mutex<BTreeSet<String>>,
 }
 
 impl HttpTransport {
@@ -54,6 +54,7 @@ impl HttpTransport {
                 .tcp_nodelay(true)
                 .build()
         })?;
+
         Ok(HttpTransport(Arc::new(Inner {
             http,
             scheme: if tls.is_some() { "https" } else { "http" },
@@ -61,7 +62,7 @@ impl HttpTransport {
             key,
             home: OnceLock::new(),
             addresses: Addresses::default(),
-            refusing: Mutex::default(),
+            rejecting: Mutex::default(),
         })))
     }
 }
@@ -83,14 +84,16 @@ impl Inner {
         let mut nonce = [0; 16];
         self.host.entropy.fill(&mut nonce);
         let envelope = Envelope::new(self.home.get(), peer, kind, nonce);
-        // A heartbeat must not wait for a disk.
+
+        // A heartbeat must not wait for a disk, so it takes the client with the CA certificates that were read last.
         let mut request = self
             .http
             .recent()
             .post(format!("{}://{address}{}", self.scheme, internal::PATH));
-        for (name, said) in self.key.headers(&envelope, &body) {
-            request = request.header(name, said);
+        for (name, value) in self.key.headers(&envelope, &body) {
+            request = request.header(name, value);
         }
+
         let sent = request.body(body).send().await;
         let sent = sent.map_err(|error| {
             if is_refused(&error) {
@@ -99,24 +102,26 @@ impl Inner {
                 failed(innermost(&error))
             }
         })?;
+
         let status = sent.status();
         let seal = sent.headers().get(internal::SEAL).and_then(|seal| seal.to_str().ok());
         let seal = seal.map(str::to_owned);
         let answer = sent.bytes().await.map_err(|error| failed(innermost(&error)))?;
+
         match seal {
             Some(seal) if status.is_success() && self.key.is_answer(&nonce, &answer, &seal) => {
-                self.refusing.lock().remove(&address);
+                self.rejecting.lock().remove(&address);
                 Ok(answer.into())
             }
             _ if status == StatusCode::UNAUTHORIZED => {
-                if self.refusing.lock().insert(address.clone()) {
-                    tracing::error!("the node at {address} {KEY_REFUSED}");
+                if self.rejecting.lock().insert(address.clone()) {
+                    tracing::error!("the node at {address} {KEY_REJECTED}");
                 }
-                Err(failed(format!("at {address} it {KEY_REFUSED}")))
+                Err(failed(format!("at {address} it {KEY_REJECTED}")))
             }
             _ => Err(failed(format!(
                 "at {address} it answers with status {status}: {}",
-                said(&answer)
+                error_message(&answer)
             ))),
         }
     }
@@ -128,12 +133,12 @@ fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     kind == Some(std::io::ErrorKind::ConnectionRefused) || error.source().is_some_and(is_refused)
 }
 
-/// The message of a refusal, for the log only: it is not sealed, so it may be forged.
-fn said(answer: &[u8]) -> String {
-    let refusal: Option<headwater_protocol::error::RequestError> = serde_json::from_slice(answer).ok();
-    refusal.map_or_else(
+/// The message of an error, for the log only: it is not sealed, so it may be forged.
+fn error_message(answer: &[u8]) -> String {
+    let error: Option<headwater_protocol::error::RequestError> = serde_json::from_slice(answer).ok();
+    error.map_or_else(
         || "no Headwater daemon of this cluster".to_owned(),
-        |refusal| refusal.message,
+        |error| error.message,
     )
 }
 
@@ -179,7 +184,7 @@ mod tests {
         let (answer, ()) = tokio::join!(transport.call(2, 1, b"hello".to_vec()), refuse);
         let error = answer.unwrap_err().to_string();
         assert!(error.contains(&address) && error.contains("--cluster-key"), "{error}");
-        assert_eq!(*transport.0.refusing.lock(), BTreeSet::from([address]));
+        assert_eq!(*transport.0.rejecting.lock(), BTreeSet::from([address]));
     }
 
     #[tokio::test]
