@@ -24,7 +24,9 @@ struct Missing<'a> {
 
 impl LiveBlockMarker for Missing<'_> {
     fn leaf(&mut self, id: BlockId) -> Result<(), StoreError> {
-        self.ids.extend((!self.store.contains(id)).then_some(id));
+        if !self.store.contains(id) {
+            self.ids.push(id);
+        }
         Ok(())
     }
 
@@ -110,46 +112,40 @@ impl Pair {
 
         // The visit goes from the last key to the first, and restores read the other way.
         missing.ids.reverse();
-        if let Some(id) = self
-            .copy
-            .blocks()
-            .take_from(self.first.blocks(), &missing.ids)
-            .await?
-            .first()
-        {
+        let lost = self.copy.blocks().take_from(self.first.blocks(), &missing.ids).await?;
+        if let Some(id) = lost.first() {
             let error = StoreError::damaged(&format!("block {id}"), "the primary store has lost it");
             suspect_first(&error);
             return Err(error.into());
         }
-        Ok(self
-            .copy
-            .images(image.incarnation)
-            .replace(&image.name, &manifest)
-            .await?)
+
+        let images = self.copy.images(image.incarnation);
+        Ok(images.replace(&image.name, &manifest).await?)
     }
 
     /// Reads a share of the packs. Returns the damaged ones, whose blocks are then in other packs as far as either store has them.
     pub async fn scrub(&self, share: &Share, done: &mut Maintained) -> Result<Vec<String>, StoreError> {
-        let (store, mut damaged) = (self.copy.blocks(), Vec::new());
+        let store = self.copy.blocks();
+        let mut damaged = Vec::new();
         store.load_all_packs().await?;
         let unreadable = store.damaged_packs();
         let is_due = |pack: &ObjectMeta| share.has(&pack.key) && !unreadable.contains(&pack.key);
+
         for pack in store.packs().await?.into_iter().filter(is_due) {
             done.counts.objects += 1;
             done.counts.bytes += pack.size;
-            if store
-                .verify_pack(&pack.key)
-                .await?
-                .is_none_or(|verdict| verdict.is_sound())
-            {
+            let verdict = store.verify_pack(&pack.key).await?;
+            if verdict.is_none_or(|verdict| verdict.is_sound()) {
                 continue;
             }
+
             tracing::warn!(
                 pack = pack.key,
                 "a pack of a copy is damaged, and is healed from the primary store"
             );
             let lost = Vec::from_iter(store.repair(&store.plan_repair(&pack.key).await?).await?);
-            store.give_up(&store.take_from(self.first.blocks(), &lost).await?);
+            let lost_in_both = store.take_from(self.first.blocks(), &lost).await?;
+            store.give_up(&lost_in_both);
             if store.repair(&store.plan_repair(&pack.key).await?).await?.is_empty() {
                 done.healed.push(format!("blocks of {}", pack.key));
                 damaged.push(pack.key);
@@ -176,6 +172,7 @@ impl Pair {
         let Some(mut scan) = store.begin_live_scan().await? else {
             return Ok(());
         };
+
         done.counts.images = images.len() as u64;
         for image in images {
             let marked = match self.mark(image, &mut scan).await {
@@ -193,22 +190,12 @@ impl Pair {
                 marked => marked?,
             }
         }
-        for incarnation in (1..=images.iter().map(|image| image.incarnation.0).max().unwrap_or(0)).map(Incarnation) {
-            let stored = self.copy.images(incarnation);
-            // An image that the first store has may yet be copied under the same name, which a late deletion would hit.
-            let (listed, of_first) = (stored.list().await?, self.first.images(incarnation).list().await?);
-            for name in listed
-                .iter()
-                .filter(|name| !of_first.contains(name) && images.iter().all(|image| image.name != **name))
-            {
-                if unless_immutable(stored.delete(name).await)?.is_none() {
-                    break;
-                }
-            }
-        }
+
+        self.delete_other_images(images).await?;
         if !done.damage.is_empty() {
             return Ok(());
         }
+
         done.condemned = store.damaged_packs();
         let plan = groom::plan(&scan.weigh().await?, thresholds);
         for batch in groom::batches(&plan, limits::PACK_TARGET_BYTES as u64, PACKS_PER_COMMAND) {
@@ -218,6 +205,27 @@ impl Pair {
                 moved => _ = moved?,
             }
             done.condemned.extend(batch.into_iter().map(|pack| pack.key));
+        }
+        Ok(())
+    }
+
+    /// Deletes the manifests that neither the published catalog nor the first store has.
+    async fn delete_other_images(&self, published: &[ImageRef]) -> Result<(), StoreError> {
+        let newest = published.iter().map(|image| image.incarnation.0).max().unwrap_or(0);
+        for incarnation in (1..=newest).map(Incarnation) {
+            let stored = self.copy.images(incarnation);
+            let listed = stored.list().await?;
+            // An image that the first store has may yet be copied under the same name, which a late deletion would hit.
+            let of_first = self.first.images(incarnation).list().await?;
+
+            for name in &listed {
+                if of_first.contains(name) || published.iter().any(|image| image.name == *name) {
+                    continue;
+                }
+                if unless_immutable(stored.delete(name).await)?.is_none() {
+                    break;
+                }
+            }
         }
         Ok(())
     }

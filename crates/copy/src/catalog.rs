@@ -41,8 +41,8 @@ pub struct CopyCatalog {
 }
 
 /// An error after which the copy must be claimed again.
-pub(super) fn rejected(why: &str) -> StoreError {
-    StoreError::refused(layout::CLAIM, why)
+pub(super) fn rejected(reason: &str) -> StoreError {
+    StoreError::refused(layout::CLAIM, reason)
 }
 
 /// A store without room for a marker may still have some for the catalog that gives up old backups.
@@ -76,11 +76,13 @@ impl CopyCatalog {
     ) -> Result<CopyCatalog, StoreError> {
         let fence = Fence::claim(objects.clone(), "", epoch).await?;
         release::announce(objects.as_ref(), &needs(level)).await?;
+
         let (plain, sealed) = newest(objects.as_ref())
             .await?
             .map(|stored| (stored.plain, stored.sealed))
             .unwrap_or_default();
         let names = catalog::list(objects.as_ref()).await?;
+
         let mut contents = Contents::default();
         contents.add(plain.pieces);
         Ok(CopyCatalog {
@@ -112,11 +114,12 @@ impl CopyCatalog {
         let Some(key) = key.or(part.map(|part| &part.key)) else {
             return Ok(());
         };
+
         let key = encryption::open(ctx, directory, key).await?;
         if let Some(part) = part {
             self.contents.add(
                 part.open(directory, &key)
-                    .map_err(|fault| StoreError::damaged(layout::CATALOGS, fault))?,
+                    .map_err(|detail| StoreError::damaged(layout::CATALOGS, detail))?,
             );
             self.sealed.remove(directory);
         }
@@ -161,26 +164,30 @@ impl CopyCatalog {
     /// Writes a catalog if the contents have changed. Afterwards, what they do not name may be deleted.
     pub async fn publish(&mut self, ctx: &NodeContext, first: &Contents) -> Result<(), StoreError> {
         self.contents.follow_cluster(&ctx.control.state(), first);
-        let now = self.contents.catalog();
+        let current = self.contents.catalog();
         if self
             .written
             .as_ref()
-            .is_some_and(|written| now.since(written) == Change::None)
+            .is_some_and(|written| current.since(written) == Change::None)
         {
             return Ok(());
         }
-        let mut stored = StoredCatalog::seal(&now, &ctx.tuning.keyring, ctx.host.entropy.as_ref()).await?;
+
+        let mut stored = StoredCatalog::seal(&current, &ctx.tuning.keyring, ctx.host.entropy.as_ref()).await?;
         stored.sealed.extend(self.sealed.clone());
+
         // An attempt that fails may take effect later, so the next one must sort after it, as must those of a successor.
-        (self.written, self.attempts) = (None, self.attempts + 1);
+        self.written = None;
+        self.attempts += 1;
         let name = CatalogName {
-            recoveries: now.recoveries.max(self.recoveries),
+            recoveries: current.recoveries.max(self.recoveries),
             index: self.fence.epoch().0 << 32 | u64::from(self.attempts),
         };
+
         unless_full(self.mark(ctx).await)?;
         catalog::write(self.objects.as_ref(), name, &stored).await?;
-        self.check_claim(&now.cluster).await?;
-        self.written = Some(now);
+        self.check_claim(&current.cluster).await?;
+        self.written = Some(current);
         Ok(())
     }
 }

@@ -19,7 +19,7 @@ pub struct AskedCheck {
     asked_ms: i64,
 }
 
-/// All of them, for all copies.
+/// The checks that wait or run, for all copies.
 pub fn asked(state: &State) -> impl Iterator<Item = AskedCheck> {
     state.integrity.iter().flat_map(|(set, known)| {
         let running = known.checks.iter().filter(|(_, check)| check.is_running());
@@ -48,6 +48,7 @@ impl AskedCheck {
         else {
             return Ok(());
         };
+
         let mut standing = Box::new(CheckProgress {
             ended_ms: Some(ctx.now_ms()),
             took_ms: ctx.now_ms().abs_diff(self.asked_ms),
@@ -55,8 +56,10 @@ impl AskedCheck {
         });
         match outcome {
             Ok(done) => {
-                (standing.state, standing.counts) = (CheckState::Finished, done.counts);
-                (standing.faults, standing.repaired) = (done.damage.len() as u64, done.healed.len() as u64);
+                standing.state = CheckState::Finished;
+                standing.counts = done.counts;
+                standing.faults = done.damage.len() as u64;
+                standing.repaired = done.healed.len() as u64;
                 let healed = done
                     .healed
                     .iter()
@@ -69,18 +72,19 @@ impl AskedCheck {
                     .take(limits::CHECK_FINDINGS_KEPT)
                     .collect();
             }
-            Err(why) => (standing.state, standing.error) = (CheckState::Failed, Some(redact::text(why))),
+            Err(reason) => {
+                standing.state = CheckState::Failed;
+                standing.error = Some(redact::text(reason));
+            }
         }
-        let (set, number) = (self.set.clone(), self.number);
-        let answer = ctx
-            .control
-            .submit(Command::UpdateCheck {
-                set,
-                epoch,
-                number,
-                standing,
-            })
-            .await;
+
+        let command = Command::UpdateCheck {
+            set: self.set.clone(),
+            epoch,
+            number: self.number,
+            standing,
+        };
+        let answer = ctx.control.submit(command).await;
         answer
             .map(drop)
             .map_err(|error| StoreError::unavailable("the control state", error))
@@ -88,10 +92,10 @@ impl AskedCheck {
 }
 
 /// Fails the checks of the copies for which there is a reason.
-pub async fn fail(ctx: &NodeContext, why: impl Fn(&str) -> Option<String>) -> Result<(), StoreError> {
+pub async fn fail(ctx: &NodeContext, reason: impl Fn(&str) -> Option<String>) -> Result<(), StoreError> {
     for check in Vec::from_iter(asked(&ctx.control.state())) {
-        if let Some(why) = why(&check.copy) {
-            check.end(ctx, Err(&why)).await?;
+        if let Some(reason) = reason(&check.copy) {
+            check.end(ctx, Err(&reason)).await?;
         }
     }
     Ok(())

@@ -56,8 +56,10 @@ fn is_related(state: &State, stored: &StoredCatalog) -> bool {
 /// Rejects a store in which backups would come to harm, or their loss would go unnoticed.
 async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Result<Claim, StoreError> {
     release::check(objects, Level::OWN.0, &Version::OWN.to_string()).await?;
-    let (own, stored) = (ownership::copy_of(&state.cluster), newest(objects).await?);
+    let own = ownership::copy_of(&state.cluster);
+    let stored = newest(objects).await?;
     let foreign = || rejected("the store is not a copy of this cluster: give the copy an empty store");
+
     match (ownership::owner(objects).await?, stored) {
         (None, None) if had_backups => Err(rejected(
             "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
@@ -92,20 +94,17 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
     }
 }
 
-/// Whether another cluster writes to a copy. A leader of release 0.3.0 answers no knock, so its transfers are watched.
+/// Whether another cluster writes to a copy. It is asked by a *knock*: an object in the store, which a writer answers with a
+/// marker. A leader of release 0.3.0 answers no knock, so its transfers are watched.
 pub async fn has_writer(ctx: &NodeContext, target: &CopyTarget) -> Result<bool, StoreError> {
     let objects = target.objects(&ctx.host).await?;
     if !markers::list(objects.as_ref()).await?.is_empty() {
         return markers::has_writer(objects.as_ref(), ctx.host.entropy.number(), KNOCK_ANSWERED_WITHIN).await;
     }
+
     let keys = async || {
-        Ok::<_, StoreError>(BTreeSet::from_iter(
-            objects
-                .list_part("", objects::Part::Live)
-                .await?
-                .into_iter()
-                .map(|object| object.key),
-        ))
+        let listed = objects.list_part("", objects::Part::Live).await?;
+        Ok::<_, StoreError>(BTreeSet::from_iter(listed.into_iter().map(|object| object.key)))
     };
     let before = keys().await?;
     tokio::time::sleep(target.interval + KNOCK_ANSWERED_WITHIN).await;
@@ -125,11 +124,15 @@ pub(super) async fn dispute(ctx: &NodeContext, marking: &Marking, kind: Disagree
 
 /// Makes the copy this cluster's, with a new marker, or fails with the reason.
 pub(super) async fn claim(ctx: &NodeContext, target: &CopyTarget, had_backups: bool) -> Result<Marking, StoreError> {
-    let (state, objects) = (ctx.control.state(), target.objects(&ctx.host).await?);
-    let (objects, store) = (objects.as_ref(), StoreName::Copy(target.name.clone()));
-    let (own, mut marking) = (ownership::copy_of(&state.cluster), Marking::new(store.clone()));
+    let state = ctx.control.state();
+    let objects = target.objects(&ctx.host).await?;
+    let objects = objects.as_ref();
+    let store = StoreName::Copy(target.name.clone());
+    let own = ownership::copy_of(&state.cluster);
+    let mut marking = Marking::new(store.clone());
     let is_reclaimed = state.history.is_reclaimed(&store);
     let is_disputed = state.history.disagreement(&store).is_some();
+
     let found = inspect(objects, &state, had_backups).await?;
     match found {
         _ if is_reclaimed => {}
@@ -148,11 +151,13 @@ pub(super) async fn claim(ctx: &NodeContext, target: &CopyTarget, had_backups: b
             return Err(dispute(ctx, &marking, DisagreementKind::OtherWriter).await);
         }
     }
+
     if is_reclaimed || found == Claim::OfPredecessor {
         ownership::take_over(objects, &own).await?;
         let epoch = Fence::highest(objects, "").await?.0.saturating_add(EPOCH_GAP);
         marking.accept(ctx, objects, Epoch(epoch)).await?;
     }
+
     let finding = marking.check(ctx, objects).await?;
     if let Some(kind) = finding.difference {
         return Err(dispute(ctx, &marking, kind).await);

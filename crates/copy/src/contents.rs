@@ -31,23 +31,21 @@ pub struct Group {
 /// Gives a snapshot of a copy the later of the end of its tiers there and the date that a user has chosen.
 fn set_expiry(snapshot: &mut Snapshot, own_ms: Option<i64>, chosen_ms: Option<i64>) {
     snapshot.expires_ms = own_ms.max(chosen_ms);
-    snapshot.tiers_end_ms = own_ms.filter(|_| chosen_ms > own_ms);
+    snapshot.tiers_end_ms = if chosen_ms > own_ms { own_ms } else { None };
 }
 
 impl Contents {
     /// The contents of the first store. What is in the trash counts as not deleted, but a removed deployment has no name.
     pub fn of_first(state: &State) -> Contents {
         let mut first = Contents::default();
-        first.add(
-            Catalog::of(state)
-                .pieces
-                .into_iter()
-                .filter(|piece| !matches!(piece, CatalogEntry::Trash { .. }))
-                .collect(),
-        );
-        // A snapshot may have been released before it was deleted.
+        let mut pieces = Catalog::of(state).pieces;
+        pieces.retain(|piece| !matches!(piece, CatalogEntry::Trash { .. }));
+        first.add(pieces);
+
+        // The newest entry is taken back first, since a snapshot may have been released before it was deleted.
         for (number, entry) in state.trash.iter().rev() {
-            let (directory, state) = (&entry.directory, &mut first.state);
+            let directory = &entry.directory;
+            let state = &mut first.state;
             let sets: Vec<_> = state.sets_of(directory).cloned().collect();
             match &entry.item {
                 Item::Deployment(_) => _ = first.names.remove(directory),
@@ -64,12 +62,8 @@ impl Contents {
                     }
                 }
                 Item::Hold { number, hold } => {
-                    _ = state
-                        .holds
-                        .entry(directory.clone())
-                        .or_default()
-                        .all
-                        .insert(*number, hold.clone())
+                    let holds = state.holds.entry(directory.clone()).or_default();
+                    holds.all.insert(*number, hold.clone());
                 }
                 Item::Window { .. } => {}
                 Item::Filter { .. } => {
@@ -119,15 +113,23 @@ impl Contents {
     pub fn follow_cluster(&mut self, control: &State, first: &Contents) {
         let own = &mut self.state;
         own.cluster.clone_from(&control.cluster);
-        (own.recoveries, own.last_epoch, own.last_restore) =
-            (control.recoveries, control.last_epoch, control.last_restore);
+        own.recoveries = control.recoveries;
+        own.last_epoch = control.last_epoch;
+        own.last_restore = control.last_restore;
         own.deletions.delay_s = control.deletions.delay_s;
         own.revoked_keys.clone_from(&control.revoked_keys);
+
         // The planner keeps the last point in time of a former filter by its entry.
         own.trash.clone_from(&first.state.trash);
         let known = own.deployments.clone();
         own.trash.retain(|_, entry| known.contains_key(&entry.directory));
         own.deletions.last_id = own.trash.keys().copied().fold(own.deletions.last_id, u64::max);
+
+        self.follow_names(first);
+    }
+
+    /// Gives each deployment its name in the first store. A removed one whose name is taken becomes `NAME-removed-N`.
+    fn follow_names(&mut self, first: &Contents) {
         let mut taken: BTreeSet<DeploymentName> = first.names.values().cloned().collect();
         for (directory, name) in &mut self.names {
             let stem = &name.as_str()[..name.as_str().len().min(limits::NAME_MAX_BYTES / 2)];
@@ -151,7 +153,8 @@ impl Contents {
     /// Takes over the settings of a deployment, and whatever makes the copy keep more or offer less. Deletions and damage are
     /// not taken over.
     pub fn follow(&mut self, first: &Contents, directory: &DeploymentName, retention: Retention, now_ms: i64) {
-        let (own, theirs) = (&mut self.state, &first.state);
+        let own = &mut self.state;
+        let theirs = &first.state;
         let Some(mut deployment) = theirs
             .deployments
             .get(directory)
@@ -160,10 +163,12 @@ impl Contents {
         else {
             return;
         };
+
         deployment.active &= first.names.contains_key(directory);
         deployment.schedule.retention = retention;
         own.deployments.insert(directory.clone(), deployment);
         self.names.entry(directory.clone()).or_insert_with(|| directory.clone());
+
         let is_known = |number: &u64| {
             theirs
                 .holds
@@ -178,6 +183,14 @@ impl Contents {
                 .get(directory)
                 .map(|holds| (directory.clone(), holds.clone())),
         );
+
+        self.follow_replica_sets(theirs, directory);
+        self.follow_expiry(theirs, directory, lost_a_hold, now_ms);
+    }
+
+    /// Takes over the records and repairs of the replica sets. A set counts as starting until the copy has a snapshot of it.
+    fn follow_replica_sets(&mut self, theirs: &State, directory: &DeploymentName) {
+        let own = &mut self.state;
         for (set, record) in theirs.replica_sets.range(ReplicaSetId::all_of(directory)) {
             let copied = own
                 .replica_sets
@@ -192,12 +205,14 @@ impl Contents {
                 window_images: Vec::new(),
                 ..record.clone()
             });
+
             copied.head_stops.clone_from(&record.head_stops);
             copied.clock_steps.clone_from(&record.clock_steps);
             if copied.incarnation == record.incarnation {
                 copied.source_id.clone_from(&record.source_id);
             }
             own.replica_sets.insert(set.clone(), copied);
+
             let repairs = theirs.repairs_of(set).iter().cloned();
             add_pieces(
                 own,
@@ -207,11 +222,16 @@ impl Contents {
                 }),
             );
         }
-        for key in own
+    }
+
+    /// Takes over which snapshots a user has kept or dated. `lost_a_hold` says that a hold has vanished without a release.
+    fn follow_expiry(&mut self, theirs: &State, directory: &DeploymentName, lost_a_hold: bool, now_ms: i64) {
+        let own = &mut self.state;
+        let keys: Vec<_> = own
             .snapshots_of_deployment(directory)
             .map(|(key, _)| key.clone())
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for key in keys {
             let Some(snapshot) = own.snapshots.get_mut(&key) else {
                 continue;
             };
@@ -221,6 +241,7 @@ impl Contents {
             if lost_a_hold || snapshot.keep && theirs.is_none() {
                 own_ms = own_ms.max(Some(now_ms + limits::COPY_ORPHAN_KEPT_MS));
             }
+
             snapshot.keep = theirs.is_some_and(|theirs| theirs.keep);
             set_expiry(
                 snapshot,
@@ -272,6 +293,7 @@ impl Contents {
             .filter_map(|((_, id), snapshot)| rank(id, snapshot));
         let mut later: Vec<Rank> = all.filter(|rank| Some(rank) > newest.as_ref()).collect();
         later.sort();
+
         if newest.is_none() {
             // A shard that was added begins where the other members are.
             let others = self
@@ -285,6 +307,7 @@ impl Contents {
                 .count();
             later.drain(..older.min(later.len().saturating_sub(1)));
         }
+
         let group = |(.., id): Rank| {
             let members = checkpoints::sharded_members(&first.state, set, &id).into_iter();
             let members = members.filter_map(|key| Some((key.0.clone(), first.state.snapshots.get(&key)?.clone())));
@@ -310,9 +333,14 @@ impl Contents {
         let mut chosen = Vec::new();
         for (set, snapshot) in &mut members {
             let is_newest = rank(&id, snapshot) > self.newest(set);
-            if let Some(record) = self.state.replica_sets.get_mut(set).filter(|_| is_newest) {
-                record.source_id.take_if(|_| record.incarnation != snapshot.incarnation);
-                (record.incarnation, record.phase) = (snapshot.incarnation, Phase::Complete);
+            if let Some(record) = self.state.replica_sets.get_mut(set)
+                && is_newest
+            {
+                if record.incarnation != snapshot.incarnation {
+                    record.source_id = None;
+                }
+                record.incarnation = snapshot.incarnation;
+                record.phase = Phase::Complete;
                 record.consistent_from = snapshot.image.as_ref().map(|image| image.at);
                 record.recovery_image.clone_from(&snapshot.image);
             }
@@ -320,6 +348,7 @@ impl Contents {
             snapshot.completed_ms.get_or_insert(snapshot.asked_ms);
             snapshot.expires_ms = None;
         }
+
         retention::add_complete(&mut self.state, &id, members);
         for (key, chosen_ms) in chosen {
             if let Some(snapshot) = self.state.snapshots.get_mut(&key) {
@@ -331,12 +360,14 @@ impl Contents {
     /// The snapshots that a user has kept, held or dated in the first store, and that the copy neither has nor will get: it began
     /// later, or they had expired in it by then.
     pub fn lacking(&self, first: &Contents, set: &ReplicaSetId, now_ms: i64) -> Vec<SnapshotId> {
-        let (newest, first) = (self.newest(set), &first.state);
+        let newest = self.newest(set);
+        let first = &first.state;
         let is_promised = |snapshot: &Snapshot| {
             snapshot.keep
                 || snapshot.chosen_expiry_ms() > Some(now_ms)
                 || holds::active(first, set.deployment()).any(|(_, hold)| hold.keeps(snapshot))
         };
+
         let lacking = first.snapshots_of(set).filter(|(key, snapshot)| {
             rank(&key.1, snapshot).is_some_and(|rank| Some(rank) < newest)
                 && !self.state.snapshots.contains_key(key)
@@ -355,6 +386,7 @@ impl Contents {
         let (Some(plan), Some(record)) = (retention::plan(state, set, now_ms), state.replica_sets.get(set)) else {
             return;
         };
+
         let present = plan.oplog_needed_from.map(|from| (record.incarnation, from));
         let over = tips
             .iter()
@@ -368,6 +400,7 @@ impl Contents {
                 state.oplog_starts.insert((set.clone(), incarnation), floor);
             }
         }
+
         let expired = plan
             .dropped
             .iter()
@@ -395,6 +428,7 @@ impl Contents {
         {
             return;
         }
+
         let remains = Remains::of(&pieces_of(&self.state, directory));
         forget(&mut self.state, directory);
         self.state.deletions.erasing.insert(directory.clone(), remains);
@@ -417,6 +451,7 @@ impl Contents {
         let own = undamaged(&self.state, set, whole)
             .into_iter()
             .find(|part| part.start <= at && at <= part.tip);
+
         let gaps = gaps.iter().filter(|(_, until)| *until > at).map(|(after, _)| *after);
         Some(gaps.fold(own.map_or(at, |part| part.tip), Optime::min).max(at).ts)
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 const REST: Duration = Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
 
-/// Remembers where the copy has rejected deletions, and until when those rest.
+/// Remembers where the copy has rejected deletions, and until when no more are tried there.
 #[derive(Default)]
 pub struct Deletions {
     resting_sets: BTreeMap<ReplicaSetId, Instant>,

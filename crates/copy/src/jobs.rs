@@ -55,7 +55,8 @@ pub async fn unfenced(
 impl Job {
     /// Reads the index of every pack of the copy, so blocks that it has lost since the last job are copied again.
     async fn open(&self, set: &ReplicaSetId) -> Result<Pair, StoreError> {
-        let (ctx, state) = (&self.ctx, &self.published.state);
+        let ctx = &self.ctx;
+        let state = &self.published.state;
         let objects = Location::of(state, set)?
             .objects_in(ctx, &self.objects, Purpose::Write)
             .await?;
@@ -64,6 +65,7 @@ impl Job {
             .get(set)
             .map(|grooming| grooming.condemned.clone())
             .unwrap_or_default();
+
         let fence = Fence::claim(objects.clone(), &layout::prefix(set), self.epoch).await?;
         Ok(Pair {
             first: unfenced(ctx, &ctx.objects, state, set).await?,
@@ -89,9 +91,12 @@ impl Job {
     pub async fn copy(self, mut group: Group, later: Vec<Group>) -> Result<Group, String> {
         let mut later = later.into_iter();
         while let Err(error) = self.copy_group(&group).await {
-            let why = format!("snapshot {} cannot be copied: {error}", group.id);
-            tracing::warn!("{why}");
-            group = later.next().filter(|_| is_damage(&error)).ok_or(why)?;
+            let reason = format!("snapshot {} cannot be copied: {error}", group.id);
+            tracing::warn!("{reason}");
+            match later.next() {
+                Some(next) if is_damage(&error) => group = next,
+                _ => return Err(reason),
+            }
         }
         Ok(group)
     }
@@ -104,7 +109,9 @@ impl Job {
         reach: Reach,
         check: Option<AskedCheck>,
     ) -> Result<Maintained, String> {
-        let (tuning, state, now_ms) = (&self.ctx.tuning, &self.published.state, self.ctx.now_ms());
+        let tuning = &self.ctx.tuning;
+        let state = &self.published.state;
+        let now_ms = self.ctx.now_ms();
         let day_after = |at_ms: i64| (at_ms / DAY_MS + 1) as u64;
         let days = day_after(reach.maintained_ms.unwrap_or(now_ms))..day_after(now_ms);
         let share = if check.as_ref().is_some_and(|check| check.full) {
@@ -112,9 +119,11 @@ impl Job {
         } else {
             Share::of_days(days, tuning.scrub_schedule.cycle_days)
         };
+
         let images: Vec<_> = self.published.images(&set).cloned().collect();
         let work = async {
-            let (pair, mut done) = (self.open(&set).await?, Maintained::default());
+            let pair = self.open(&set).await?;
+            let mut done = Maintained::default();
             oplog::trim(&pair.copy, state, reach.aged_ms.unwrap_or(0)).await?;
             let damaged = pair.scrub(&share, &mut done).await?;
             pair.groom(&images, tuning.groom.thresholds, &mut done).await?;
@@ -122,12 +131,14 @@ impl Job {
             if done.damage.is_empty() && self.ctx.control.state().has(Feature::SavedListings) {
                 pair.copy.blocks().save_listing(&done.condemned).await?;
             }
+
             let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
-            let share = reach.damage.map_or(share, |_| Share::all());
+            let share = if reach.damage.is_some() { Share::all() } else { share };
             let oplogs = Oplogs::open(&pair.copy, state, newest).await?;
             oplogs.scrub(&pair.first, &share, &mut done).await?;
             Ok::<_, HeadError>(done)
         };
+
         let done = work
             .await
             .map_err(|error| format!("it cannot be scrubbed and groomed: {error}"));

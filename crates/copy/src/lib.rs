@@ -5,6 +5,9 @@
 //!
 //! The leader writes a copy, and not the owners of the replica sets: a copy has one catalog, a checkpoint enters it as a whole,
 //! and it outlives the deployments. The leader only reads the first store, and shares no lock with the backup.
+//!
+//! Begin with [`Copier`], the actor. `writer.rs` has its rounds, and `contents.rs` decides what a copy keeps. The *first store*
+//! is the one that the backups are written to.
 
 mod blocks;
 mod catalog;
@@ -34,18 +37,15 @@ use headwater_store::layout;
 use headwater_store::objects::StoreError;
 use writer::{Running, Writer};
 
-/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work only listens for a knock.
+/// The longest pause between two rounds, and so before a new snapshot is copied. A round without work only answers other clusters.
 const PAUSE: Duration = Duration::from_secs(5);
 
 async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(), StoreError> {
     for commands in commands.chunks(limits::COPY_OPLOGS_AT_ONCE) {
-        for answer in join_all(
-            commands
-                .iter()
-                .map(|command| ctx.control.submit(Command::Copy(command.clone()))),
-        )
-        .await
-        {
+        let submitted = commands
+            .iter()
+            .map(|command| ctx.control.submit(Command::Copy(command.clone())));
+        for answer in join_all(submitted).await {
             answer.map_err(|error| StoreError::unavailable("the control state", error))?;
         }
     }
@@ -53,9 +53,9 @@ async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(),
 }
 
 /// The record of a failure, which keeps the time of the one before it.
-fn failing(known: Option<&(i64, String)>, why: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
-    let why = headwater_model::redact::text(why?);
-    let short = &why[..why.floor_char_boundary(limits::FINDING_MAX_BYTES)];
+fn failing(known: Option<&(i64, String)>, reason: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
+    let reason = headwater_model::redact::text(reason?);
+    let short = &reason[..reason.floor_char_boundary(limits::FINDING_MAX_BYTES)];
     Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short.to_owned()))
 }
 
@@ -89,21 +89,26 @@ impl Copier {
 
     /// Makes the records follow the settings. Returns whether the record of this worker's copy is of its store.
     async fn configure(&self) -> Result<bool, StoreError> {
-        let (ctx, state) = (&self.ctx, self.ctx.control.state());
-        let (own, mut others) = (SharedSettings::of(&ctx.tuning).copies, BTreeMap::new());
+        let ctx = &self.ctx;
+        let state = self.ctx.control.state();
+        let own = SharedSettings::of(&ctx.tuning).copies;
+        let mut others = BTreeMap::new();
         if copies::unknown_to(&state, &own).next().is_some() {
             let all = SharedSettings::of_others(ctx).await.into_iter();
             others.extend(all.map(|(node, settings)| (node, settings.map(|settings| settings.copies))));
         }
+
         for command in copies::configure(&ctx.control.state(), ctx.node, &own, &others, ctx.now_ms()) {
             let answer = ctx.control.submit(command).await;
             answer.map_err(|error| StoreError::unavailable("the control state", error))?;
         }
+
         let lacks = |name: &str| ctx.tuning.copies.iter().all(|copy| copy.name != name);
         checks::fail(ctx, |name| {
             lacks(name).then(|| "the leader's settings lack this copy".to_owned())
         })
         .await?;
+
         let is_own = |name: &String| self.target.as_ref().is_some_and(|target| target.name == *name);
         Ok(!copies::unknown_to(&ctx.control.state(), &own).any(is_own))
     }
@@ -116,6 +121,7 @@ impl Copier {
                 "it is not written while the control state and the store differ in their history",
             ));
         }
+
         let writer = match &mut self.writer {
             Some(writer) => writer,
             none => none.insert(Writer::open(&self.ctx, target).await?),
@@ -123,6 +129,7 @@ impl Copier {
         if let Some((set, done)) = Pin::new(&mut self.job).take_output() {
             writer.finish(&set, done);
         }
+
         if matches!(self.job, MaybeDone::Gone) {
             self.job = writer.round(true).await?.map_or(MaybeDone::Gone, maybe_done);
             return Ok(());
@@ -140,10 +147,13 @@ impl Copier {
         if matches!(&error, Some(StoreError::Fenced { .. }))
             || matches!(&error, Some(StoreError::Refused { key, .. }) if key == layout::CLAIM)
         {
-            (self.writer, self.job) = (None, MaybeDone::Gone);
+            self.writer = None;
+            self.job = MaybeDone::Gone;
         }
-        let (copy, why) = (target.name.clone(), error.map(|error| error.to_string()));
-        checks::fail(&self.ctx, |name| why.clone().filter(|_| name == copy)).await?;
+
+        let copy = target.name.clone();
+        let reason = error.map(|error| error.to_string());
+        checks::fail(&self.ctx, |name| if name == copy { reason.clone() } else { None }).await?;
         let known = self
             .ctx
             .control
@@ -151,23 +161,26 @@ impl Copier {
             .copies
             .get(&copy)
             .and_then(|known| known.problem.clone());
-        let problem = failing(known.as_ref(), why.as_deref(), self.ctx.now_ms());
+        let problem = failing(known.as_ref(), reason.as_deref(), self.ctx.now_ms());
         if problem != known {
             record_all(&self.ctx, vec![CopyCommand::SetProblem { copy, problem }]).await?;
         }
-        let mut pause = if why.is_none() && self.writer.as_ref().is_some_and(Writer::has_backlog) {
+
+        let mut pause = if reason.is_none() && self.writer.as_ref().is_some_and(Writer::has_backlog) {
             Duration::ZERO
         } else {
             PAUSE.min(target.interval)
         };
         if !matches!(self.job, MaybeDone::Gone) {
-            tokio::time::timeout(std::mem::take(&mut pause), &mut self.job)
-                .await
-                .ok();
+            // The job runs only while it is awaited, so it uses up the pause.
+            tokio::time::timeout(pause, &mut self.job).await.ok();
+            pause = Duration::ZERO;
         }
-        Ok(why.map_or(NextStep::After(pause), |why| {
-            NextStep::Retry(pause, format!("copy {}: {why}", target.name))
-        }))
+
+        Ok(match reason {
+            Some(reason) => NextStep::Retry(pause, format!("copy {}: {reason}", target.name)),
+            None => NextStep::After(pause),
+        })
     }
 }
 
@@ -177,6 +190,7 @@ impl Work for Copier {
         if !state.has(Feature::Copies) || state.cluster.is_empty() {
             return Ok(NextStep::After(PAUSE));
         }
+
         let next = match (self.configure().await, self.target.clone()) {
             (Ok(true), Some(target)) => self.tend(&target).await,
             (configured, _) => configured.map(|_| NextStep::After(PAUSE)),

@@ -38,11 +38,13 @@ async fn continue_oplog(
     let Some((_, end)) = source.range() else {
         return Ok(Transfer::Complete);
     };
+
     for _ in 0..limits::COPY_SEGMENTS_PER_TURN {
         let tip = own.range().map(|(_, tip)| tip);
         if tip >= Some(end) {
             return Ok(Transfer::Complete);
         }
+
         let mut outcome = Err("no snapshot leads to it".to_owned());
         let later = starts
             .iter()
@@ -54,9 +56,9 @@ async fn continue_oplog(
                 break;
             }
         }
-        if let Err(why) = outcome {
+        if let Err(reason) = outcome {
             return Ok(Transfer::Interrupted(format!(
-                "its oplog continues with the next snapshot, since {why}"
+                "its oplog continues with the next snapshot, since {reason}"
             )));
         }
     }
@@ -75,9 +77,11 @@ pub struct Oplogs {
 impl Oplogs {
     /// Opens them up to the incarnation `newest`.
     pub async fn open(copy: &Repository, contents: &State, newest: Incarnation) -> Result<Oplogs, StoreError> {
-        let (mut open, mut damage) = (BTreeMap::new(), None);
+        let mut open = BTreeMap::new();
+        let mut damage = None;
         let mut unexpired = Vec::from_iter((1..=newest.0).map(Incarnation));
         unexpired.retain(|incarnation| !retention::is_expired(contents, copy.replica_set(), *incarnation));
+
         for &incarnation in &unexpired {
             match copy.oplog(incarnation).await {
                 Err(StoreError::Damaged { key, detail }) => {
@@ -116,13 +120,12 @@ impl Oplogs {
         first: &Repository,
         images: &[ImageRef],
     ) -> Result<Transfer, StoreError> {
-        let (merge, mut transfer) = (
-            MergeSettings {
-                keys_of: Some(touched::keys),
-                ..ctx.tuning.merge
-            },
-            Transfer::Complete,
-        );
+        let merge = MergeSettings {
+            keys_of: Some(touched::keys),
+            ..ctx.tuning.merge
+        };
+        let mut transfer = Transfer::Complete;
+
         let begun = self.tips().into_keys().next_back().unwrap_or_default();
         for (incarnation, own) in self.open.range(begun..) {
             let images = images.iter().filter(|image| image.incarnation == *incarnation);
@@ -154,6 +157,7 @@ impl Oplogs {
         for (incarnation, oplog) in self.open.into_iter().filter(|(_, oplog)| oplog.range().is_some()) {
             let oplog = Arc::new(oplog.with_others(Arc::new(FirstOplog(first.clone(), incarnation))));
             let mut faults = oplog.check_structure().await?.1;
+
             let segments = oplog.segments().into_iter();
             for (previous, last) in segments.filter(|(_, last)| share.has(&last.ts.to_string())) {
                 let mut walk = oplog.walk(Some(previous))?;
@@ -171,6 +175,7 @@ impl Oplogs {
                     }
                 }
             }
+
             let mut seen = BTreeSet::new();
             for fault in faults {
                 if let Walked::Broken { key, after, detail, .. } = fault
@@ -222,19 +227,24 @@ pub async fn trim(copy: &Repository, published: &State, now_ms: i64) -> Result<(
     let Some(present) = published.replica_sets.get(set).map(|record| record.incarnation) else {
         return Ok(());
     };
+
     for ended in (1..present.0)
         .map(Incarnation)
         .filter(|ended| retention::is_expired(published, set, *ended))
     {
         unless_immutable(copy.oplog_without_scan(ended).remove_all().await)?;
     }
+
     let oplog = match copy.oplog(present).await {
         Err(StoreError::Damaged { .. }) => return Ok(()),
         oplog => oplog?,
     };
-    if let Some(floor) = retention::oplog_floor(published, set, present).filter(|_| oplog.range().is_some()) {
+    if let Some(floor) = retention::oplog_floor(published, set, present)
+        && oplog.range().is_some()
+    {
         oplog.trim(floor).await?;
     }
+
     let plan = retention::plan(published, set, now_ms).unwrap_or_default();
     for gap in gaps(published, set, &oplog, &plan.oplog_unneeded) {
         oplog.trim_between(gap.deleted_after, gap.until).await?;

@@ -40,7 +40,7 @@ struct Progress {
     /// When its oplog is copied next; `None` for at once.
     due: Option<Instant>,
     /// Why the last transfer of oplog has failed.
-    oplog_fault: Option<String>,
+    oplog_error: Option<String>,
     /// When its last job has ended, and why it has failed.
     last_job: Option<(Instant, Option<String>)>,
     /// Whether that job was to copy a snapshot, and has failed.
@@ -69,9 +69,11 @@ impl Progress {
         reach.aged_ms = Some(now_ms);
         contents.expire(set, tips, now_ms);
 
-        let (snapshots, newest) = (contents.images(set).count() as u64, contents.newest(set));
+        let snapshots = contents.images(set).count() as u64;
+        let newest = contents.newest(set);
         self.has_changed |= (reach.snapshots, &reach.newest) != (snapshots, &newest);
-        (reach.snapshots, reach.newest) = (snapshots, newest);
+        reach.snapshots = snapshots;
+        reach.newest = newest;
     }
 }
 
@@ -95,10 +97,8 @@ async fn take_epoch(ctx: &NodeContext) -> Result<Epoch, StoreError> {
     loop {
         let epoch = Epoch(ctx.control.state().last_epoch.0 + 1);
         let answer = ctx.control.submit(Command::Copy(CopyCommand::TakeEpoch(epoch))).await;
-        if !answer
-            .map_err(|error| StoreError::unavailable("the control state", error))?
-            .is_refused()
-        {
+        let response = answer.map_err(|error| StoreError::unavailable("the control state", error))?;
+        if !response.is_refused() {
             return Ok(epoch);
         }
     }
@@ -107,17 +107,20 @@ async fn take_epoch(ctx: &NodeContext) -> Result<Epoch, StoreError> {
 impl Writer {
     /// Claims the copy, and takes it over from former leaders.
     pub async fn open(ctx: &NodeContext, target: &CopyTarget) -> Result<Writer, StoreError> {
-        let (state, health) = (ctx.control.state(), Arc::<StoreHealth>::default());
+        let state = ctx.control.state();
+        let health = Arc::<StoreHealth>::default();
         let objects = Arc::new(Monitored {
             objects: target.objects(&ctx.host).await?,
             health: health.clone(),
         });
+
         let known = state
             .copies
             .get(&target.name)
             .map(|copy| copy.sets.clone())
             .unwrap_or_default();
         let marking = claim(ctx, target, known.values().any(|reach| reach.snapshots > 0)).await?;
+
         let progress = |(set, reach): (&ReplicaSetId, &Reach)| {
             (
                 set.clone(),
@@ -160,21 +163,24 @@ impl Writer {
             .any(|set| self.is_due(set))
     }
 
-    /// Does what is due, and returns the next job if `is_free`. It fails if the whole store does; the failure of one
+    /// Does what is due, and returns the next job if `may_start_job`. It fails if the whole store does; the failure of one
     /// deployment is recorded, and holds up no other.
-    pub async fn round(&mut self, is_free: bool) -> Result<Option<Running>, StoreError> {
-        let (state, began_ms) = (self.ctx.control.state(), self.ctx.now_ms());
+    pub async fn round(&mut self, may_start_job: bool) -> Result<Option<Running>, StoreError> {
+        let state = self.ctx.control.state();
+        let began_ms = self.ctx.now_ms();
         let first = Contents::of_first(&state);
         self.catalog.mark_if_due(&self.ctx).await?;
         let due = self.follow_due(&first).await?;
         // A repair is in the catalog before the oplog after it is offered.
         self.catalog.publish(&self.ctx, &first).await?;
+
         let transfers: Vec<_> = due.iter().map(|set| self.transfer(&first, set)).collect();
         let transfers: Vec<_> = stream::iter(transfers)
             .buffered(limits::COPY_OPLOGS_AT_ONCE)
             .collect()
             .await;
         let transfers: BTreeMap<_, _> = due.into_iter().zip(transfers).collect();
+
         let has_oplog = |set: &ReplicaSetId| matches!(transfers.get(set), Some(Ok((_, transfer))) if *transfer != Transfer::Unfinished);
         for group in self.arrived.extract_if(.., |group| group.members.keys().all(has_oplog)) {
             tracing::info!(copy = self.target.name, snapshot = %group.id, "a snapshot is copied");
@@ -186,15 +192,21 @@ impl Writer {
                 Err(error) => self.postpone(&set, &error),
             }
         }
+
         self.end_removed(&first);
         self.catalog.publish(&self.ctx, &first).await?;
         self.report(&first).await?;
+
         let catalog = &mut self.catalog;
         let deleted = self
             .deletions
             .turn(catalog.objects.as_ref(), &mut catalog.contents.state);
         tidied("what a copy no longer needs", deleted.await);
-        if is_free { self.next_job(&first).await } else { Ok(None) }
+        if may_start_job {
+            self.next_job(&first).await
+        } else {
+            Ok(None)
+        }
     }
 
     /// Updates the records of the deployments that are due, and returns their replica sets. Those of a deployment are due
@@ -207,7 +219,9 @@ impl Writer {
             .chain(self.catalog.directories())
             .cloned()
             .collect();
-        let (mut due, mut is_checked) = (Vec::new(), false);
+
+        let mut due = Vec::new();
+        let mut is_checked = false;
         for directory in &all {
             let known = self.sets.range(ReplicaSetId::all_of(directory)).map(|(set, _)| set);
             let copied = self.catalog.contents.state.sets_of(directory);
@@ -225,7 +239,10 @@ impl Writer {
             if !sets.iter().any(|set| self.is_due(set)) {
                 continue;
             }
-            if !std::mem::replace(&mut is_checked, true) {
+
+            // One check of the claim serves the whole round.
+            if !is_checked {
+                is_checked = true;
                 self.catalog.check(&self.ctx).await?;
             }
             match self.follow(first, directory).await {
@@ -238,7 +255,8 @@ impl Writer {
 
     /// Updates the record of a deployment, and its wrapped data key in the copy.
     async fn follow(&mut self, first: &Contents, directory: &DeploymentName) -> Result<(), StoreError> {
-        let (ctx, theirs) = (&self.ctx, first.state.deployments.get(directory));
+        let ctx = &self.ctx;
+        let theirs = first.state.deployments.get(directory);
         self.catalog
             .unseal(ctx, directory, theirs.and_then(|theirs| theirs.key.as_ref()))
             .await?;
@@ -247,10 +265,12 @@ impl Writer {
             let detail = "the copy has another deployment of this name, or a later initial sync of it: give the copy an empty store";
             return Err(StoreError::refused(directory.as_str(), detail));
         }
+
         // An older leader could not read a catalog with a newer tier.
         let retention = self.target.retention.readable_at(ctx.control.state().level);
         let now_ms = expiry_time::start_of_period_ms(&ctx.control.state(), ctx.now_ms());
         contents.follow(first, directory, retention, now_ms);
+
         let Some(key) = contents
             .state
             .deployments
@@ -269,6 +289,7 @@ impl Writer {
         {
             *key = rewrapped;
         }
+
         if self.keys.get(directory) != Some(key) {
             record::replace(self.catalog.objects.as_ref(), directory, key).await?;
             self.keys.insert(directory.clone(), key.clone());
@@ -277,7 +298,8 @@ impl Writer {
     }
 
     async fn transfer(&self, first: &Contents, set: &ReplicaSetId) -> Result<(Oplogs, Transfer), StoreError> {
-        let (ctx, contents) = (&self.ctx, &self.catalog.contents);
+        let ctx = &self.ctx;
+        let contents = &self.catalog.contents;
         let wanted = contents.wanted(first, set);
         let coming = wanted
             .iter()
@@ -285,6 +307,7 @@ impl Writer {
             .filter_map(|group| group.members.get(set)?.image.as_ref());
         let images: Vec<_> = contents.images(set).chain(coming).cloned().collect();
         let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
+
         let copy = unfenced(ctx, &self.catalog.objects, &contents.state, set).await?;
         let oplogs = Oplogs::open(&copy, &contents.state, newest).await?;
         let source = unfenced(ctx, &ctx.objects, &contents.state, set).await?;
@@ -300,7 +323,7 @@ impl Writer {
     fn postpone(&mut self, set: &ReplicaSetId, error: &StoreError) {
         let progress = self.sets.entry(set.clone()).or_default();
         progress.due = Some(Instant::now() + self.target.interval.min(super::PAUSE));
-        progress.oplog_fault = Some(error.to_string());
+        progress.oplog_error = Some(error.to_string());
         // Only expiry and a groom make room, and a snapshot that waits for its oplog would hold up the groom.
         if matches!(error, StoreError::Full(_)) {
             progress.expire(&mut self.catalog.contents, set, &BTreeMap::new(), &self.ctx);
@@ -311,14 +334,17 @@ impl Writer {
 
     /// Applies the retention to a replica set after a transfer that began at `began_ms`, and works out how far it reaches.
     fn settle(&mut self, first: &Contents, set: &ReplicaSetId, oplogs: &Oplogs, transfer: Transfer, began_ms: i64) {
-        let (contents, progress) = (&mut self.catalog.contents, self.sets.entry(set.clone()).or_default());
+        let contents = &mut self.catalog.contents;
+        let progress = self.sets.entry(set.clone()).or_default();
         progress.due = (transfer != Transfer::Unfinished).then(|| Instant::now() + self.target.interval);
-        progress.oplog_fault = match &transfer {
-            Transfer::Interrupted(why) => Some(why.clone()),
+        progress.oplog_error = match &transfer {
+            Transfer::Interrupted(reason) => Some(reason.clone()),
             _ => None,
         };
+
         let mut tips = oplogs.tips();
         progress.expire(contents, set, &oplogs.ends(), &self.ctx);
+
         let reach = &mut progress.reach;
         reach.master_key = self.keys.get(set.deployment()).map(|key| key.master.clone());
         let incarnation = reach.newest.as_ref().map(|(incarnation, ..)| *incarnation);
@@ -331,6 +357,7 @@ impl Writer {
             reach.rejection = self.health.rejection();
             reach.lacking = contents.lacking(first, set, began_ms);
         }
+
         // With an oplog that ends earlier than the next snapshot, or is of an earlier incarnation, that snapshot is missed.
         let reached = incarnation.zip(reach.restorable_to);
         if transfer == Transfer::Complete
@@ -341,6 +368,7 @@ impl Writer {
         }
     }
 
+    /// Ends the removed deployments whose backups have expired in the copy.
     fn end_removed(&mut self, first: &Contents) {
         let contents = &mut self.catalog.contents;
         for directory in contents.state.deployments.clone().keys() {
@@ -352,6 +380,7 @@ impl Writer {
                 contents.end_if_over(first, directory, end, aged_ms);
             }
         }
+
         self.arrived.retain(|group| {
             group
                 .members
@@ -368,7 +397,9 @@ impl Writer {
             .chain(first.state.deployments.keys())
             .collect();
         self.sets.retain(|set, _| directories.contains(set.deployment()));
-        let (state, copy) = (self.ctx.control.state(), &self.target.name);
+
+        let state = self.ctx.control.state();
+        let copy = &self.target.name;
         let known = state
             .copies
             .get(copy)
@@ -379,16 +410,18 @@ impl Writer {
             .filter(|set| !self.sets.contains_key(set))
             .map(|set| (set, None))
             .collect();
+
         for (set, progress) in &mut self.sets {
-            let fault = progress
-                .oplog_fault
+            let error = progress
+                .oplog_error
                 .as_deref()
                 .or_else(|| progress.last_job.as_ref()?.1.as_deref());
-            progress.reach.problem = failing(progress.reach.problem.as_ref(), fault, self.ctx.now_ms());
+            progress.reach.problem = failing(progress.reach.problem.as_ref(), error, self.ctx.now_ms());
             if known.get(set) != Some(&progress.reach) {
                 changed.push((set, Some(Box::new(progress.reach.clone()))));
             }
         }
+
         let commands = changed.into_iter().map(|(set, reach)| CopyCommand::SetReach {
             copy: copy.clone(),
             set: set.clone(),
@@ -399,7 +432,8 @@ impl Writer {
 
     /// The next check of each replica set, by its id in the copy. One for which the copy has nothing fails.
     async fn asked_checks(&self) -> Result<BTreeMap<ReplicaSetId, AskedCheck>, StoreError> {
-        let (state, mut next) = (self.ctx.control.state(), BTreeMap::new());
+        let state = self.ctx.control.state();
+        let mut next = BTreeMap::new();
         for check in checks::asked(&state).filter(|check| check.copy == self.target.name) {
             let id = Location::of(&state, &check.set)?.id;
             match self.sets.get(&id) {
@@ -407,9 +441,10 @@ impl Writer {
                     check.end(&self.ctx, Err("the copy has no snapshot of it yet")).await?;
                 }
                 Some(Progress {
-                    oplog_fault: Some(why), ..
+                    oplog_error: Some(reason),
+                    ..
                 }) if !self.catalog.contents.state.replica_sets.contains_key(&id) => {
-                    check.end(&self.ctx, Err(why)).await?;
+                    check.end(&self.ctx, Err(reason)).await?;
                 }
                 _ => _ = next.entry(id).or_insert(check),
             }
@@ -420,13 +455,15 @@ impl Writer {
     /// The job of the replica set that has waited longest. A set is groomed only when it has no snapshot to copy, or has failed
     /// to: the blocks of an unfinished one count as dead, and a full store needs the groom.
     async fn next_job(&self, first: &Contents) -> Result<Option<Running>, StoreError> {
-        let (contents, now_ms) = (&self.catalog.contents, self.ctx.now_ms());
+        let contents = &self.catalog.contents;
+        let now_ms = self.ctx.now_ms();
         let is_known = |set: &ReplicaSetId| contents.state.replica_sets.contains_key(set);
         let mut checks = self.asked_checks().await?;
         let mut waiting: Vec<_> = self.sets.iter().filter(|(set, _)| is_known(set)).collect();
         waiting.sort_by_key(|(_, progress)| &progress.last_job);
+
         for (set, progress) in waiting {
-            let failed = progress.last_job.as_ref().filter(|(_, fault)| fault.is_some());
+            let failed = progress.last_job.as_ref().filter(|(_, error)| error.is_some());
             let mut arrived = self.arrived.iter().flat_map(|group| group.members.keys());
             if failed.is_some_and(|(at, _)| at.elapsed() < JOB_PAUSE)
                 || arrived.any(|other| other.deployment() == set.deployment())
@@ -434,10 +471,12 @@ impl Writer {
             {
                 continue;
             }
+
             let mut wanted = contents
                 .wanted(first, set)
                 .into_iter()
                 .take_while(|group| group.members.keys().all(is_known));
+
             let last_ms = progress.reach.maintained_ms;
             let rest_ms = if progress.has_changed {
                 self.ctx.tuning.groom.rest_ms
@@ -446,14 +485,17 @@ impl Writer {
             };
             let is_groomed =
                 progress.reach.snapshots == 0 || last_ms.is_some_and(|last_ms| (now_ms - last_ms).abs() < rest_ms);
-            let next = wanted.next().filter(|group| {
-                (is_groomed && !checks.contains_key(set) || !progress.copy_failed)
-                    && !contents.would_overtake(first, group)
-            });
+
+            let needs_maintenance = !is_groomed || checks.contains_key(set);
+            let may_copy = !(needs_maintenance && progress.copy_failed);
+            let next = wanted
+                .next()
+                .filter(|group| may_copy && !contents.would_overtake(first, group));
             let check = checks.remove(set);
-            if next.is_none() && is_groomed && check.is_none() {
+            if next.is_none() && !needs_maintenance {
                 continue;
             }
+
             let job = Job {
                 ctx: self.ctx.clone(),
                 objects: self.catalog.objects.clone(),
@@ -479,31 +521,27 @@ impl Writer {
         let progress = self.progress(set);
         progress.copy_failed = matches!(done, Done::Copied(Err(_)));
         progress.last_job = Some((Instant::now(), None));
+
         match done {
-            Done::Copied(Err(why)) | Done::Maintained(Err(why)) => {
-                progress.last_job = Some((Instant::now(), Some(why)))
+            Done::Copied(Err(reason)) | Done::Maintained(Err(reason)) => {
+                progress.last_job = Some((Instant::now(), Some(reason)))
             }
             Done::Copied(Ok(group)) => {
                 for member in group.members.keys() {
                     let progress = self.progress(member);
-                    (progress.due, progress.last_job, progress.copy_failed) =
-                        (None, Some((Instant::now(), None)), false);
+                    progress.due = None;
+                    progress.last_job = Some((Instant::now(), None));
+                    progress.copy_failed = false;
                 }
                 self.arrived.push(group);
             }
             Done::Maintained(Ok(done)) => {
-                (
-                    progress.reach.maintained_ms,
-                    progress.reach.damage,
-                    progress.has_changed,
-                ) = (Some(now_ms), done.damage.into_iter().next_back(), false);
-                self.catalog
-                    .contents
-                    .state
-                    .grooms
-                    .get_or_default(set)
-                    .condemned
-                    .extend(done.condemned);
+                progress.reach.maintained_ms = Some(now_ms);
+                progress.reach.damage = done.damage.into_iter().next_back();
+                progress.has_changed = false;
+
+                let grooming = self.catalog.contents.state.grooms.get_or_default(set);
+                grooming.condemned.extend(done.condemned);
             }
         }
     }
