@@ -27,7 +27,7 @@ use super::text::{Notification, notification, one_line, truncated};
 /// not wait.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Longest subject, in characters: a little more than lists of mails show.
-const SUBJECT_MOST: usize = 150;
+const SUBJECT_MAX_CHARS: usize = 150;
 
 /// The channel for one e-mail address.
 pub struct Email {
@@ -56,18 +56,21 @@ impl Email {
         };
         let to = settings.to.iter().map(|address| mailbox("alerts.email", None, address));
         let to: Vec<Mailbox> = to.collect::<Result<_, _>>()?;
-        let (smtp, own_name) = (settings.smtp.clone(), own_name.to_owned());
+
+        let smtp = settings.smtp.clone();
+        let own_name = own_name.to_owned();
         let server = authorities.map(move |pem| server(&smtp, pem.as_deref(), &own_name));
         let server = server.context("alerts.smtp cannot be used")?;
         let from = mailbox("alerts.emailFrom", Some("Headwater"), &settings.from)?;
-        let one = |recipient: &Mailbox| Email {
+
+        let channel = |recipient: &Mailbox| Email {
             server: server.clone(),
             from: from.clone(),
             to: to.clone(),
             recipient: recipient.email.clone(),
             clock: clock.clone(),
         };
-        Ok(to.iter().map(one).collect())
+        Ok(to.iter().map(channel).collect())
     }
 }
 
@@ -85,6 +88,7 @@ impl Channel for Email {
         let mail = mail(alert, &self.from, &self.to, now);
         let envelope = Envelope::new(Some(self.from.email.clone()), vec![self.recipient.clone()]);
         let server = self.server.clone();
+
         async move {
             let (mail, envelope) = mail
                 .and_then(|mail| Ok((mail.formatted(), envelope?)))
@@ -93,8 +97,8 @@ impl Channel for Email {
             // The library limits each step only, so a slow server could take several times as long.
             match tokio::time::timeout(DEADLINE, server.send_raw(&envelope, &mail)).await {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(error)) => Err(why(error.status().map(u16::from), &error.to_string()).into()),
-                Err(_) => Err(why(None, "timed out").into()),
+                Ok(Err(error)) => Err(explain(error.status().map(u16::from), &error.to_string()).into()),
+                Err(_) => Err(explain(None, "timed out").into()),
             }
         }
         .boxed()
@@ -112,7 +116,8 @@ fn server(
         tls = tls.add_root_certificate(Certificate::from_pem(pem)?);
     }
     let tls = tls.build_rustls()?;
-    let server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(smtp.host.as_str())
+
+    let mut server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(smtp.host.as_str())
         .port(smtp.port)
         .timeout(Some(DEADLINE))
         .tls(match smtp.encryption {
@@ -120,17 +125,15 @@ fn server(
             Encryption::Required => Tls::Required(tls),
             Encryption::Offered => Tls::Opportunistic(tls),
         });
+
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-    let server = if is_name(own_name) {
-        server.hello_name(ClientId::Domain(own_name.to_owned()))
-    } else {
-        server
-    };
-    Ok(match &smtp.login {
-        Some((user, password)) => server.credentials(Credentials::new(user.clone(), password.reveal().to_owned())),
-        None => server,
+    if is_name(own_name) {
+        server = server.hello_name(ClientId::Domain(own_name.to_owned()));
     }
-    .build())
+    if let Some((user, password)) = &smtp.login {
+        server = server.credentials(Credentials::new(user.clone(), password.reveal().to_owned()));
+    }
+    Ok(server.build())
 }
 
 /// The mail for the begin or the end of an alert. Mail programs show both as one conversation.
@@ -138,9 +141,11 @@ fn mail(alert: &AlertView, from: &Mailbox, to: &[Mailbox], now: SystemTime) -> R
     let Notification { title, body } = notification(alert);
     let subject = match alert.kind {
         AlertKind::Test => title.clone(),
-        _ => truncated(&format!("{title}: {body}"), SUBJECT_MOST),
+        _ => truncated(&format!("{title}: {body}"), SUBJECT_MAX_CHARS),
     };
-    let (begin, end) = (message_id(alert, "begin", from), message_id(alert, "end", from));
+    let begin = message_id(alert, "begin", from);
+    let end = message_id(alert, "end", from);
+
     let mut mail = Message::builder()
         .from(from.clone())
         .subject(subject)
@@ -157,6 +162,7 @@ fn mail(alert: &AlertView, from: &Mailbox, to: &[Mailbox], now: SystemTime) -> R
         AlertEvent::Begin => mail.message_id(Some(begin)),
         AlertEvent::End => mail.message_id(Some(end)).in_reply_to(begin.clone()).references(begin),
     };
+
     let facts = format!(
         "Alert: {}\nSince: {}\nCluster: {}\n\n`headwater alerts list` shows all alerts.",
         one_line(&alert.id),
@@ -173,10 +179,10 @@ fn message_id(alert: &AlertView, event: &str, from: &Mailbox) -> String {
     format!("<{event}.{}@{}>", &hash[..32], from.email.domain())
 }
 
-/// What went wrong, with a cure if one is known. `status` is the code that the mail server answered.
-fn why(status: Option<u16>, cause: &str) -> String {
+/// What went wrong, with a fix if one is known. `status` is the code that the mail server answered.
+fn explain(status: Option<u16>, cause: &str) -> String {
     let cause = one_line(cause);
-    let cure = match status {
+    let fix = match status {
         Some(530 | 534 | 535 | 538) => "check USER and PASSWORD in alerts.smtp",
         Some(550 | 551 | 553 | 554) => {
             "check whether the server accepts the addresses in alerts.email and alerts.emailFrom"
@@ -191,7 +197,7 @@ fn why(status: Option<u16>, cause: &str) -> String {
         }
         _ => return with_advice(&cause),
     };
-    format!("{cause}: {cure}")
+    format!("{cause}: {fix}")
 }
 
 #[cfg(test)]
@@ -263,7 +269,7 @@ Cluster: c1
 
     #[test]
     fn an_error_of_a_mail_server_is_shown_with_its_cure() {
-        for (status, cause, cure) in [
+        for (status, cause, fix) in [
             (Some(535), "authentication failed", "USER and PASSWORD"),
             (Some(550), "no such user", "alerts.email"),
             (None, "timed out", "smtps://"),
@@ -275,9 +281,9 @@ Cluster: c1
             (None, "received corrupt message of type InvalidContentType", "smtp://"),
             (None, "invalid peer certificate: UnknownIssuer", "net.tls.caFile"),
         ] {
-            let reason = why(status, cause);
-            assert!(reason.starts_with(cause) && reason.contains(cure), "{reason}");
+            let reason = explain(status, cause);
+            assert!(reason.starts_with(cause) && reason.contains(fix), "{reason}");
         }
-        assert_eq!(why(Some(451), "try again\r\nlater"), "try again  later");
+        assert_eq!(explain(Some(451), "try again\r\nlater"), "try again  later");
     }
 }

@@ -19,7 +19,7 @@ use super::text::one_line;
 /// How long a service may take to answer.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// Bytes of an answer that are read: more than the services need to explain an error.
-const ANSWER_MOST: usize = 2 << 10;
+const ANSWER_MAX_BYTES: usize = 2 << 10;
 
 /// Where a channel sends its messages.
 pub struct Endpoint {
@@ -35,15 +35,15 @@ pub struct Answer {
     /// Its status.
     pub status: StatusCode,
     /// Its text, on one line and shortened.
-    pub said: String,
+    pub text: String,
 }
 
 impl Answer {
     /// An answer with this text.
-    pub fn new(status: StatusCode, said: &str) -> Self {
+    pub fn new(status: StatusCode, text: &str) -> Self {
         Answer {
             status,
-            said: one_line(said),
+            text: one_line(text),
         }
     }
 }
@@ -62,6 +62,7 @@ impl Endpoint {
         let Ok(through) = proxy.map(|proxy| Proxy::all(proxy.reveal())).transpose() else {
             bail!("alerts.webhookProxy is not a valid address; write http://HOST:PORT");
         };
+
         let http = authorities
             .map(move |pem| {
                 let builder = reqwest::Client::builder().no_proxy();
@@ -75,6 +76,7 @@ impl Endpoint {
             .with_context(|| {
                 format!("the HTTP client of {setting} cannot start: does this machine have CA certificates?")
             })?;
+
         if reqwest::Url::parse(url.reveal()).is_err() {
             bail!("{setting} is not a valid address; copy it again");
         }
@@ -97,15 +99,18 @@ impl Endpoint {
         Ok(self)
     }
 
-    /// Sends one message. `why` explains an answer other than success.
+    /// Sends one message. `explain` explains an answer other than success.
     pub fn post<T: Serialize>(
         &self,
         message: &T,
-        why: fn(&Answer) -> String,
+        explain: fn(&Answer) -> String,
     ) -> impl Future<Output = Result<(), NotifyError>> + Send + use<T> {
         let json = serde_json::to_vec(message);
-        let (http, url, header) = (self.http.clone(), self.url.clone(), self.header.clone());
+        let http = self.http.clone();
+        let url = self.url.clone();
+        let header = self.header.clone();
         let has_proxy = self.has_proxy;
+
         async move {
             let mut request = http
                 .current()
@@ -115,16 +120,18 @@ impl Endpoint {
             if let Some((name, value)) = header {
                 request = request.header(name, value);
             }
+
             let json = json.map_err(|error| format!("the message cannot be written as JSON: {error}"))?;
             let mut answer = request.body(json).send().await.map_err(|error| {
-                let is_on_the_way = has_proxy && error.is_connect();
+                let may_be_the_proxy = has_proxy && error.is_connect();
                 let reason = with_advice(&innermost(&error.without_url()));
-                if is_on_the_way {
+                if may_be_the_proxy {
                     format!("through the proxy in alerts.webhookProxy: {reason}")
                 } else {
                     reason
                 }
             })?;
+
             let status = answer.status();
             if status.is_success() {
                 return Ok(());
@@ -132,20 +139,22 @@ impl Endpoint {
             if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
                 return Err(with_advice("proxy authorization required").into());
             }
+
             let pause = answer
                 .headers()
                 .get(RETRY_AFTER)
                 .and_then(|value| value.to_str().ok()?.parse().ok());
-            let mut said = Vec::new();
+            let mut text = Vec::new();
             while let Ok(Some(part)) = answer.chunk().await {
-                said.extend_from_slice(&part);
-                if said.len() > ANSWER_MOST {
-                    said.clear();
+                text.extend_from_slice(&part);
+                if text.len() > ANSWER_MAX_BYTES {
+                    text.clear();
                     break;
                 }
             }
+
             Err(NotifyError {
-                why: why(&Answer::new(status, &String::from_utf8_lossy(&said))),
+                why: explain(&Answer::new(status, &String::from_utf8_lossy(&text))),
                 pause: pause.map(Duration::from_secs),
                 is_rejection: matches!(status.as_u16(), 400 | 413 | 422),
             })
@@ -153,9 +162,9 @@ impl Endpoint {
     }
 }
 
-/// A cause, with a cure if one is known.
+/// A cause, with a fix if one is known.
 pub fn with_advice(cause: &str) -> String {
-    let cure = match cause {
+    let fix = match cause {
         cause if cause.to_lowercase().contains("expired") => "it needs a new certificate",
         cause if cause.contains("certificate") => {
             "add its CA to net.tls.caFile or to those of the system, and use the host name of its certificate"
@@ -165,7 +174,7 @@ pub fn with_advice(cause: &str) -> String {
         cause if cause.contains("corrupt message") => "it may not use TLS: write http:// instead of https://",
         cause => return cause.to_owned(),
     };
-    format!("{cause}: {cure}")
+    format!("{cause}: {fix}")
 }
 
 #[cfg(test)]
@@ -261,13 +270,13 @@ mod tests {
             .output()
             .await
             .unwrap();
-        let said = String::from_utf8_lossy(&ended.stdout);
-        assert!(ended.status.success() && said.contains("1 passed"), "{said}");
+        let text = String::from_utf8_lossy(&ended.stdout);
+        assert!(ended.status.success() && text.contains("1 passed"), "{text}");
     }
 
     #[test]
     fn known_causes_are_shown_with_their_cure() {
-        for (cause, cure) in [
+        for (cause, fix) in [
             ("invalid peer certificate: UnknownIssuer", "net.tls.caFile"),
             ("invalid peer certificate: Expired", "new certificate"),
             ("received corrupt message of type InvalidContentType", "write http://"),
@@ -275,7 +284,7 @@ mod tests {
             ("Connection refused (os error 111)", "Connection refused (os error 111)"),
         ] {
             let reason = with_advice(cause);
-            assert!(reason.starts_with(cause) && reason.contains(cure), "{reason}");
+            assert!(reason.starts_with(cause) && reason.contains(fix), "{reason}");
         }
     }
 }

@@ -16,17 +16,17 @@ impl Channel for Json {
     }
 
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
-        self.0.post(alert, why).boxed()
+        self.0.post(alert, explain).boxed()
     }
 }
 
 /// The error leaves out the text of the answer, in which an unknown service may repeat the secret header.
-fn why(answer: &Answer) -> String {
-    let cure = match answer.status.as_u16() {
+fn explain(answer: &Answer) -> String {
+    let fix = match answer.status.as_u16() {
         401 | 403 => ": set the header that it asks for in alerts.webhookHeader",
         _ => "",
     };
-    format!("it answered {}{cure}", answer.status)
+    format!("it answered {}{fix}", answer.status)
 }
 
 #[cfg(test)]

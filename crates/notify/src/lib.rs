@@ -1,5 +1,5 @@
 //! The channels that notify people of alerts. Each has its own file: a pure function makes the message, and a thin layer
-//! sends it. The actor `AlertMonitor` decides when something is sent, and repeated.
+//! sends it. The actor `AlertMonitor` decides when something is sent, and repeated. Begin with [`channels()`].
 
 mod email;
 mod http;
@@ -58,6 +58,7 @@ pub fn channels(
             found.push(Arc::new(recipient));
         }
     }
+
     let heartbeat = settings
         .heartbeat
         .as_ref()

@@ -13,9 +13,9 @@ use super::http::{Answer, Endpoint};
 use super::text::{one_line, truncated};
 
 /// Longest summary, in characters; PagerDuty truncates longer ones.
-const SUMMARY_MOST: usize = 1024;
-/// Longest deduplication key, in characters; PagerDuty refuses longer ones.
-const DEDUP_KEY_MOST: usize = 255;
+const SUMMARY_MAX_CHARS: usize = 1024;
+/// Longest deduplication key, in characters; PagerDuty rejects longer ones.
+const DEDUP_KEY_MAX_CHARS: usize = 255;
 
 /// The channel for PagerDuty.
 pub struct PagerDuty {
@@ -31,16 +31,17 @@ impl Channel for PagerDuty {
     }
 
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
-        let first = self.endpoint.post(&event(alert, self.key.reveal()), why);
+        let first = self.endpoint.post(&event(alert, self.key.reveal()), explain);
         if alert.kind != AlertKind::Test {
             return first.boxed();
         }
+
         // A test has no end of its own, so its incident is resolved at once.
         let over = AlertView {
             event: AlertEvent::End,
             ..alert.clone()
         };
-        let second = self.endpoint.post(&event(&over, self.key.reveal()), why);
+        let second = self.endpoint.post(&event(&over, self.key.reveal()), explain);
         async move {
             first.await?;
             second.await
@@ -60,7 +61,7 @@ fn event(alert: &AlertView, key: &str) -> Value {
             "dedup_key": dedup_key,
             "client": "Headwater",
             "payload": {
-                "summary": truncated(&one_line(&alert.text), SUMMARY_MOST),
+                "summary": truncated(&one_line(&alert.text), SUMMARY_MAX_CHARS),
                 "source": one_line(&alert.subject),
                 "severity": alert.kind.severity(),
                 "timestamp": alert.begun,
@@ -80,31 +81,33 @@ fn event(alert: &AlertView, key: &str) -> Value {
 /// integration. A long key is shortened to its beginning and a hash of the whole.
 fn dedup_key(cluster: &str, id: &str) -> String {
     let whole = format!("headwater:{cluster}:{id}");
-    if whole.chars().count() <= DEDUP_KEY_MOST {
+    if whole.chars().count() <= DEDUP_KEY_MAX_CHARS {
         return whole;
     }
+
     let hash = blake3::hash(whole.as_bytes()).to_hex();
-    let kept = DEDUP_KEY_MOST - 1 - hash.len();
+    let kept = DEDUP_KEY_MAX_CHARS - 1 - hash.len();
     whole.chars().take(kept).chain([':']).chain(hash.chars()).collect()
 }
 
-/// PagerDuty's answer to an event that it refuses.
+/// PagerDuty's answer to an event that it rejects.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Complaint {
+struct Rejection {
     message: String,
     errors: Vec<String>,
 }
 
-fn why(answer: &Answer) -> String {
-    let complaint: Complaint = serde_json::from_str(&answer.said).unwrap_or_default();
-    let reasons = [vec![complaint.message], complaint.errors].concat();
+fn explain(answer: &Answer) -> String {
+    let rejection: Rejection = serde_json::from_str(&answer.text).unwrap_or_default();
+    let reasons = [vec![rejection.message], rejection.errors].concat();
     let reasons: Vec<_> = reasons
         .iter()
         .map(|reason| one_line(reason))
         .filter(|reason| !reason.is_empty())
         .collect();
     let reasons = reasons.join(", ");
+
     let error = if reasons.is_empty() {
         format!("it answered {}", answer.status)
     } else {
@@ -210,13 +213,13 @@ mod tests {
     #[test]
     fn an_error_about_a_wrong_key_names_the_cure() {
         let said = r#"{"status":"invalid event","message":"Event object is invalid","errors":["Length of 'routing_key' is incorrect"]}"#;
-        let error = why(&Answer::new(StatusCode::BAD_REQUEST, said));
+        let error = explain(&Answer::new(StatusCode::BAD_REQUEST, said));
         assert!(
             error.starts_with("it answered 400 Bad Request, Event object is invalid, Length of"),
             "{error}"
         );
         assert!(error.contains("alerts.pagerDutyKey"), "{error}");
-        let error = why(&Answer::new(StatusCode::BAD_GATEWAY, "<html>"));
+        let error = explain(&Answer::new(StatusCode::BAD_GATEWAY, "<html>"));
         assert_eq!(error, "it answered 502 Bad Gateway");
     }
 }

@@ -12,7 +12,7 @@ use super::http::{Answer, Endpoint};
 use super::text::{Notification, notification, truncated};
 
 /// Slack asks for less than 4,000 characters, counted after escaping.
-const TEXT_MOST: usize = 3_500;
+const TEXT_MAX_CHARS: usize = 3_500;
 
 /// The channel for Slack.
 pub struct Slack(pub Endpoint);
@@ -23,7 +23,7 @@ impl Channel for Slack {
     }
 
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
-        self.0.post(&message(alert), why).boxed()
+        self.0.post(&message(alert), explain).boxed()
     }
 }
 
@@ -42,12 +42,14 @@ fn escaped(text: &str) -> String {
         '>' => "&gt;".to_owned(),
         c => c.to_string(),
     };
+
     let mut length = 0;
     let fitting = text.chars().take_while(|c| {
         length += escape(*c).chars().count();
-        length < TEXT_MOST
+        length < TEXT_MAX_CHARS
     });
     let fitting = fitting.count();
+
     let short = if fitting < text.chars().count() {
         truncated(text, fitting + 1)
     } else {
@@ -57,9 +59,9 @@ fn escaped(text: &str) -> String {
 }
 
 /// Explains an error. Slack answers errors with a short code.
-fn why(answer: &Answer) -> String {
-    let said = answer.said.as_str();
-    let cure = match said {
+fn explain(answer: &Answer) -> String {
+    let code = answer.text.as_str();
+    let fix = match code {
         "invalid_token" | "no_active_hooks" | "no_service" | "no_service_id" | "no_team" | "team_disabled" => {
             "create a new incoming webhook in Slack and set its address in alerts.slack"
         }
@@ -70,9 +72,9 @@ fn why(answer: &Answer) -> String {
             "an administrator of the Slack workspace must allow it, or choose another conversation"
         }
         "" => return format!("it answered {}", answer.status),
-        _ => return format!("it answered {}, {said}", answer.status),
+        _ => return format!("it answered {}, {code}", answer.status),
     };
-    format!("it answered {said}: {cure}")
+    format!("it answered {code}: {fix}")
 }
 
 #[cfg(test)]
@@ -106,26 +108,26 @@ mod tests {
     fn a_long_text_is_truncated_but_never_within_an_escape() {
         let text = escaped(&"<".repeat(2_000));
         assert!(
-            text.chars().count() <= TEXT_MOST && text.len() > TEXT_MOST - 10,
+            text.chars().count() <= TEXT_MAX_CHARS && text.len() > TEXT_MAX_CHARS - 10,
             "{}",
             text.len()
         );
         assert_eq!(text.replace("&lt;", ""), "…");
-        assert_eq!(escaped(&"a".repeat(TEXT_MOST - 1)), "a".repeat(TEXT_MOST - 1));
+        assert_eq!(escaped(&"a".repeat(TEXT_MAX_CHARS - 1)), "a".repeat(TEXT_MAX_CHARS - 1));
     }
 
     #[test]
     fn an_error_of_slack_is_shown_with_its_cure() {
-        let why = |status, said: &str| why(&Answer::new(status, said));
-        let gone = why(StatusCode::NOT_FOUND, "no_service");
+        let explain = |status, code: &str| explain(&Answer::new(status, code));
+        let gone = explain(StatusCode::NOT_FOUND, "no_service");
         assert!(
             gone.starts_with("it answered no_service: create a new incoming webhook"),
             "{gone}"
         );
         assert_eq!(
-            why(StatusCode::BAD_REQUEST, "invalid_payload"),
+            explain(StatusCode::BAD_REQUEST, "invalid_payload"),
             "it answered 400 Bad Request, invalid_payload"
         );
-        assert_eq!(why(StatusCode::BAD_GATEWAY, ""), "it answered 502 Bad Gateway");
+        assert_eq!(explain(StatusCode::BAD_GATEWAY, ""), "it answered 502 Bad Gateway");
     }
 }

@@ -18,7 +18,7 @@ impl Channel for Teams {
     }
 
     fn send(&self, alert: &AlertView) -> BoxFuture<'static, Result<(), NotifyError>> {
-        self.0.post(&message(alert), why).boxed()
+        self.0.post(&message(alert), explain).boxed()
     }
 }
 
@@ -32,6 +32,7 @@ fn message(alert: &AlertView) -> Value {
     };
     let title = json!({ "type": "TextRun", "text": title, "weight": "Bolder", "size": "Medium", "color": colour });
     let body = json!({ "type": "TextRun", "text": body });
+
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
@@ -42,6 +43,7 @@ fn message(alert: &AlertView) -> Value {
             { "type": "RichTextBlock", "inlines": [body] },
         ],
     });
+
     json!({
         "type": "message",
         "attachments": [{
@@ -52,14 +54,14 @@ fn message(alert: &AlertView) -> Value {
     })
 }
 
-fn why(answer: &Answer) -> String {
-    let cure = match answer.status.as_u16() {
+fn explain(answer: &Answer) -> String {
+    let fix = match answer.status.as_u16() {
         400 | 401 | 403 | 404 | 410 => {
             ": check in Teams that the workflow exists and is turned on, and set the address that it shows in alerts.teams"
         }
         _ => "",
     };
-    format!("it answered {}{cure}", answer.status)
+    format!("it answered {}{fix}", answer.status)
 }
 
 #[cfg(test)]
@@ -103,7 +105,7 @@ mod tests {
 
     #[test]
     fn an_error_about_a_deleted_workflow_names_the_cure() {
-        let gone = why(&Answer::new(StatusCode::NOT_FOUND, "{}"));
+        let gone = explain(&Answer::new(StatusCode::NOT_FOUND, "{}"));
         assert!(gone.contains("404") && gone.contains("alerts.teams"), "{gone}");
     }
 }

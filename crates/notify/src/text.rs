@@ -14,15 +14,17 @@ pub struct Notification {
 
 /// The text for the begin or the end of an alert.
 pub fn notification(alert: &AlertView) -> Notification {
-    let (subject, what) = (one_line(&alert.subject), one_line(&alert.reason));
+    let subject = one_line(&alert.subject);
+    let reason = one_line(&alert.reason);
+
     let title = match alert.event {
         _ if alert.kind == AlertKind::Test => "Headwater test".to_owned(),
         AlertEvent::Begin => format!("Headwater alert: {subject}"),
         AlertEvent::End => format!("Headwater alert resolved: {subject}"),
     };
     let body = match (alert.event, &alert.ended) {
-        (AlertEvent::End, Some(ended)) => format!("It ended at {ended}. It was: {what}"),
-        _ => what,
+        (AlertEvent::End, Some(ended)) => format!("It ended at {ended}. It was: {reason}"),
+        _ => reason,
     };
     Notification { title, body }
 }
@@ -36,10 +38,10 @@ pub fn one_line(text: &str) -> String {
 }
 
 /// Shortens the text to so many characters. A shortened text ends with `…`.
-pub fn truncated(text: &str, most: usize) -> String {
-    match text.char_indices().nth(most) {
+pub fn truncated(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
         None => text.to_owned(),
-        Some(_) => text.chars().take(most.saturating_sub(1)).chain(['…']).collect(),
+        Some(_) => text.chars().take(max_chars.saturating_sub(1)).chain(['…']).collect(),
     }
 }
 
