@@ -15,6 +15,8 @@ use crate::sharding;
 
 /// How soon a running agent takes up a new deployment. It asks for orders once a second, and the leader grants leases as often.
 const TAKEN_UP_WITHIN_MS: i64 = 3_000;
+/// How many agents a node remembers.
+const REMEMBERED: usize = 256;
 
 /// An agent that asked this node for orders.
 #[derive(Clone, Debug)]
@@ -41,25 +43,26 @@ impl KnownAgents {
     pub fn record(&mut self, request: OrdersRequest, heard_ms: i64) {
         let agents = &mut self.agents;
         let key = (request.agent.clone(), request.scope.clone());
-        let known = agents.get(&key).map(|presence| &presence.faults_since);
+        let known = agents.get(&key).map(|agent| &agent.faults_since);
         let since = |name: &DeploymentName| known.and_then(|known| known.get(name)).copied().unwrap_or(heard_ms);
         let faults_since = request
             .faults
             .iter()
             .map(|fault| (fault.deployment.clone(), since(&fault.deployment)));
-        let presence = KnownAgent {
+        let agent = KnownAgent {
             heard: Instant::now(),
             faults_since: faults_since.collect(),
             request,
         };
+
         // An agent whose key was replaced leaves an entry with its former scope.
-        agents.retain(|(id, _), other| *id != key.0 || is_there(other));
-        agents.insert(key, presence);
-        const REMEMBERED: usize = 256;
+        agents.retain(|(id, _), other| *id != key.0 || is_running(other));
+        agents.insert(key, agent);
+
         if agents.len() > REMEMBERED {
             // Agents that have gone leave first.
-            let is_any_gone = !agents.values().all(is_there);
-            let candidates = agents.iter().filter(|(_, agent)| !is_any_gone || !is_there(agent));
+            let is_any_gone = !agents.values().all(is_running);
+            let candidates = agents.iter().filter(|(_, agent)| !is_any_gone || !is_running(agent));
             if let Some((_, key)) = eviction::victim(candidates.map(|(key, agent)| (&key.1, (agent.heard, key)))) {
                 agents.remove(&key.clone());
             }
@@ -71,7 +74,7 @@ impl KnownAgents {
         let named = self
             .agents
             .values()
-            .filter(|agent| agent.request.agent == id && may(agent, deployment));
+            .filter(|agent| agent.request.agent == id && may_work_for(agent, deployment));
         named.max_by_key(|agent| agent.heard)
     }
 
@@ -79,7 +82,8 @@ impl KnownAgents {
     pub fn contacts(&self) -> BTreeMap<String, AgentContact> {
         let mut contacts = BTreeMap::<String, AgentContact>::new();
         for ((id, scope), agent) in &self.agents {
-            let (silent_ms, scope) = (agent.heard.elapsed().as_millis() as u64, scope.clone());
+            let silent_ms = agent.heard.elapsed().as_millis() as u64;
+            let scope = scope.clone();
             let Some(contact) = contacts.get_mut(id) else {
                 contacts.insert(id.clone(), AgentContact { silent_ms, scope });
                 continue;
@@ -100,11 +104,14 @@ impl KnownAgents {
         leads_for: Option<Duration>,
         now_ms: i64,
     ) -> BTreeMap<DeploymentName, Vec<Problem>> {
-        let (faults, heard) = (self.deployment_problems(state), self.contacts());
+        let faults = self.deployment_problems(state);
+        let heard = self.contacts();
         let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
+        // A new leader cannot call an agent missing before every running one has had time to reach it.
         let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
+
         let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
-        let judged = active.filter_map(|(name, deployment)| {
+        let decided = active.filter_map(|(name, deployment)| {
             if let Some(reason) = self.rejected_report(state, name) {
                 return Some((name, vec![Problem::general(BackupState::Behind, None, reason)]));
             }
@@ -116,6 +123,7 @@ impl KnownAgents {
                 // The owners of its replica sets know whether an agent streams it.
                 return None;
             }
+
             let is_taken_up = state.leases.get(name).is_some_and(|lease| is_heard(&lease.agent));
             let is_new = now_ms - deployment.created_ms < TAKEN_UP_WITHIN_MS && !heard.is_empty();
             match (is_taken_up || is_new, has_led) {
@@ -124,11 +132,11 @@ impl KnownAgents {
                 (false, false) => None,
             }
         });
-        judged.map(|(name, problems)| (name.clone(), problems)).collect()
+        decided.map(|(name, problems)| (name.clone(), problems)).collect()
     }
 
     fn no_agent(&self, name: &DeploymentName, since_ms: i64) -> Problem {
-        if self.has_agent_for(name) || !self.agents.values().any(is_there) {
+        if self.has_agent_for(name) || !self.agents.values().any(is_running) {
             return health::no_agent("", since_ms);
         }
         let reason = format!(
@@ -151,7 +159,7 @@ impl KnownAgents {
 
     fn fault_since(&self, name: &DeploymentName) -> Option<i64> {
         let agents = &self.agents;
-        let since = agents.values().filter_map(|presence| presence.faults_since.get(name));
+        let since = agents.values().filter_map(|agent| agent.faults_since.get(name));
         since.min().copied()
     }
 
@@ -161,9 +169,13 @@ impl KnownAgents {
         let streams =
             |agent: &str, name: &DeploymentName| state.leases.get(name).is_none_or(|lease| lease.agent == agent);
         let agents = &self.agents;
-        let faults = agents
-            .values()
-            .flat_map(|p| p.request.faults.iter().map(move |fault| (&p.request.agent, fault)));
+        let faults = agents.values().flat_map(|agent| {
+            agent
+                .request
+                .faults
+                .iter()
+                .map(move |fault| (&agent.request.agent, fault))
+        });
         faults
             .filter(|(agent, fault)| streams(agent, &fault.deployment))
             .map(|(_, fault)| fault.clone())
@@ -174,25 +186,25 @@ impl KnownAgents {
     pub fn has_agent_for(&self, deployment: &DeploymentName) -> bool {
         self.agents
             .values()
-            .any(|agent| is_there(agent) && may(agent, deployment))
+            .any(|agent| is_running(agent) && may_work_for(agent, deployment))
     }
 
     /// The trials for an agent: those of deployments that it streams, and of those that no agent streams.
     pub fn trials_of(&self, state: &State, agent: &str) -> Vec<SourceTrial> {
-        let is_its = |trial: &&SourceTrial| {
+        let is_for_agent = |trial: &&SourceTrial| {
             let lease = state.leases.get(&trial.deployment);
             lease.is_none_or(|lease| {
-                lease.agent == agent || !self.find(&lease.agent, &trial.deployment).is_some_and(is_there)
+                lease.agent == agent || !self.find(&lease.agent, &trial.deployment).is_some_and(is_running)
             })
         };
-        self.trials.values().filter(is_its).cloned().collect()
+        self.trials.values().filter(is_for_agent).cloned().collect()
     }
 }
 
-fn may(agent: &KnownAgent, deployment: &DeploymentName) -> bool {
+fn may_work_for(agent: &KnownAgent, deployment: &DeploymentName) -> bool {
     agent.request.scope.is_empty() || agent.request.scope.contains(deployment)
 }
 
-fn is_there(agent: &KnownAgent) -> bool {
+fn is_running(agent: &KnownAgent) -> bool {
     agent.heard.elapsed().as_millis() < u128::from(AGENT_LOST_MS)
 }

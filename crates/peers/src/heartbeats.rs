@@ -17,7 +17,8 @@ use crate::rpc::Pong;
 /// What this node knows of another one.
 #[derive(Debug)]
 struct Seen {
-    last: Instant,
+    /// When it last answered a ping.
+    answered: Instant,
     /// When its last request arrived.
     heard: Instant,
     /// Since when it has answered without a pause.
@@ -41,14 +42,14 @@ struct Seen {
 #[derive(Debug, Default)]
 pub struct Heartbeats {
     nodes: BTreeMap<NodeId, Seen>,
-    beat: Option<Instant>,
+    last_tick: Option<Instant>,
     /// When the last pause of this process began and ended.
     pause: Option<(Instant, Instant)>,
 }
 
 /// The failure detector ticks every 250 ms. If more than this passed since the last tick, in milliseconds, *this*
 /// process was paused, so the others are not blamed for the silence.
-const STOOD_STILL_MS: u64 = 1_000;
+const PAUSED_AFTER_MS: u64 = 1_000;
 
 impl Heartbeats {
     /// Records that this process runs, and which nodes there are. After a pause it cannot know whether they were silent
@@ -57,25 +58,33 @@ impl Heartbeats {
         let now = Instant::now();
         if let Some(pause) = self.present_pause(now) {
             self.pause = Some(pause);
-            self.nodes
-                .values_mut()
-                .for_each(|seen| (seen.last, seen.heard) = (now, now));
+            for seen in self.nodes.values_mut() {
+                seen.answered = now;
+                seen.heard = now;
+            }
         }
-        self.beat = Some(now);
-        nodes.for_each(|node| _ = self.nodes.entry(node).or_insert(Seen::now(now)));
+        self.last_tick = Some(now);
+
+        for node in nodes {
+            self.nodes.entry(node).or_insert(Seen::now(now));
+        }
     }
 
     /// The pause of this process that no tick has ended yet.
     fn present_pause(&self, now: Instant) -> Option<(Instant, Instant)> {
-        self.beat
-            .filter(|last| ms(now - *last) > STOOD_STILL_MS)
+        self.last_tick
+            .filter(|last| ms(now - *last) > PAUSED_AFTER_MS)
             .map(|last| (last, now))
     }
 
     /// For how many milliseconds this process has run since an instant, as far as it can tell.
     fn silence_ms(&self, since: Instant) -> u64 {
         let now = Instant::now();
-        self.present_pause(now).map_or(ms(now - since), |_| 0)
+        if self.present_pause(now).is_some() {
+            0
+        } else {
+            ms(now - since)
+        }
     }
 
     /// Records an answer of a node. If the silence before it lasted `pause_ms` or longer, the node counts as steady
@@ -83,10 +92,13 @@ impl Heartbeats {
     pub fn ping_answered(&mut self, node: NodeId, pong: &Pong, pause_ms: u64) {
         let now = Instant::now();
         let seen = self.nodes.entry(node).or_insert(Seen::now(now));
-        if ms(now - seen.last) >= pause_ms {
+        if ms(now - seen.answered) >= pause_ms {
             seen.since = now;
         }
-        (seen.last, seen.leaving, seen.refuses) = (now, pong.leaving, false);
+
+        seen.answered = now;
+        seen.leaving = pong.leaving;
+        seen.refuses = false;
         seen.program = Some(pong.program.unwrap_or(Program::FIRST));
         seen.refused_by.clone_from(&pong.refusing);
         seen.directories = Some(pong.directories.clone());
@@ -96,15 +108,16 @@ impl Heartbeats {
 
     /// The time on the clock of a node, judging by its last answer.
     pub fn clock_ms(&self, node: NodeId) -> Option<i64> {
-        let (told, clock_ms) = self.nodes.get(&node)?.clock?;
-        Some(clock_ms.saturating_add_unsigned(ms(told.elapsed())))
+        let (received, clock_ms) = self.nodes.get(&node)?.clock?;
+        Some(clock_ms.saturating_add_unsigned(ms(received.elapsed())))
     }
 
     /// Records that the port of a node refused a connection. A node that has never answered this process may be
     /// starting together with it, so it gets as much time as a silent one.
     pub fn ping_refused(&mut self, node: NodeId) {
         if let Some(seen) = self.nodes.get_mut(&node).filter(|seen| seen.program.is_some()) {
-            (seen.refuses, seen.since) = (true, Instant::now());
+            seen.refuses = true;
+            seen.since = Instant::now();
         }
     }
 
@@ -117,9 +130,9 @@ impl Heartbeats {
     /// The voters whose connections `node` refuses, in ascending order. `None` unless they are a majority, and it also
     /// refuses this node, `own`.
     pub fn refused_majority(&self, node: NodeId, own: NodeId, voters: &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
-        let last_answer = self.nodes.get(&node).filter(|seen| seen.refuses)?.last;
+        let last_answer = self.nodes.get(&node).filter(|seen| seen.refuses)?.answered;
         // A report from before the node's last answer is about an earlier outage.
-        let confirms = |seen: &Seen| seen.last > last_answer && seen.refused_by.contains(&node);
+        let confirms = |seen: &Seen| seen.answered > last_answer && seen.refused_by.contains(&node);
         let is_refused = |voter: &NodeId| *voter == own || self.nodes.get(voter).is_some_and(confirms);
         let refused: Vec<NodeId> = voters.iter().copied().filter(is_refused).collect();
         (refused.len() > voters.len() / 2).then_some(refused)
@@ -133,7 +146,8 @@ impl Heartbeats {
         if ms(now - seen.heard) >= pause_ms {
             seen.since = now;
         }
-        (seen.heard, seen.refuses) = (now, false);
+        seen.heard = now;
+        seen.refuses = false;
     }
 
     /// For how many milliseconds no request of `node` has arrived.
@@ -146,27 +160,27 @@ impl Heartbeats {
     pub fn earliest_arrival(&self) -> Instant {
         let now = Instant::now();
         match self.present_pause(now).or(self.pause) {
-            Some((began, ended)) if ms(now - ended) < STOOD_STILL_MS => began,
+            Some((began, ended)) if ms(now - ended) < PAUSED_AFTER_MS => began,
             _ => now,
         }
     }
 
     /// The program of each node, according to its last answer.
     pub fn programs(&self) -> BTreeMap<NodeId, Program> {
-        let said = self
+        let reported = self
             .nodes
             .iter()
             .filter_map(|(node, seen)| Some((*node, seen.program?)));
-        said.collect()
+        reported.collect()
     }
 
     /// The directories of each node, according to its last answer.
     pub fn directories(&self) -> BTreeMap<NodeId, Vec<Directory>> {
-        let said = self
+        let reported = self
             .nodes
             .iter()
             .filter_map(|(node, seen)| Some((*node, seen.directories.clone()?)));
-        said.collect()
+        reported.collect()
     }
 
     /// The auxiliary actors of each node that keep failing, according to its last answer.
@@ -182,7 +196,7 @@ impl Heartbeats {
         self.nodes
             .get(&node)
             .map_or_else(NodeHealth::default, |known| NodeHealth {
-                silent_ms: self.silence_ms(known.last.min(known.heard)),
+                silent_ms: self.silence_ms(known.answered.min(known.heard)),
                 steady_ms: ms(known.since.elapsed()),
                 leaving: known.leaving,
                 ..NodeHealth::default()
@@ -194,7 +208,7 @@ impl Seen {
     /// A node that is met for the first time.
     fn now(now: Instant) -> Seen {
         Seen {
-            last: now,
+            answered: now,
             heard: now,
             since: now,
             leaving: false,

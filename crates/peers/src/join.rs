@@ -92,7 +92,8 @@ pub async fn join(
             founder: options.ask.is_empty(),
         },
     };
-    refuse_newer(objects, options.program).await?;
+    reject_newer(objects, options.program).await?;
+
     let node = match identity.node {
         Some(node) => {
             let had_stores = identity.had_stores(kv)?;
@@ -114,6 +115,7 @@ pub async fn join(
             if identity.founder {
                 require_free(objects).await?;
             }
+
             // The token is durable before it is used, so that a request repeated after a crash gets the same node number.
             identity.save(kv).await?;
             let node = if identity.founder {
@@ -125,14 +127,17 @@ pub async fn join(
                 identity.cluster = joined.cluster;
                 joined.node
             };
+
             identity.node = Some(node);
             identity.save(kv).await?;
             tracing::info!(%node, cluster = identity.cluster, "this node was given its number");
+
             wait_for_owner(objects).await?;
             claim_for(objects, &identity, false, ownership::lost).await?;
             node
         }
     };
+
     let voters = if identity.founder {
         BTreeMap::from([(FIRST, options.address.clone())])
     } else {
@@ -146,14 +151,15 @@ pub async fn join(
 pub async fn claim_separate_stores(
     kv: &Arc<dyn Kv>,
     objects: &dyn Objects,
-    apart: impl IntoIterator<Item = &Arc<dyn Objects>>,
+    separate_stores: impl IntoIterator<Item = &Arc<dyn Objects>>,
     identity: &Identity,
 ) -> Result<(), JoinError> {
     let had_stores = identity.had_stores(kv)?;
-    for store in apart {
+    for store in separate_stores {
         let claimed = claim_for(store.as_ref(), identity, had_stores, ownership::lost_separate_store).await;
         claimed.map_err(JoinError::Apart)?;
     }
+
     if had_stores || !identity.founder {
         return Ok(());
     }
@@ -164,9 +170,9 @@ pub async fn claim_separate_stores(
     }
 }
 
-/// Refuses a store that needs a newer program, before anything is written to it. A store that does not answer is let
-/// through: it was checked when this node joined, and a program refuses control data that it cannot read.
-async fn refuse_newer(objects: &dyn Objects, program: Program) -> Result<(), StoreError> {
+/// Rejects a store that needs a newer program, before anything is written to it. A store that does not answer is let
+/// through: it was checked when this node joined, and a program rejects control data that it cannot read.
+async fn reject_newer(objects: &dyn Objects, program: Program) -> Result<(), StoreError> {
     match release::check(objects, program.level.0, &program.version.to_string()).await {
         Err(StoreError::Unavailable { .. }) => Ok(()),
         checked => checked,
@@ -194,12 +200,13 @@ async fn claim_for(
     }
 }
 
-/// Refuses a store in which no cluster can begin, as soon as it answers: one that belongs to another cluster, even if
+/// Rejects a store in which no cluster can begin, as soon as it answers: one that belongs to another cluster, even if
 /// only its catalogs say so.
 async fn require_free(objects: &dyn Objects) -> Result<(), StoreError> {
     if let Some(owner) = wait_for_owner(objects).await? {
         return Err(ownership::another(&owner));
     }
+
     loop {
         match ownership::traces(objects).await {
             Ok(ClusterTraces::Of(owner)) => return Err(ownership::abandoned(&owner)),
@@ -225,7 +232,7 @@ async fn wait_for_owner(objects: &dyn Objects) -> Result<Option<String>, StoreEr
     loop {
         match ownership::owner(objects).await {
             Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store does not answer yet: {error}"),
-            looked => return looked,
+            result => return result,
         }
         tokio::time::sleep(JOIN_PAUSE).await;
     }
@@ -241,19 +248,20 @@ async fn wait_for_admission(
     loop {
         for _ in 0..ROUNDS_BEFORE_ADVICE {
             for peer in &options.ask {
-                let refusal = match rpc::join(transport, *peer, token, &options.address, options.program).await {
+                let error = match rpc::join(transport, *peer, token, &options.address, options.program).await {
                     Ok(joined) => return joined,
-                    Err(refusal) => refusal,
+                    Err(error) => error,
                 };
                 // The number only stands for an address of `--join`.
                 let address = addresses.of(peer.0).unwrap_or_default();
                 tracing::warn!(
                     "cannot join yet: {}",
-                    refusal.message.replace(&peer.to_string(), &address)
+                    error.message.replace(&peer.to_string(), &address)
                 );
             }
             tokio::time::sleep(JOIN_PAUSE).await;
         }
+
         // A store that does not answer must not delay the next round.
         match tokio::time::timeout(2 * JOIN_PAUSE, ownership::owner(objects)).await {
             Ok(Ok(Some(owner))) => tracing::warn!(

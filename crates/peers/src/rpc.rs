@@ -140,19 +140,20 @@ pub enum Answer<T> {
 pub async fn ask<T: DeserializeOwned>(
     transport: &dyn Transport,
     peer: NodeId,
-    ask: &PeerRequest,
+    request: &PeerRequest,
     frame: &[u8],
     patience: Duration,
 ) -> Result<T, RequestError> {
-    let kind = if matches!(ask, PeerRequest::Join(..)) {
+    let kind = if matches!(request, PeerRequest::Join(..)) {
         KIND_JOIN
     } else {
         KIND
     };
-    let answer = tokio::time::timeout(patience, transport.call(peer.0, kind, encode(ask, frame)?)).await;
+
+    let answer = tokio::time::timeout(patience, transport.call(peer.0, kind, encode(request, frame)?)).await;
     let answer = answer
         .map_err(|_| unavailable(format!("node {peer} does not answer in time")))?
-        .map_err(|e| unavailable(e.to_string()))?;
+        .map_err(|error| unavailable(error.to_string()))?;
     decode(peer, &answer)
 }
 
@@ -174,8 +175,8 @@ pub async fn ping(transport: &dyn Transport, own: NodeId, peer: NodeId, patience
     }
 }
 
-fn unavailable(why: String) -> RequestError {
-    RequestError::new(RequestErrorKind::Unavailable, why)
+fn unavailable(reason: String) -> RequestError {
+    RequestError::new(RequestErrorKind::Unavailable, reason)
 }
 
 fn encode(request: &PeerRequest, frame: &[u8]) -> Result<Vec<u8>, RequestError> {
@@ -187,8 +188,10 @@ fn encode(request: &PeerRequest, frame: &[u8]) -> Result<Vec<u8>, RequestError> 
 pub fn decode<T: DeserializeOwned>(peer: NodeId, answer: &[u8]) -> Result<T, RequestError> {
     match serde_json::from_slice(answer) {
         Ok(Answer::Done(done)) => Ok(done),
-        Ok(Answer::Refused(refusal)) => Err(refusal),
-        Err(e) => Err(unavailable(format!("the answer of node {peer} cannot be read: {e}"))),
+        Ok(Answer::Refused(error)) => Err(error),
+        Err(error) => Err(unavailable(format!(
+            "the answer of node {peer} cannot be read: {error}"
+        ))),
     }
 }
 
@@ -201,8 +204,8 @@ pub async fn join(
     program: Program,
 ) -> Result<JoinReply, RequestError> {
     let program = serde_json::to_vec(&program).unwrap_or_default();
-    let question = PeerRequest::Join(token, address.to_owned());
-    ask(transport, peer, &question, &program, Duration::from_secs(15)).await
+    let request = PeerRequest::Join(token, address.to_owned());
+    ask(transport, peer, &request, &program, Duration::from_secs(15)).await
 }
 
 /// Splits a request from its frame; `None` if it cannot be read.
@@ -210,8 +213,8 @@ pub fn parse(body: Vec<u8>) -> Option<(PeerRequest, Bytes)> {
     let body = Bytes::from(body);
     let (length, rest) = body.split_first_chunk::<4>()?;
     let json = rest.get(..u32::from_le_bytes(*length) as usize)?;
-    let question = serde_json::from_slice(json).ok()?;
-    Some((question, body.slice(4 + json.len()..)))
+    let request = serde_json::from_slice(json).ok()?;
+    Some((request, body.slice(4 + json.len()..)))
 }
 
 #[cfg(test)]

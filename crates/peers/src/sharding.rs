@@ -11,7 +11,7 @@ use headwater_node::submit::submit;
 use headwater_protocol::agent::{ClusterReport, MemberOrder, OrdersRequest};
 use headwater_protocol::error::{RequestError, RequestErrorKind};
 
-fn found(report: &ClusterReport) -> Sharding {
+fn sharding_of(report: &ClusterReport) -> Sharding {
     let members = report.members.iter().map(|member| {
         let role = member.shard.clone().map_or(Role::ConfigServers, Role::Shard);
         let known = Member {
@@ -38,7 +38,7 @@ pub fn orders(deployment: &Deployment) -> Vec<MemberOrder> {
         .collect()
 }
 
-/// Refuses a stream of a replica set that does not belong to its deployment.
+/// Rejects a stream of a replica set that does not belong to its deployment.
 pub fn check_belongs(state: &State, deployment: &Deployment, set: &ReplicaSetId) -> Result<(), RequestError> {
     let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
     if let Some(sharding) = &deployment.sharding {
@@ -51,6 +51,7 @@ pub fn check_belongs(state: &State, deployment: &Deployment, set: &ReplicaSetId)
             )),
         };
     }
+
     let known = state.sets_of(set.deployment()).next();
     match known {
         Some(known) if known != set => conflict(format!(
@@ -72,6 +73,7 @@ pub fn role(state: &State, set: &ReplicaSetId, report: &AgentReport) -> Option<S
             "shard {shard} by itself: not consistent with the other shards, add its cluster instead"
         ));
     };
+
     let role = match &member.role {
         Role::ConfigServers => "config servers".to_owned(),
         Role::Shard(shard) => format!("shard {shard}"),
@@ -93,7 +95,7 @@ pub fn kind(deployment: &Deployment) -> &'static str {
 
 /// Why the control state rejects a report. New shards are then not backed up.
 pub(super) fn rejection(state: &State, report: &ClusterReport) -> Option<String> {
-    let command = sharding::plan(state, &report.deployment, &found(report), 0)?;
+    let command = sharding::plan(state, &report.deployment, &sharding_of(report), 0)?;
     match apply(&mut state.clone(), &command) {
         Response::Refused { message, .. } => Some(message),
         _ => None,
@@ -103,20 +105,27 @@ pub(super) fn rejection(state: &State, report: &ClusterReport) -> Option<String>
 /// Publishes the members that an agent found, if they are new and the agent streams the deployment. The leader calls this.
 pub async fn record_clusters(ctx: &NodeContext, request: &OrdersRequest) {
     let state = ctx.control.state();
-    let reports: BTreeMap<_, _> = request.clusters.iter().map(|r| (&r.deployment, r)).collect();
+    let reports: BTreeMap<_, _> = request
+        .clusters
+        .iter()
+        .map(|report| (&report.deployment, report))
+        .collect();
     for (name, report) in reports {
         let streams = state.leases.get(name).is_some_and(|lease| lease.agent == request.agent);
         let default_s = ctx.tuning.snapshot_interval_s;
-        // The status shows a rejection.
-        let is_taken = || streams && rejection(&state, report).is_none();
-        let Some(command) = sharding::plan(&state, name, &found(report), default_s).filter(|_| is_taken()) else {
+        let Some(command) = sharding::plan(&state, name, &sharding_of(report), default_s) else {
             continue;
         };
+        // A report that would be rejected is not submitted; the status shows the reason.
+        if !streams || rejection(&state, report).is_some() {
+            continue;
+        }
+
         match submit(&ctx.control, command).await {
             Ok(_) => {
                 tracing::info!(deployment = %name, members = report.members.len(), "a sharded cluster has these members now")
             }
-            Err(refusal) => tracing::warn!(deployment = %name, "{}", refusal.message),
+            Err(error) => tracing::warn!(deployment = %name, "{}", error.message),
         }
     }
 }

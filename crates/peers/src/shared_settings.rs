@@ -57,7 +57,7 @@ fn listed(items: impl Iterator<Item = String>) -> String {
 }
 
 impl SharedSettings {
-    /// Those of this daemon.
+    /// The settings of this daemon.
     pub fn of(tuning: &Tuning) -> SharedSettings {
         let seconds = |count: u64| format!("{count} s");
         let channels = tuning.channels.all.iter().map(|channel| channel.name().to_owned());
@@ -86,6 +86,7 @@ impl SharedSettings {
             ("alerts.nodeDown", seconds(tuning.thresholds.node_down_s)),
             ("the channels in alerts", listed(channels)),
         ];
+
         let setting = |copy: &CopyTarget| (copy.name.clone(), (copy.uri.to_string(), copy.interval.as_secs()));
         SharedSettings {
             copies: tuning.copies.iter().map(setting).collect(),
@@ -93,9 +94,10 @@ impl SharedSettings {
         }
     }
 
-    /// Those of the other daemons; `None` for one that does not answer, or is older than release 0.4.0.
+    /// The settings of the other daemons; `None` for one that does not answer, or is older than release 0.4.0.
     pub async fn of_others(ctx: &NodeContext) -> BTreeMap<NodeId, Option<SharedSettings>> {
-        let (state, transport) = (ctx.control.state(), ctx.control.transport());
+        let state = ctx.control.state();
+        let transport = ctx.control.transport();
         let ask = |node: NodeId| {
             let transport = transport.clone();
             async move {
@@ -103,6 +105,7 @@ impl SharedSettings {
                 (node, answer.ok())
             }
         };
+
         let others = state.nodes.keys().copied().filter(|node| *node != ctx.node);
         join_all(others.map(ask)).await.into_iter().collect()
     }
@@ -120,6 +123,7 @@ impl SharedSettings {
                     .push(node.to_string());
             }
         }
+
         let differing = by_key.into_iter().filter(|(_, values)| values.len() > 1);
         let sentences = differing.map(|(key, values)| {
             let sides = values
