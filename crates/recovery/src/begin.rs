@@ -46,7 +46,7 @@ pub enum RecoveryError {
     /// The backing store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The control state refused a part of the catalog.
+    /// The control state rejected a part of the catalog.
     #[error("cannot import {piece} from the recovery catalog: {why}")]
     Refused {
         /// The deployment, replica set or snapshot.
@@ -56,13 +56,13 @@ pub enum RecoveryError {
     },
 }
 
-/// Carries out a plan. `apart` are the stores besides the blockstore. `address` is where other nodes will reach this
+/// Carries out a plan. `separate_stores` are the stores besides the blockstore. `address` is where other nodes will reach this
 /// one; its daemon corrects it at its start.
 pub async fn begin(
     host: &Host,
     kv: &Arc<dyn Kv>,
     objects: &Arc<dyn Objects>,
-    apart: &[Arc<dyn Objects>],
+    separate_stores: &[Arc<dyn Objects>],
     keyring: &Keyring,
     plan: &RecoveryPlan,
     address: &str,
@@ -70,6 +70,7 @@ pub async fn begin(
     if Identity::load(kv)?.is_some_and(|identity| identity.node.is_some()) {
         return Err(RecoveryError::Taken);
     }
+
     let identity = Identity {
         cluster: format!("{:016x}", host.entropy.number()),
         node: Some(FIRST),
@@ -77,18 +78,20 @@ pub async fn begin(
         founder: true,
     };
     identity.save(kv).await?;
+
     let settings = Settings {
         voters: BTreeMap::from([(FIRST, address.to_owned())]),
         ..Settings::single(FIRST)
     };
     let control = Control::start(host, kv.clone(), FIRST, settings).await?;
-    let begun = import_catalog(&control, &identity.cluster, plan, address).await;
-    let taken = match begun {
-        Ok(()) => take_over_store(host, &control, objects, apart, keyring, &identity.cluster).await,
+    let imported = import_catalog(&control, &identity.cluster, plan, address).await;
+    let outcome = match imported {
+        Ok(()) => take_over_store(host, &control, objects, separate_stores, keyring, &identity.cluster).await,
         Err(error) => Err(error),
     };
     control.shutdown().await;
-    taken?;
+    outcome?;
+
     identity.record_stores(kv).await?;
     Ok(RecoveredCluster {
         cluster: identity.cluster,
@@ -105,11 +108,12 @@ pub(super) async fn import_catalog(
         cluster: cluster.to_owned(),
         nodes: BTreeMap::from([(FIRST, address.to_owned())]),
     };
-    let refused = |piece: &str, why: String| RecoveryError::Refused {
+    let rejected = |piece: &str, why: String| RecoveryError::Refused {
         piece: piece.to_owned(),
         why,
     };
-    // The only node runs this program. At the level of 0.1.0, holds and other newer parts would be refused.
+
+    // The only node runs this program. At the level of 0.1.0, holds and other newer parts would be rejected.
     let raise = Command::RaiseLevel {
         level: Level::OWN,
         nodes: BTreeSet::from([FIRST]),
@@ -117,15 +121,16 @@ pub(super) async fn import_catalog(
     for command in [begin, raise] {
         submit(control, command)
             .await
-            .map_err(|refusal| refused("the cluster", refusal.message))?;
+            .map_err(|error| rejected("the cluster", error.message))?;
     }
+
     for piece in &plan.pieces {
         let command = Command::Recover {
             piece: Box::new(piece.clone()),
         };
         submit(control, command)
             .await
-            .map_err(|refusal| refused(&name(piece), refusal.message))?;
+            .map_err(|error| rejected(&name(piece), error.message))?;
     }
     Ok(())
 }
@@ -152,22 +157,25 @@ async fn take_over_store(
     host: &Host,
     control: &Control,
     objects: &Arc<dyn Objects>,
-    apart: &[Arc<dyn Objects>],
+    separate_stores: &[Arc<dyn Objects>],
     keyring: &Keyring,
     cluster: &str,
 ) -> Result<(), RecoveryError> {
     let index = control.figures().applied;
     let state = control.state();
     let sealed = StoredCatalog::seal(&Catalog::of(&state), keyring, host.entropy.as_ref()).await?;
+
     ownership::take_over(objects.as_ref(), cluster).await?;
-    for other in apart {
+    for other in separate_stores {
         ownership::take_over(other.as_ref(), cluster).await?;
     }
+
     // No leader announces the level, since the cluster begins with it.
     release::announce(objects.as_ref(), &needs(state.level)).await?;
     for (set, record) in &state.replica_sets {
         Fence::claim(objects.clone(), &prefix(&Location::of(&state, set)?.id), record.epoch).await?;
     }
+
     let name = CatalogName {
         recoveries: state.recoveries,
         index,

@@ -25,26 +25,28 @@ pub async fn check_store(
     keyring: &Keyring,
     found: &mut StoreContents,
 ) -> Result<(), StoreError> {
-    for (set, there) in &mut found.sets {
+    for (set, found_set) in &mut found.sets {
         let objects = objects_of(host, objects, keyring, &found.keys, set).await?;
         let repository = Repository::open_to_read(objects, host, set);
         let packs = repository.blocks();
         // The second listing has the packs into which a running cluster has moved blocks during the first.
         packs.load_new_packs().await?;
         packs.load_new_packs().await?;
+
         let known = |id| match (packs.contains(id), packs.may_lack_packs()) {
             (true, _) => Known::Whole,
             (false, true) => Known::Doubtful,
             (false, false) => Known::Lost,
         };
         let mut survey = Survey::new(packs.clone(), known);
-        for (incarnation, contents) in &mut there.incarnations {
+
+        for (incarnation, contents) in &mut found_set.incarnations {
             for (name, described) in contents.images.iter_mut().filter(|(_, described)| described.is_ok()) {
                 let manifest = separate_damage(repository.images(*incarnation).get(name).await)?;
-                let loss = match manifest.and_then(|bytes| Image::decode(&bytes).map_err(|e| e.to_string())) {
+                let loss = match manifest.and_then(|bytes| Image::decode(&bytes).map_err(|error| error.to_string())) {
                     Ok(image) => survey.image(&image).await.map_err(store_error)?,
-                    Err(fault) => {
-                        *described = Err(fault);
+                    Err(detail) => {
+                        *described = Err(detail);
                         continue;
                     }
                 };
@@ -56,10 +58,11 @@ pub async fn check_store(
                     ImageLoss::Ranges(ranges) => _ = contents.lost.insert(name.clone(), ranges),
                 }
             }
+
             if contents.oplog.is_some() {
                 match separate_damage(repository.oplog_without_scan(*incarnation).check_structure().await)? {
                     Ok((_, broken)) => contents.broken = broken,
-                    Err(fault) => contents.oplog_fault = Some(fault),
+                    Err(detail) => contents.oplog_fault = Some(detail),
                 }
             }
         }

@@ -13,9 +13,10 @@ use crate::scan::FoundReplicaSet;
 
 /// The damage of a replica set by the key of its object, for the images and the oplog that are recovered.
 pub(super) fn found(
-    (set, record): (&ReplicaSetId, &ReplicaSet),
+    set: &ReplicaSetId,
+    record: &ReplicaSet,
     snapshots: &BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>,
-    there: &FoundReplicaSet,
+    found_set: &FoundReplicaSet,
     found_ms: i64,
 ) -> Vec<(String, Damage)> {
     let damage = |kind, detail: String| Damage {
@@ -29,9 +30,10 @@ pub(super) fn found(
         ranges: Vec::new(),
         unreadable: BTreeSet::new(),
     };
+
     let lost = |image: &Option<ImageRef>| {
         let image = image.as_ref()?;
-        there.incarnations.get(&image.incarnation)?.lost.get(&image.name)
+        found_set.incarnations.get(&image.incarnation)?.lost.get(&image.name)
     };
     let own = snapshots.iter().filter(|((of, _), _)| of == set);
     let partial: BTreeMap<_, _> = own
@@ -40,6 +42,7 @@ pub(super) fn found(
     let of_head = lost(&record.recovery_image);
     let names = partial.values().copied().chain(of_head).flatten();
     let names: BTreeSet<String> = names.map(|range| range.namespace.to_string()).collect();
+
     let mut all = Vec::new();
     if let Some(first) = names.first() {
         let others = match names.len() - 1 {
@@ -56,7 +59,8 @@ pub(super) fn found(
         };
         all.push((layout::packs::unknown(set), blocks));
     }
-    for (incarnation, contents) in &there.incarnations {
+
+    for (incarnation, contents) in &found_set.incarnations {
         for walked in &contents.broken {
             if let Walked::Broken {
                 key,
@@ -84,6 +88,7 @@ pub(super) fn described(piece: &CatalogEntry) -> Option<String> {
     let CatalogEntry::Damage { object, damage, .. } = piece else {
         return None;
     };
+
     let snapshots: Vec<&str> = damage.snapshots.iter().map(SnapshotId::as_str).collect();
     let cost = match (damage.oplog, &snapshots[..]) {
         (Some((_, after, until)), _) => format!("; the oplog after {} up to {} is lost", after.ts, until.ts),

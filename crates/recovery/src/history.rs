@@ -40,9 +40,12 @@ pub async fn catalogs(
     limit: usize,
 ) -> Result<Vec<PastCatalog>, StoreError> {
     bucket.require_versions().await?;
-    let (mut listing, mut newest) = (bucket.versions(layout::CATALOGS, until), Vec::new());
+
+    let mut listing = bucket.versions(layout::CATALOGS, until);
+    let mut newest = Vec::new();
     while let Some(histories) = listing.next_page().await? {
         newest.extend(histories.into_values().filter_map(|history| {
+            // A version without a size is a delete marker.
             let mut versions = history.into_iter().rev().skip_while(|version| version.size.is_none());
             let first = versions.next().filter(|first| first.last_modified <= until)?;
             let order = (first.last_modified, CatalogName::parse(&first.key)?);
@@ -51,6 +54,7 @@ pub async fn catalogs(
         newest.sort_by_key(|(order, ..)| std::cmp::Reverse(*order));
         newest.truncate(limit);
     }
+
     let mut found = Vec::new();
     for (_, version, removed) in newest {
         let counts = counted(&version, &bucket.read(&version).await?, keyring).await;
@@ -70,16 +74,19 @@ pub async fn catalogs(
     Ok(found)
 }
 
+/// The numbers of deployments and of snapshots in a catalog, without the deployments in the trash.
 async fn counted(version: &Version, bytes: &[u8], keyring: &Keyring) -> Result<(usize, usize), StoreError> {
     let StoredCatalog { plain, sealed } = catalog::open(&version.key, bytes)?;
     let mut pieces = plain.pieces;
     for (name, part) in sealed {
         let opened = part.open(&name, &*keyring.open(&name, &part.key).await?);
-        pieces.extend(opened.map_err(|fault| StoreError::damaged(&version.key, fault))?);
+        pieces.extend(opened.map_err(|detail| StoreError::damaged(&version.key, detail))?);
     }
+
     let directories = Directories::of(&pieces);
     let is_listed = |directory: &DeploymentName| directories.in_trash(directory).is_none();
-    let (mut deployments, mut snapshots) = (0, BTreeSet::new());
+    let mut deployments = 0;
+    let mut snapshots = BTreeSet::new();
     for piece in pieces.iter().filter(|piece| piece.deployment().is_some_and(is_listed)) {
         match piece {
             CatalogEntry::Deployment { .. } => deployments += 1,

@@ -76,7 +76,7 @@ pub struct SetReport {
     /// Whether it needs a new initial sync.
     #[serde(rename = "copied_anew")]
     pub needs_initial_sync: bool,
-    /// The instant of the image with which its head begins, `T,I`.
+    /// The point in time of the image with which its head begins, `T,I`.
     pub head: Option<String>,
     /// The stored oplog of that incarnation: after the first position, up to the second.
     pub oplog: Option<(String, String)>,
@@ -92,7 +92,7 @@ pub struct SetReport {
 pub struct SnapshotReport {
     /// Its id.
     pub id: SnapshotId,
-    /// Its instant, `T,I`.
+    /// Its point in time, `T,I`.
     pub at: String,
     /// Its incarnation.
     pub incarnation: Incarnation,
@@ -110,18 +110,24 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     if found.catalogs.is_empty() && found.sets.is_empty() {
         return Err(EmptyStore);
     }
+
     let mut losses = Vec::new();
-    let (mut base, mut believed) = (Catalog::default(), None);
+    let mut base = Catalog::default();
+    let mut used_catalog = None;
     for (name, read) in &found.catalogs {
         match read {
-            Ok(catalog) => (base, believed) = (catalog.clone(), Some(name.key())),
-            Err(fault) => losses.push(format!("a catalog cannot be used: {fault}")),
+            Ok(catalog) => {
+                base = catalog.clone();
+                used_catalog = Some(name.key());
+            }
+            Err(reason) => losses.push(format!("a catalog cannot be used: {reason}")),
         }
     }
     if found.catalogs.is_empty() {
         losses.push("there is no catalog: only images and oplog can be used".to_owned());
     }
-    let exact = found.catalogs.first().is_some_and(|(_, read)| read.is_ok());
+
+    let is_newest_whole = found.catalogs.first().is_some_and(|(_, read)| read.is_ok());
     let named = found.catalogs.iter().map(|(name, _)| name.recoveries).max();
     let recoveries = named.unwrap_or_default().max(base.recoveries) + 1;
     let epochs = found.sets.values().map(|set| set.epoch);
@@ -135,17 +141,20 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         .flat_map(|set| set.incarnations.values())
         .flat_map(|contents| contents.images.keys());
     let mut epochs = images.filter_map(|name| epoch_of(name));
-    if !exact || epochs.any(|epoch| epoch.0 > base.last_epoch.0.saturating_add(EPOCH_GAP)) {
+    if !is_newest_whole || epochs.any(|epoch| epoch.0 > base.last_epoch.0.saturating_add(EPOCH_GAP)) {
         known.add_evidence(found, now_ms, &mut losses);
     }
+
     for (set, record) in &mut known.sets {
-        let there = found.sets.get(set).cloned().unwrap_or_default();
-        *record = settled(set, record, &there, &mut losses);
+        let found_set = found.sets.get(set).cloned().unwrap_or_default();
+        *record = continued_record(set, record, &found_set, &mut losses);
         record.window_images.retain(|image| {
-            let contents = found_incarnation(Some(&there), image.incarnation);
-            image_there(Some(&there), image).is_ok() && contents.is_some_and(|all| !all.lost.contains_key(&image.name))
+            let contents = found_incarnation(Some(&found_set), image.incarnation);
+            require_image(Some(&found_set), image).is_ok()
+                && contents.is_some_and(|all| !all.lost.contains_key(&image.name))
         });
     }
+
     known.settle_snapshots(found, &mut losses);
     known.settle_trash(found, &mut losses);
     known.add_gaps(found);
@@ -155,14 +164,16 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         deployment.key = found.keys.get(name).cloned().or(deployment.key.take());
         deployment.active &= !redact::is_withheld(&deployment.uri);
     }
+
     let directories = Directories::of(&base.pieces);
     let report = Report {
         former_cluster: found.claimed.clone(),
-        catalog: believed,
+        catalog: used_catalog,
         recoveries,
         losses,
         ..known.report(found, &directories)
     };
+
     let begin = CatalogEntry::Begin {
         recoveries,
         last_epoch,
@@ -220,12 +231,12 @@ impl ParsedCatalog {
 
     /// Adds replica sets and snapshots that no catalog names, but images show. What users removed stays removed.
     fn add_evidence(&mut self, found: &StoreContents, now_ms: i64, losses: &mut Vec<String>) {
-        for (set, there) in &found.sets {
-            if self.retired.contains(set) && !self.sets.contains_key(set) || there.incarnations.is_empty() {
+        for (set, found_set) in &found.sets {
+            if self.retired.contains(set) && !self.sets.contains_key(set) || found_set.incarnations.is_empty() {
                 continue;
             }
             if !self.sets.contains_key(set) {
-                self.sets.insert(set.clone(), record_by_evidence(there));
+                self.sets.insert(set.clone(), record_by_evidence(found_set));
                 losses.push(format!(
                     "no catalog lists {set}: it is recovered from its images and its oplog"
                 ));
@@ -236,14 +247,14 @@ impl ParsedCatalog {
                 self.deployments.insert(set.deployment().clone(), unknown);
                 losses.push(format!("the source and the schedule of {} are lost", set.deployment()));
             }
-            self.add_images(set, there);
+            self.add_images(set, found_set);
         }
     }
 
     /// Adds gaps in the oplog, since the catalog may be older than the last removal of oplog after a hold.
     fn add_gaps(&mut self, found: &StoreContents) {
-        for (set, there) in found.sets.iter().filter(|(set, _)| self.sets.contains_key(*set)) {
-            for (incarnation, contents) in &there.incarnations {
+        for (set, found_set) in found.sets.iter().filter(|(set, _)| self.sets.contains_key(*set)) {
+            for (incarnation, contents) in &found_set.incarnations {
                 let gaps = contents.oplog_gaps.iter().map(|(after, until)| CatalogEntry::OplogGap {
                     set: set.clone(),
                     incarnation: *incarnation,
@@ -257,8 +268,8 @@ impl ParsedCatalog {
 
     fn add_damage(&mut self, found: &StoreContents, now_ms: i64) {
         for (set, record) in &self.sets {
-            let there = found.sets.get(set).into_iter();
-            let all = there.flat_map(|there| damage::found((set, record), &self.snapshots, there, now_ms));
+            let found_set = found.sets.get(set).into_iter();
+            let all = found_set.flat_map(|found_set| damage::found(set, record, &self.snapshots, found_set, now_ms));
             self.rest.extend(all.map(|(object, damage)| CatalogEntry::Damage {
                 set: set.clone(),
                 object,
@@ -267,16 +278,18 @@ impl ParsedCatalog {
         }
     }
 
-    fn add_images(&mut self, set: &ReplicaSetId, there: &FoundReplicaSet) {
+    fn add_images(&mut self, set: &ReplicaSetId, found_set: &FoundReplicaSet) {
         let own = self.snapshots.iter().filter(|((of, _), _)| of == set);
         let named: BTreeSet<(Incarnation, String)> = own
             .filter_map(|(_, snapshot)| snapshot.image.as_ref())
             .map(|image| (image.incarnation, image.name.clone()))
             .collect();
-        for image in there.incarnations.values().flat_map(consistent) {
+
+        for image in found_set.incarnations.values().flat_map(consistent) {
             if named.contains(&(image.incarnation, image.name.clone())) {
                 continue;
             }
+
             let ts = image.at.ts;
             let id = format!("recovered-{}-{}-{}", image.incarnation, ts.seconds(), ts.ordinal());
             let Ok(id) = SnapshotId::new(&id) else { continue };
@@ -308,15 +321,16 @@ impl ParsedCatalog {
             None => sets
                 .get(set)
                 .is_some_and(|record| record.incarnation == snapshot.incarnation && record.phase == Phase::Complete),
-            Some(image) => match image_there(found.sets.get(set), image) {
+            Some(image) => match require_image(found.sets.get(set), image) {
                 Ok(()) => true,
-                Err(fault) => {
-                    losses.push(format!("snapshot {id} of {set} is lost: {fault}"));
+                Err(reason) => {
+                    losses.push(format!("snapshot {id} of {set} is lost: {reason}"));
                     torn.insert((set.deployment().clone(), id.clone()));
                     false
                 }
             },
         });
+
         // If a member of a checkpoint is missing, the rest become snapshots of single replica sets.
         for ((set, id), snapshot) in &mut self.snapshots {
             if torn.contains(&(set.deployment().clone(), id.clone())) {
@@ -336,15 +350,19 @@ impl ParsedCatalog {
             };
             members.iter().find_map(|(set, snapshot)| {
                 let set = ReplicaSetId::new(entry.directory.clone(), set).ok()?;
-                Some((*id, image_there(found.sets.get(&set), snapshot.image.as_ref()?).err()?))
+                Some((
+                    *id,
+                    require_image(found.sets.get(&set), snapshot.image.as_ref()?).err()?,
+                ))
             })
         };
         let lost: BTreeMap<u64, String> = self.rest.iter().filter_map(lost).collect();
+
         self.rest
             .retain(|piece| !matches!(piece, CatalogEntry::Trash { id, .. } if lost.contains_key(id)));
         losses.extend(
             lost.iter()
-                .map(|(id, fault)| format!("entry {id} of the trash is lost: {fault}")),
+                .map(|(id, reason)| format!("entry {id} of the trash is lost: {reason}")),
         );
     }
 
@@ -356,6 +374,7 @@ impl ParsedCatalog {
             active: deployment.active && directories.in_trash(name).is_none(),
             needs_source: redact::is_withheld(&deployment.uri) && directories.in_trash(name).is_none(),
         });
+
         let sets = self.sets.iter().map(|(set, record)| SetReport {
             set: set.within(directories.name(set.deployment())),
             incarnation: record.incarnation,
@@ -372,6 +391,7 @@ impl ParsedCatalog {
                 .and_then(|deployment| deployment.sharding.as_ref()?.members.get(set.set()))
                 .is_some_and(|member| member.removed),
         });
+
         Report {
             deployments: deployments.collect(),
             replica_sets: sets.collect(),
@@ -411,11 +431,11 @@ impl ParsedCatalog {
     }
 }
 
-fn found_incarnation(there: Option<&FoundReplicaSet>, incarnation: Incarnation) -> Option<&FoundIncarnation> {
-    there?.incarnations.get(&incarnation)
+fn found_incarnation(found_set: Option<&FoundReplicaSet>, incarnation: Incarnation) -> Option<&FoundIncarnation> {
+    found_set?.incarnations.get(&incarnation)
 }
 
-/// The images of an incarnation that may be restored, the newest last. If several show one instant, the one of the last
+/// The images of an incarnation that may be restored, the newest last. If several show one point in time, the one of the last
 /// owner counts.
 fn consistent(contents: &FoundIncarnation) -> Vec<&ImageRef> {
     let whole = contents.images.values().filter_map(|image| image.as_ref().ok());
@@ -428,20 +448,21 @@ fn is_consistent(found: &FoundImage) -> bool {
     found.consistent_from.is_some_and(|from| found.image.at >= from)
 }
 
-fn image_there(there: Option<&FoundReplicaSet>, image: &ImageRef) -> Result<(), String> {
-    match found_incarnation(there, image.incarnation).and_then(|contents| contents.images.get(&image.name)) {
+fn require_image(found_set: Option<&FoundReplicaSet>, image: &ImageRef) -> Result<(), String> {
+    match found_incarnation(found_set, image.incarnation).and_then(|contents| contents.images.get(&image.name)) {
         Some(Ok(_)) => Ok(()),
-        Some(Err(fault)) => Err(fault.clone()),
+        Some(Err(reason)) => Err(reason.clone()),
         None => Err(format!("image {} is not in the store", image.name)),
     }
 }
 
 /// The record of a replica set according to its images and oplog alone: its newest incarnation goes on.
-fn record_by_evidence(there: &FoundReplicaSet) -> ReplicaSet {
-    let newest = there.incarnations.last_key_value();
+fn record_by_evidence(found_set: &FoundReplicaSet) -> ReplicaSet {
+    let newest = found_set.incarnations.last_key_value();
     let incarnation = newest.map_or(Incarnation(1), |(incarnation, _)| *incarnation);
     let image = newest.and_then(|(_, contents)| consistent(contents).pop());
     let described = image.and_then(|image| newest?.1.images.get(&image.name)?.as_ref().ok());
+
     ReplicaSet {
         incarnation,
         epoch: Epoch::default(),
@@ -462,16 +483,22 @@ fn record_by_evidence(there: &FoundReplicaSet) -> ReplicaSet {
 }
 
 /// How a replica set goes on: with its incarnation if there is an image with the oplog after it, otherwise with a new one.
-fn settled(set: &ReplicaSetId, record: &ReplicaSet, there: &FoundReplicaSet, losses: &mut Vec<String>) -> ReplicaSet {
-    let newest = there.incarnations.keys().next_back().copied().unwrap_or_default();
+fn continued_record(
+    set: &ReplicaSetId,
+    record: &ReplicaSet,
+    found_set: &FoundReplicaSet,
+    losses: &mut Vec<String>,
+) -> ReplicaSet {
+    let newest = found_set.incarnations.keys().next_back().copied().unwrap_or_default();
     if newest > record.incarnation {
         losses.push(format!(
             "{set} had begun incarnation {newest}, which no catalog lists: it needs a new initial sync"
         ));
         return new_incarnation(record, newest);
     }
+
     if record.recovery_image.is_none() && record.phase < Phase::Complete {
-        let evidence = record_by_evidence(there);
+        let evidence = record_by_evidence(found_set);
         if newest < record.incarnation || evidence.recovery_image.is_none() {
             // Its initial sync goes on from the stored slices, as after a crash.
             return record.clone();
@@ -482,31 +509,30 @@ fn settled(set: &ReplicaSetId, record: &ReplicaSet, there: &FoundReplicaSet, los
             node: record.node,
             ..evidence
         };
-        return settled(set, &complete, there, losses);
+        return continued_record(set, &complete, found_set, losses);
     }
-    let Some(contents) = there.incarnations.get(&record.incarnation) else {
+
+    let Some(contents) = found_set.incarnations.get(&record.incarnation) else {
         losses.push(format!("nothing of {set} is in the store: it needs a new initial sync"));
         return new_incarnation(record, record.incarnation);
     };
     let stored = match (&contents.oplog, &contents.oplog_fault) {
         (Some(range), None) => range,
-        (_, fault) => {
-            let fault = fault.clone().unwrap_or_else(|| "there is none".to_owned());
+        (_, reason) => {
+            let reason = reason.clone().unwrap_or_else(|| "there is none".to_owned());
             losses.push(format!(
-                "the oplog of {set} cannot be continued: {fault}; it needs a new initial sync"
+                "the oplog of {set} cannot be continued: {reason}; it needs a new initial sync"
             ));
             return new_incarnation(record, record.incarnation);
         }
     };
+
     let named = record.recovery_image.as_ref();
-    let whole = |image: &&ImageRef| image_there(Some(there), image).is_ok();
+    let whole = |image: &&ImageRef| require_image(Some(found_set), image).is_ok();
     let newest = || consistent(contents).into_iter().next_back();
     let unbroken_from = contents.oplog_gaps.last().map_or(stored.0, |(_, until)| *until);
-    match named
-        .filter(whole)
-        .or_else(newest)
-        .filter(|image| image.at >= unbroken_from)
-    {
+    let image = named.filter(whole).or_else(newest);
+    match image.filter(|image| image.at >= unbroken_from) {
         Some(image) => ReplicaSet {
             recovery_image: Some(image.clone()),
             ..record.clone()

@@ -30,9 +30,10 @@ pub async fn control_to_read(
 }
 
 /// Leaves out the recovery images that a running cluster replaces within minutes, where a snapshot leads to the same
-/// instants. A reader cannot keep an image from being removed.
+/// points in time. A reader cannot keep an image from being removed.
 fn prefer_snapshots(pieces: &mut [CatalogEntry], found: &StoreContents, now_ms: i64) {
-    let (mut newest, mut damaged) = (BTreeMap::<ReplicaSetId, Optime>::new(), BTreeSet::new());
+    let mut newest = BTreeMap::<ReplicaSetId, Optime>::new();
+    let mut damaged = BTreeSet::new();
     for piece in pieces.iter() {
         match piece {
             CatalogEntry::Snapshot { set, snapshot, .. } => {
@@ -43,18 +44,20 @@ fn prefer_snapshots(pieces: &mut [CatalogEntry], found: &StoreContents, now_ms: 
             _ => {}
         }
     }
+
     let directories = Directories::of(pieces);
     for piece in pieces {
         let CatalogEntry::ReplicaSet { set, record } = piece else {
             continue;
         };
-        let there = found
+        let contents = found
             .sets
             .get(&set.within(directories.directory(set.deployment())))
-            .and_then(|there| there.incarnations.get(&record.incarnation));
-        let Some((start, tip)) = there.and_then(|there| there.oplog) else {
+            .and_then(|found_set| found_set.incarnations.get(&record.incarnation));
+        let Some((start, tip)) = contents.and_then(|contents| contents.oplog) else {
             continue;
         };
+
         let is_running = now_ms - i64::from(tip.ts.seconds()) * 1000 < ABANDONED_AFTER_MS;
         if is_running && !damaged.contains(set) && newest.get(set).is_some_and(|at| *at >= start) {
             record.recovery_image = None;

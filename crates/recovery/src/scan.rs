@@ -97,56 +97,66 @@ pub async fn scan_store(
             .flatten(),
         ..StoreContents::default()
     };
+
     for name in catalog::list(objects.as_ref()).await? {
         let read = match separate_damage(catalog::read::<StoredCatalog>(objects.as_ref(), name).await)? {
             Ok(stored) => opened(objects.as_ref(), keyring, limited(stored, only)).await?,
-            Err(fault) => Err(fault),
+            Err(detail) => Err(detail),
         };
-        let whole = read.is_ok();
+        let is_whole = read.is_ok();
         found.catalogs.push((name, read));
-        if whole {
+        if is_whole {
             break;
         }
     }
+
     let catalog = found.catalogs.last().and_then(|(_, read)| read.as_ref().ok());
     let pieces = catalog.map_or(&[][..], |catalog| &catalog.pieces);
-    let folder = only.map_or_else(
+    let directory = only.map_or_else(
         || layout::REPLICA_SETS.to_owned(),
         |name| layout::deployment(Directories::of(pieces).directory(name)),
     );
-    let outline = objects.list_part(&folder, Part::Outline).await?;
-    let saved = Vec::from_iter(
+    let outline = objects.list_part(&directory, Part::Outline).await?;
+    let with_saved_listing = Vec::from_iter(
         outline
             .iter()
             .filter_map(|object| record_object(&mut found.sets, &object.key)),
     );
+
     for piece in pieces {
         if let CatalogEntry::Erasing { directory, .. } = piece {
             found.sets.retain(|set, _| set.deployment() != directory);
         }
     }
+
     let deployments: BTreeSet<DeploymentName> = found.sets.keys().map(|set| set.deployment().clone()).collect();
     for name in deployments {
         let key = key_of(objects.as_ref(), &found, &name).await?;
         found.keys.extend(key.map(|wrapped| (name, wrapped)));
     }
+
+    // The saved listing and what follows it usually suffice. The whole directory is listed only if something seems lost.
     for extent in [Extent::Recent, Extent::Whole] {
-        for (set, there) in &mut found.sets {
+        for (set, found_set) in &mut found.sets {
             let objects = &objects_of(host, objects, keyring, &found.keys, set).await?;
-            for (incarnation, contents) in &mut there.incarnations {
+            for (incarnation, contents) in &mut found_set.incarnations {
                 let images = ImageStore::new(objects.clone(), &prefix(set), set, *incarnation, None);
                 if extent == Extent::Recent {
-                    fill(objects, &images, set, *incarnation, contents).await?;
+                    read_incarnation(objects, &images, set, *incarnation, contents).await?;
                 }
-                if saved.contains(&(set.clone(), *incarnation)) {
+                if with_saved_listing.contains(&(set.clone(), *incarnation)) {
                     add_listed_images(&images, extent, contents).await?;
                 }
             }
-            let images = there.incarnations.values().flat_map(|contents| contents.images.keys());
+
+            let images = found_set
+                .incarnations
+                .values()
+                .flat_map(|contents| contents.images.keys());
             let epochs = images.filter_map(|name| epoch_of(name));
-            there.epoch = epochs.fold(there.epoch, Epoch::max);
+            found_set.epoch = epochs.fold(found_set.epoch, Epoch::max);
         }
-        if saved.is_empty() || is_as_catalogued(&found) {
+        if with_saved_listing.is_empty() || is_as_catalogued(&found) {
             break;
         }
     }
@@ -158,7 +168,7 @@ fn is_as_catalogued(found: &StoreContents) -> bool {
     let Some((_, Ok(catalog))) = found.catalogs.first() else {
         return false;
     };
-    let is_known = |there: &FoundReplicaSet| there.epoch.0 <= catalog.last_epoch.0.saturating_add(EPOCH_GAP);
+    let is_known = |found_set: &FoundReplicaSet| found_set.epoch.0 <= catalog.last_epoch.0.saturating_add(EPOCH_GAP);
     found.sets.values().all(is_known) && plan_recovery(found, 0).is_ok_and(|plan| plan.report.losses.is_empty())
 }
 
@@ -219,7 +229,7 @@ async fn opened(
         let key = keyring.open(&name, &newest_wrapping(part.key.clone(), written)).await?;
         match part.open(&name, &key) {
             Ok(pieces) => whole.pieces.extend(pieces),
-            Err(fault) => return Ok(Err(format!("its entry for {name}: {fault}"))),
+            Err(detail) => return Ok(Err(format!("its entry for {name}: {detail}"))),
         }
     }
     Ok(Ok(whole))
@@ -229,7 +239,7 @@ async fn opened(
 fn newest_wrapping(key: WrappedKey, written: Vec<WrappedKey>) -> WrappedKey {
     let mut newer = written.into_iter();
     newer
-        .find(|w| w.key == key.key && w.revision > key.revision)
+        .find(|wrapped| wrapped.key == key.key && wrapped.revision > key.revision)
         .unwrap_or(key)
 }
 
@@ -246,6 +256,7 @@ async fn key_of(
             _ => None,
         })
     });
+
     let mut written = separate_damage(record::read(objects, name).await)?.unwrap_or_default();
     Ok(match named {
         None => written.pop(),
@@ -266,25 +277,25 @@ pub(super) fn separate_damage<T>(read: Result<T, StoreError>) -> Result<Result<T
 /// Records what the name of an object shows. If it is the saved listing of the images of an incarnation, it returns that.
 fn record_object(sets: &mut BTreeMap<ReplicaSetId, FoundReplicaSet>, key: &str) -> Option<(ReplicaSetId, Incarnation)> {
     let (id, evidence) = layout::evidence(key)?;
-    let there = sets.entry(id.clone()).or_default();
+    let found_set = sets.entry(id.clone()).or_default();
     match evidence? {
-        Evidence::Epoch(epoch) => there.epoch = there.epoch.max(epoch),
+        Evidence::Epoch(epoch) => found_set.epoch = found_set.epoch.max(epoch),
         Evidence::Incarnation(incarnation) => {
-            there.incarnations.entry(incarnation).or_default();
+            found_set.incarnations.entry(incarnation).or_default();
         }
         Evidence::Image(incarnation, name) => {
-            let images = &mut there.incarnations.entry(incarnation).or_default().images;
+            let images = &mut found_set.incarnations.entry(incarnation).or_default().images;
             images.insert(name.to_owned(), Err("it was not read".to_owned()));
         }
         Evidence::ListedImages(incarnation) => {
-            there.incarnations.entry(incarnation).or_default();
+            found_set.incarnations.entry(incarnation).or_default();
             return Some((id, incarnation));
         }
     }
     None
 }
 
-async fn fill(
+async fn read_incarnation(
     objects: &Arc<dyn Objects>,
     images: &ImageStore,
     set: &ReplicaSetId,
@@ -294,20 +305,23 @@ async fn fill(
     for (name, image) in &mut contents.images {
         *image = described(name, images.get(name).await)?;
     }
+
     let oplog = OplogStore::open(objects.clone(), &prefix(set), set, incarnation).await;
     match separate_damage(oplog)? {
         Ok(oplog) => {
-            (contents.oplog, contents.oplog_gaps) = (oplog.range(), oplog.gaps());
+            contents.oplog = oplog.range();
+            contents.oplog_gaps = oplog.gaps();
             contents.oplog_fault = oplog.broken_end();
         }
-        Err(fault) => contents.oplog_fault = Some(fault),
+        Err(detail) => contents.oplog_fault = Some(detail),
     }
     Ok(())
 }
 
 /// What a manifest says; the inner error says what is wrong with it.
 fn described(name: &str, manifest: Result<Bytes, StoreError>) -> Result<Result<FoundImage, String>, StoreError> {
-    let image = separate_damage(manifest)?.and_then(|manifest| Image::decode(&manifest).map_err(|e| e.to_string()));
+    let image =
+        separate_damage(manifest)?.and_then(|manifest| Image::decode(&manifest).map_err(|error| error.to_string()));
     Ok(image.map(|image| FoundImage {
         image: reference(name.to_owned(), &image),
         consistent_from: image.consistent_from,
@@ -316,7 +330,7 @@ fn described(name: &str, manifest: Result<Bytes, StoreError>) -> Result<Result<F
 }
 
 /// Watches the store for `patience`, and returns the first object that another process writes meanwhile: then the
-/// cluster still runs. It knocks, so that a leader that has nothing to store writes too.
+/// cluster still runs. It *knocks* with an object of its own, so that a leader that has nothing to store writes too.
 pub async fn detect_running_cluster(
     objects: &dyn Objects,
     found: &StoreContents,
@@ -325,6 +339,7 @@ pub async fn detect_running_cluster(
 ) -> Result<Option<String>, StoreError> {
     let end = Instant::now() + patience;
     let before = &volatile_objects(objects, found).await?;
+
     let watch = |delay: Duration| async move {
         let end = end + if patience.is_zero() { patience } else { delay };
         while Instant::now() < end {
@@ -346,11 +361,12 @@ async fn volatile_objects(objects: &dyn Objects, found: &StoreContents) -> Resul
         None => markers::list(objects).await?,
     };
     keys.extend(markers.iter().map(Marker::key));
+
     let mut listed = Vec::new();
-    for (set, there) in &found.sets {
+    for (set, found_set) in &found.sets {
         let prefix = prefix(set);
         listed.extend(objects.list(&layout::fences::directory(&prefix)).await?);
-        if let Some((newest, contents)) = there.incarnations.last_key_value() {
+        if let Some((newest, contents)) = found_set.incarnations.last_key_value() {
             listed.extend(objects.list(&layout::sync::directory(&prefix, *newest)).await?);
 
             let images = layout::images::directory(&prefix, *newest);

@@ -36,7 +36,8 @@ impl StoredCatalog {
         keyring: &Keyring,
         entropy: &dyn Entropy,
     ) -> Result<StoredCatalog, StoreError> {
-        let ((plain, encrypted), mut sealed) = (parted(catalog), BTreeMap::new());
+        let (plain, encrypted) = parted(catalog);
+        let mut sealed = BTreeMap::new();
         for (name, (wrapped, pieces)) in encrypted {
             let key = keyring.open(&name, &wrapped).await?;
             sealed.insert(name.clone(), Part::seal(&name, &wrapped, &key, entropy, &pieces)?);
@@ -68,10 +69,11 @@ impl Part {
     ) -> Result<Part, StoreError> {
         let name = name_of(deployment);
         let refused = |detail: String| StoreError::refused(&name, detail);
-        let plain = serde_json::to_vec(pieces).map_err(|e| refused(e.to_string()))?;
+        let plain = serde_json::to_vec(pieces).map_err(|error| refused(error.to_string()))?;
+
         let mut salt = [0; format::SALT];
         entropy.fill(&mut salt);
-        let sealed = format::seal(key, &name, &salt, &plain).map_err(|e| refused(e.to_string()))?;
+        let sealed = format::seal(key, &name, &salt, &plain).map_err(|error| refused(error.to_string()))?;
         Ok(Part {
             key: wrapped.clone(),
             pieces: STANDARD.encode(&sealed),
@@ -80,9 +82,9 @@ impl Part {
 
     /// Decrypts the pieces; the error is a text for users.
     pub fn open(&self, deployment: &DeploymentName, key: &DataKey) -> Result<Vec<CatalogEntry>, String> {
-        let sealed = STANDARD.decode(&self.pieces).map_err(|e| e.to_string())?;
-        let plain = format::open(key, &name_of(deployment), &sealed).map_err(|e| e.to_string())?;
-        serde_json::from_slice(&plain).map_err(|e| e.to_string())
+        let sealed = STANDARD.decode(&self.pieces).map_err(|error| error.to_string())?;
+        let plain = format::open(key, &name_of(deployment), &sealed).map_err(|error| error.to_string())?;
+        serde_json::from_slice(&plain).map_err(|error| error.to_string())
     }
 }
 
@@ -98,6 +100,7 @@ pub fn parted(catalog: &Catalog) -> (Catalog, BTreeMap<DeploymentName, (WrappedK
         pieces: Vec::new(),
         ..catalog.clone()
     };
+
     for piece in &catalog.pieces {
         match piece.deployment().and_then(|name| encrypted.get_mut(name)) {
             Some((_, own)) => own.push(piece.clone()),

@@ -29,8 +29,10 @@ const RECOVERY_IMAGES_WAIT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct WrittenCatalog {
     history: FirstStoreHistory,
+    /// The last state that needs no further catalog.
     seen: Option<Arc<State>>,
     written: Option<(Catalog, Instant)>,
+    /// The sealed part of each encrypted deployment, with the pieces in it.
     sealed: BTreeMap<DeploymentName, (Vec<CatalogEntry>, Part)>,
 }
 
@@ -45,18 +47,23 @@ impl WrittenCatalog {
         }
         if is_disputed(&state) {
             // The store may lack the last catalog.
-            (self.written, self.seen) = (None, None);
+            self.written = None;
+            self.seen = None;
             return self.history.tend(ctx, false).await.map(drop);
         }
+
         let due = self.due(&state);
         let may_write = self.history.tend(ctx, due.is_some()).await?;
-        let Some(now) = due.filter(|_| may_write) else {
+        let Some(current) = due else { return Ok(()) };
+        if !may_write {
             return Ok(());
-        };
-        let sealed = self.sealed_catalog(ctx, &now).await?;
+        }
+
+        let sealed = self.sealed_catalog(ctx, &current).await?;
         if write(ctx.objects.as_ref(), index, &sealed).await? {
-            tracing::debug!(index, pieces = now.pieces.len(), "the catalog is written");
-            (self.written, self.seen) = (Some((now, Instant::now())), Some(state));
+            tracing::debug!(index, pieces = current.pieces.len(), "the catalog is written");
+            self.written = Some((current, Instant::now()));
+            self.seen = Some(state);
         }
         Ok(())
     }
@@ -66,25 +73,27 @@ impl WrittenCatalog {
         if self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, state)) {
             return None;
         }
-        let now = Catalog::of(state);
+
+        let current = Catalog::of(state);
         let Some((written, when)) = &self.written else {
-            return Some(now);
+            return Some(current);
         };
-        match now.since(written) {
+        match current.since(written) {
             Change::None => {
                 self.seen = Some(state.clone());
                 None
             }
-            Change::RecoveryImages => (when.elapsed() >= RECOVERY_IMAGES_WAIT).then_some(now),
-            Change::Much => Some(now),
+            Change::RecoveryImages => (when.elapsed() >= RECOVERY_IMAGES_WAIT).then_some(current),
+            Change::Much => Some(current),
         }
     }
 
     /// The catalog with the parts of encrypted deployments sealed. If this node lacks a master key, the part that was
     /// written last is used again.
-    async fn sealed_catalog(&mut self, ctx: &NodeContext, now: &Catalog) -> Result<StoredCatalog, StoreError> {
-        let (plain, encrypted) = parted(now);
+    async fn sealed_catalog(&mut self, ctx: &NodeContext, current: &Catalog) -> Result<StoredCatalog, StoreError> {
+        let (plain, encrypted) = parted(current);
         self.sealed.retain(|name, _| encrypted.contains_key(name));
+
         let mut sealed = BTreeMap::new();
         for (name, (wrapped, pieces)) in encrypted {
             let known = self.sealed.get(&name);
@@ -117,7 +126,7 @@ async fn newest_part(ctx: &NodeContext, name: &DeploymentName) -> Result<Option<
     let objects = ctx.objects.as_ref();
     for catalog in catalog::list(objects).await? {
         match catalog::read::<StoredCatalog>(objects, catalog).await {
-            Ok(mut there) => return Ok(there.sealed.remove(name)),
+            Ok(mut existing) => return Ok(existing.sealed.remove(name)),
             Err(StoreError::Damaged { .. } | StoreError::NotFound(_)) => {}
             Err(error) => return Err(error),
         }
@@ -126,22 +135,23 @@ async fn newest_part(ctx: &NodeContext, name: &DeploymentName) -> Result<Option<
 }
 
 /// Writes a catalog; returns whether the store now has these contents.
-async fn write(objects: &dyn Objects, index: u64, now: &StoredCatalog) -> Result<bool, StoreError> {
-    let own = &now.plain.cluster;
+async fn write(objects: &dyn Objects, index: u64, stored: &StoredCatalog) -> Result<bool, StoreError> {
+    let own = &stored.plain.cluster;
     // After a recovery the store belongs to another cluster, and this one must not write to it any more. A missing claim is
     // left to the store guard, which also verifies what else is missing.
     if ownership::owner(objects).await?.as_ref() != Some(own) {
         return Ok(false);
     }
+
     let name = CatalogName {
-        recoveries: now.plain.recoveries,
+        recoveries: stored.plain.recoveries,
         index,
     };
-    match catalog::write(objects, name, now).await? {
+    match catalog::write(objects, name, stored).await? {
         Put::Created => Ok(true),
         // Written by a former leader, or by this one without getting the answer. It may have more than this node knows yet.
         Put::Exists => match catalog::read::<StoredCatalog>(objects, name).await {
-            Ok(there) => Ok(now.plain.since(&there.plain) == Change::None && now.sealed == there.sealed),
+            Ok(existing) => Ok(stored.plain.since(&existing.plain) == Change::None && stored.sealed == existing.sealed),
             Err(StoreError::Damaged { .. }) => Ok(false),
             Err(error) => Err(error),
         },
