@@ -1,4 +1,7 @@
 //! Keeps all changes of a stretch of time by kind, each with its time, session and transaction. Pure.
+//!
+//! An [`Activity`] has one [`Series`] for each [`Kind`] of change. A series is a list of [`Mark`]s, each of which sums up one or
+//! more consecutive changes. A *run* is an earlier undo or rewind.
 
 mod content;
 mod mark;
@@ -28,8 +31,8 @@ pub(crate) const PAUSE: Millis = 5000;
 const MARK_BYTES: usize = size_of::<Mark>() * 3 / 2;
 /// Memory of a kind or of a definition beside its marks.
 const KIND_BYTES: usize = 1024;
-/// The inserts that are remembered at least: more than a queue takes in moments, in about 3 MB.
-const BIRTHS_KEPT: usize = 100_000;
+/// At least this many recent inserts are remembered, to recognise the short-lived documents of queues. They take about 3 MB.
+const INSERT_TIMES_KEPT: usize = 100_000;
 
 /// The changes of one kind, in order.
 pub(crate) struct Series {
@@ -39,13 +42,13 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    /// The numbers of the marks in the time of a span.
+    /// The indexes of the marks in the time of a span.
     pub fn during(&self, span: &Span) -> Range<usize> {
         let from = self.marks.partition_point(|mark| mark.end < span.begin);
         from..self.marks.partition_point(|mark| mark.begin <= span.end).max(from)
     }
 
-    /// The numbers of the marks between the positions of a span.
+    /// The indexes of the marks between the positions of a span.
     pub fn between(&self, span: &Span) -> impl Iterator<Item = usize> {
         // The marks of shards can overlap, so their ends are not quite in order.
         let from = self
@@ -56,17 +59,17 @@ impl Series {
     }
 }
 
-/// Where a mark is, once the activity is settled.
+/// The index of a series, and of a mark in it. It is valid only after [`Activity::settle`] has sorted the marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct MarkId {
     pub series: usize,
     pub mark: usize,
 }
 
 /// Some changes, by kind and time.
-pub(crate) type Places = BTreeSet<Place>;
+pub(crate) type MarkIds = BTreeSet<MarkId>;
 
-/// What the mark of a change of a collection lacks.
+/// The details of a change to a collection's definition, which do not fit into a [`Mark`].
 pub(crate) struct Definition {
     pub collection: CollectionUuid,
     pub renamed_to: Option<Namespace>,
@@ -76,14 +79,14 @@ pub(crate) struct Definition {
     pub sets_expiry: bool,
 }
 
-/// What only the document of a change shows.
+/// A fact about a change that the oplog lacks, and that was learnt by reading the document.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Finding {
     /// It meets the filters of the search.
     Searched,
-    /// It was due by a rule and a date that were unchanged.
+    /// A TTL index deleted it, and neither the index nor the document's date had changed.
     Expired,
-    /// A new rule or date had made it due.
+    /// A TTL index deleted it because the index or the document's date had changed.
     Hastened,
 }
 
@@ -98,19 +101,20 @@ pub(crate) struct Activity<'a> {
     pub series: Vec<Series>,
     pub actions: Actions,
     /// The number of each kind's series.
-    numbers: BTreeMap<Kind, usize>,
+    series_by_kind: BTreeMap<Kind, usize>,
     /// By the number of the series, and the position.
     definitions: BTreeMap<(usize, Ts), Definition>,
     /// The documents that were read. No mark may be added after them.
-    contents: BTreeMap<Place, Vec<Content>>,
+    contents: BTreeMap<MarkId, Vec<Content>>,
     /// No mark, burst or incident reaches across one of these: `since`, and the plan of each run.
     cuts: Vec<Ts>,
     /// The number of documents in each collection where the history begins.
     sizes: BTreeMap<Namespace, u64>,
     /// The number of kinds of each collection.
-    shapes: BTreeMap<Namespace, usize>,
-    /// The seconds of the latest inserts and of those before them, by the hash of collection and `_id`.
-    births: [BTreeMap<u64, u32>; 2],
+    kind_counts: BTreeMap<Namespace, usize>,
+    /// The second of each recent insert, by the hash of collection and `_id`. When the first map is full, it replaces the second.
+    insert_times: [BTreeMap<u64, u32>; 2],
+    /// The estimated use of memory.
     bytes: usize,
 }
 
@@ -125,13 +129,13 @@ impl<'a> Activity<'a> {
             runs,
             series: Vec::new(),
             actions: Actions::default(),
-            numbers: BTreeMap::new(),
+            series_by_kind: BTreeMap::new(),
             definitions: BTreeMap::new(),
             contents: BTreeMap::new(),
             cuts: cuts.into_iter().collect(),
             sizes: BTreeMap::new(),
-            shapes: BTreeMap::new(),
-            births: Default::default(),
+            kind_counts: BTreeMap::new(),
+            insert_times: Default::default(),
             bytes: 0,
         }
     }
@@ -155,7 +159,7 @@ impl<'a> Activity<'a> {
         }
 
         let (kind, written) = Kind::with_values(event);
-        let number = self.number_of(kind);
+        let number = self.series_of(kind);
         let mut mark = self.mark_of(event, number, written);
         mark.searched = is_searched.into();
         mark.cause = match self.runs.author(event) {
@@ -194,18 +198,19 @@ impl<'a> Activity<'a> {
         self.limit_memory()
     }
 
-    fn number_of(&mut self, mut kind: Kind) -> usize {
-        if let Some(number) = self.numbers.get(&kind) {
+    /// The index of a kind's series, which is created if necessary. A collection with too many kinds gets one for all further updates.
+    fn series_of(&mut self, mut kind: Kind) -> usize {
+        if let Some(number) = self.series_by_kind.get(&kind) {
             return *number;
         }
 
-        let shapes = self.shapes.entry(kind.namespace.clone()).or_default();
-        *shapes += 1;
-        if *shapes > limits::CHANGE_SHAPES_MAX && kind.operation == Operation::Update {
+        let kind_counts = self.kind_counts.entry(kind.namespace.clone()).or_default();
+        *kind_counts += 1;
+        if *kind_counts > limits::CHANGE_SHAPES_MAX && kind.operation == Operation::Update {
             kind.fields = OTHER_FIELDS.to_owned();
         }
 
-        *self.numbers.entry(kind).or_insert_with_key(|kind| {
+        *self.series_by_kind.entry(kind).or_insert_with_key(|kind| {
             self.bytes += KIND_BYTES + 2 * kind.fields.len();
             self.series.push(Series {
                 kind: kind.clone(),
@@ -227,12 +232,15 @@ impl<'a> Activity<'a> {
 
         let document = hash(&[&event.collection.0, key]);
         if event.operation == Operation::Insert {
-            if self.births[0].len() >= BIRTHS_KEPT {
-                self.births[1] = std::mem::take(&mut self.births[0]);
+            if self.insert_times[0].len() >= INSERT_TIMES_KEPT {
+                self.insert_times[1] = std::mem::take(&mut self.insert_times[0]);
             }
-            self.births[0].insert(document, event.at.seconds());
+            self.insert_times[0].insert(document, event.at.seconds());
         }
-        let born = self.births.iter().find_map(|births| births.get(&document));
+        let born = self
+            .insert_times
+            .iter()
+            .find_map(|insert_times| insert_times.get(&document));
 
         let time = millis(event.at) + Millis::from(event.millisecond);
         Mark {
@@ -269,8 +277,11 @@ impl<'a> Activity<'a> {
         self.settle();
         let room = limits::PAST_MEMORY_MAX_BYTES / 4;
         while self.bytes + room > limits::PAST_MEMORY_MAX_BYTES {
-            let of_documents = self.series.iter_mut().filter(|one| one.kind.operation.is_of_document());
-            let busiest = of_documents.max_by_key(|one| one.marks.len());
+            let of_documents = self
+                .series
+                .iter_mut()
+                .filter(|series| series.kind.operation.is_of_document());
+            let busiest = of_documents.max_by_key(|series| series.marks.len());
             let freed = busiest.map_or(0, |series| coarsen(&mut series.marks, &self.cuts));
             if freed == 0 {
                 break;
@@ -304,7 +315,11 @@ impl<'a> Activity<'a> {
             fields: OTHER_FIELDS.to_owned(),
             ..kind.clone()
         };
-        let Some(number) = self.numbers.get(kind).or_else(|| self.numbers.get(&other())) else {
+        let Some(number) = self
+            .series_by_kind
+            .get(kind)
+            .or_else(|| self.series_by_kind.get(&other()))
+        else {
             return;
         };
 
@@ -314,7 +329,7 @@ impl<'a> Activity<'a> {
             Finding::Searched => mark.searched < mark.count,
             Finding::Expired | Finding::Hastened => mark.expired + mark.hastened < mark.count,
         };
-        // The marks of shards can overlap, and then a neighbour may have been counted in place of this one.
+        // The marks of shards can overlap, so an earlier finding may have been counted in the wrong one. Any that has room will do.
         let Some(mark) = marks[..begun]
             .iter_mut()
             .rfind(|mark| mark.last >= at && has_room(mark))
@@ -334,20 +349,25 @@ impl<'a> Activity<'a> {
 
     /// Records the document of a change, as it was before and after it.
     pub fn add_document(&mut self, kind: &Kind, at: Ts, before: Option<&[u8]>, after: Option<&[u8]>) {
-        let Some(&series) = self.numbers.get(kind) else { return };
+        let Some(&series) = self.series_by_kind.get(kind) else {
+            return;
+        };
         let instant = Span {
             first: at,
             last: at,
             ..Span::default()
         };
-        let has_room = |place: &Place| self.contents(*place).len() < self.mark(*place).count as usize;
-        let places = self.of_clients(series, self.series[series].between(&instant));
-        let Some(place) = places.into_iter().find(has_room) else {
+        let has_room = |mark_id: &MarkId| self.contents(*mark_id).len() < self.mark(*mark_id).count as usize;
+        let mark_ids = self.of_clients(series, self.series[series].between(&instant));
+        let Some(mark_id) = mark_ids.into_iter().find(has_room) else {
             return;
         };
-        self.contents.entry(place).or_default().push(Content::of(before, after));
+        self.contents
+            .entry(mark_id)
+            .or_default()
+            .push(Content::of(before, after));
 
-        let mark = &mut self.series[series].marks[place.mark];
+        let mark = &mut self.series[series].marks[mark_id.mark];
         if kind.fields == WHOLE
             && mark.count == 1
             && let Some((before, after)) = before.zip(after)
@@ -359,35 +379,35 @@ impl<'a> Activity<'a> {
     }
 
     /// The documents of a mark, as far as they were read.
-    pub fn contents(&self, place: Place) -> &[Content] {
-        self.contents.get(&place).map_or(&[], Vec::as_slice)
+    pub fn contents(&self, mark_id: MarkId) -> &[Content] {
+        self.contents.get(&mark_id).map_or(&[], Vec::as_slice)
     }
 
-    pub fn mark(&self, place: Place) -> &Mark {
-        &self.series[place.series].marks[place.mark]
+    pub fn mark(&self, mark_id: MarkId) -> &Mark {
+        &self.series[mark_id.series].marks[mark_id.mark]
     }
 
-    pub fn marks<'s>(&'s self, places: impl IntoIterator<Item = &'s Place>) -> impl Iterator<Item = &'s Mark> {
-        places.into_iter().map(|place| self.mark(*place))
+    pub fn marks<'s>(&'s self, mark_ids: impl IntoIterator<Item = &'s MarkId>) -> impl Iterator<Item = &'s Mark> {
+        mark_ids.into_iter().map(|mark_id| self.mark(*mark_id))
     }
 
-    pub fn span<'s>(&'s self, places: impl IntoIterator<Item = &'s Place>) -> Span {
-        Span::of(self.marks(places))
+    pub fn span<'s>(&'s self, mark_ids: impl IntoIterator<Item = &'s MarkId>) -> Span {
+        Span::of(self.marks(mark_ids))
     }
 
-    pub fn kind(&self, place: Place) -> &Kind {
-        &self.series[place.series].kind
+    pub fn kind(&self, mark_id: MarkId) -> &Kind {
+        &self.series[mark_id.series].kind
     }
 
-    pub fn definition(&self, place: Place) -> Option<&Definition> {
-        self.definitions.get(&(place.series, self.mark(place).first))
+    pub fn definition(&self, mark_id: MarkId) -> Option<&Definition> {
+        self.definitions.get(&(mark_id.series, self.mark(mark_id).first))
     }
 
-    /// Those of some marks of a series that clients made.
-    pub fn of_clients(&self, series: usize, marks: impl IntoIterator<Item = usize>) -> Vec<Place> {
-        let places = marks.into_iter().map(|mark| Place { series, mark });
-        places
-            .filter(|place| self.mark(*place).cause == Cause::Client)
+    /// Selects the marks that clients made, from the given indexes into a series.
+    pub fn of_clients(&self, series: usize, marks: impl IntoIterator<Item = usize>) -> Vec<MarkId> {
+        let mark_ids = marks.into_iter().map(|mark| MarkId { series, mark });
+        mark_ids
+            .filter(|mark_id| self.mark(*mark_id).cause == Cause::Client)
             .collect()
     }
 
@@ -397,51 +417,51 @@ impl<'a> Activity<'a> {
     }
 
     /// The runs that took back changes of that kind and time.
-    pub fn reverted_by(&self, place: Place) -> Vec<RunId> {
-        let mark = self.mark(place);
-        self.runs.that_reverted(self.kind(place), mark.first, mark.last)
+    pub fn reverted_by(&self, mark_id: MarkId) -> Vec<RunId> {
+        let mark = self.mark(mark_id);
+        self.runs.that_reverted(self.kind(mark_id), mark.first, mark.last)
     }
 
     /// The `dropDatabase` that made a change. The primary shard counts, since its operation begins before any shard drops anything.
-    pub fn dropped_database(&self, place: Place) -> Option<&DroppedDatabase> {
-        let kind = self.kind(place);
+    pub fn dropped_database(&self, mark_id: MarkId) -> Option<&DroppedDatabase> {
+        let kind = self.kind(mark_id);
         if kind.operation != Operation::Drop {
             return None;
         }
 
-        let at = self.mark(place).first;
+        let at = self.mark(mark_id).first;
         let all = self.actions.dropped_databases.iter();
-        all.filter(|one| one.db == kind.namespace.db && (one.since..=one.last).contains(&at))
-            .min_by_key(|one| one.since)
+        all.filter(|dropped| dropped.db == kind.namespace.db && (dropped.since..=dropped.last).contains(&at))
+            .min_by_key(|dropped| dropped.since)
     }
 
     /// The first position that shows a change on all shards.
-    pub fn completed_at(&self, place: Place) -> Ts {
-        let last = self.mark(place).last;
+    pub fn completed_at(&self, mark_id: MarkId) -> Ts {
+        let last = self.mark(mark_id).last;
         let of_rename = self.actions.ends_of_renames.get(&last).copied();
-        let of_database = self.dropped_database(place).map(|database| database.last);
+        let of_database = self.dropped_database(mark_id).map(|database| database.last);
         of_rename.or(of_database).unwrap_or(last)
     }
 
     /// The changes of a collection with one operation.
-    pub fn places_of<'s>(&'s self, name: &'s Namespace, operation: Operation) -> impl Iterator<Item = Place> {
+    pub fn mark_ids_of<'s>(&'s self, name: &'s Namespace, operation: Operation) -> impl Iterator<Item = MarkId> {
         let first = Kind {
             namespace: name.clone(),
             operation,
             has_session: false,
             fields: String::new(),
         };
-        let kinds = self.numbers.range(first..);
+        let kinds = self.series_by_kind.range(first..);
         kinds
             .take_while(move |(kind, _)| kind.namespace == *name && kind.operation == operation)
-            .flat_map(|(_, &series)| (0..self.series[series].marks.len()).map(move |mark| Place { series, mark }))
+            .flat_map(|(_, &series)| (0..self.series[series].marks.len()).map(move |mark| MarkId { series, mark }))
     }
 
     /// When a collection was last created up to a position, if the history shows that.
     pub fn created(&self, name: &Namespace, until: Ts) -> Option<Ts> {
         let creations = self
-            .places_of(name, Operation::Create)
-            .map(|place| self.mark(place).first);
+            .mark_ids_of(name, Operation::Create)
+            .map(|mark_id| self.mark(mark_id).first);
         creations.filter(|at| self.begin < *at && *at <= until).max()
     }
 
@@ -449,7 +469,7 @@ impl<'a> Activity<'a> {
     pub fn size(&self, name: &Namespace, before: Ts) -> u64 {
         let created = self.created(name, before);
         let count = |operation| {
-            let marks = self.places_of(name, operation).map(|place| self.mark(place));
+            let marks = self.mark_ids_of(name, operation).map(|mark_id| self.mark(mark_id));
             Span::of(marks.filter(|mark| mark.last > created.unwrap_or(self.begin) && mark.first < before)).count
         };
 
@@ -478,8 +498,8 @@ fn is_uncut(cuts: &[Ts], one: Ts, other: Ts) -> bool {
     cuts.partition_point(|cut| *cut < one) == cuts.partition_point(|cut| *cut < other)
 }
 
-fn can_merge(one: &Mark, next: &Mark, cuts: &[Ts]) -> bool {
-    one.cause == next.cause && is_uncut(cuts, one.first, next.last)
+fn can_merge(mark: &Mark, next: &Mark, cuts: &[Ts]) -> bool {
+    mark.cause == next.cause && is_uncut(cuts, mark.first, next.last)
 }
 
 /// Merges a quarter of the marks into their neighbours, and returns how many are gone. The closest go first, so the ends of bursts stay

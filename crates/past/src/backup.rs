@@ -13,7 +13,7 @@ use crate::dataset::Dataset;
 use crate::replay::{Interest, Replay};
 use crate::stretches::Stretch;
 
-/// The stretches of each replica set, oldest first. The place of a replica set in this list is its number as a `member`.
+/// The stretches of each replica set, oldest first. The index of a replica set in this list is its number as a `member`.
 pub type Window = Vec<Vec<Stretch>>;
 
 /// The images and the stored oplog of one deployment.

@@ -1,4 +1,4 @@
-//! The id of a row or an incident, which is its whole selection. Pure.
+//! Encodes a selection of changes as the id that `headwater changes` prints for a row or an incident. Pure.
 //!
 //! It has the time of the changes and a few rules. A rule has hashes in place of names, so it is short. It selects the same changes
 //! on any daemon, whatever has been written since. Users keep ids in tickets, so the format must stay readable.
@@ -14,7 +14,7 @@
 //! | 1, then all of the above | `LEFT`: a row that the incident leaves |
 //! | 2 | a checksum |
 //!
-//! The four marks have the bits of a level that does not exist, so 0.4.0 rejects an id with one of them.
+//! The four markers have the bits of a level that does not exist, so 0.4.0 rejects an id with one of them.
 
 mod rules;
 
@@ -100,7 +100,9 @@ impl fmt::Display for Writer {
 struct Pattern {
     pub level: Level,
     is_of_any_session: bool,
+    /// 10 bits of the hash of the database or collection.
     scope: u64,
+    /// 24 bits of the hash of everything that the level compares.
     rest: u64,
 }
 
@@ -112,13 +114,15 @@ impl Pattern {
             Writer::Any => vec![1],
             Writer::One(id) => id.into(),
         };
-        let (operation, fields) = (operation_code(kind.operation), kind.fields.as_bytes());
+        let operation = operation_code(kind.operation);
+        let fields = kind.fields.as_bytes();
         let pattern = |parts: &[&[u8]]| Pattern {
             level,
             is_of_any_session: writer == Writer::Any,
             scope: scope(level, &kind.namespace),
-            rest: hash(&[&[&session[..], &named(level, &kind.namespace)], parts].concat()) % (1 << 24),
+            rest: hash(&[&[&session[..], &compared_name(level, &kind.namespace)], parts].concat()) % (1 << 24),
         };
+
         match level {
             Level::Values => vec![pattern(&[operation, fields, &value.to_be_bytes()])],
             Level::Kind => vec![pattern(&[operation, fields])],
@@ -144,7 +148,7 @@ pub(crate) fn operation_code(operation: Operation) -> &'static [u8] {
 }
 
 /// The part of a name that a level compares.
-fn named(level: Level, name: &Namespace) -> Vec<u8> {
+fn compared_name(level: Level, name: &Namespace) -> Vec<u8> {
     match level {
         Level::Everywhere => Vec::new(),
         Level::Database => name.db.as_bytes().into(),
@@ -153,7 +157,7 @@ fn named(level: Level, name: &Namespace) -> Vec<u8> {
 }
 
 fn scope(level: Level, name: &Namespace) -> u64 {
-    hash(&[&named(level, name)]) % (1 << 10)
+    hash(&[&compared_name(level, name)]) % (1 << 10)
 }
 
 /// A hash that no release may change.
@@ -172,7 +176,7 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     pattern: Pattern,
-    /// Its own time, after the first position and up to the second, if that of the set has other such changes.
+    /// Limits the rule to the time after the first position and up to the second. `None` stands for the time of the whole set.
     bounds: Option<[Ts; 2]>,
     /// Whether applications make such changes too.
     pub is_mixed: bool,
@@ -196,20 +200,20 @@ impl Rule {
             .bounds
             .zip(next.bounds)
             .is_some_and(|(own, next)| own[1] <= next[0] && next[0] <= next[1]);
-        is_later
-            && Rule {
-                bounds: next.bounds,
-                ..*self
-            } == *next
+        let at_next_time = Rule {
+            bounds: next.bounds,
+            ..*self
+        };
+        is_later && at_next_time == *next
     }
 }
 
 /// The changes of a row or an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeSet {
-    /// They come after this position…
+    /// The changes come after this position.
     pub since: Ts,
-    /// …and up to this one.
+    /// The changes come up to and including this position.
     pub until: Ts,
     pub(crate) rules: Vec<Rule>,
     /// Whether a change that shares a transaction with one of the rules belongs to it too.
@@ -324,21 +328,25 @@ impl ChangeSet {
             if rule.is_exception {
                 out.push(EXCEPTION);
             }
+
             let pattern = rule.pattern;
             let flags = [pattern.is_of_any_session, rule.bounds.is_some(), rule.is_mixed];
             let head = flags
                 .iter()
                 .fold(pattern.level as u64, |bits, flag| bits << 1 | u64::from(*flag));
-            out.extend_from_slice(&(head << 34 | pattern.scope << 24 | pattern.rest).to_be_bytes()[3..]);
-            rule.bounds.iter().flatten().for_each(|at| put_time(out, *at));
+            let bits = head << 34 | pattern.scope << 24 | pattern.rest;
+            out.extend_from_slice(&bits.to_be_bytes()[3..]);
+            for at in rule.bounds.iter().flatten() {
+                put_time(out, *at);
+            }
 
             if repeated.len() > 1 {
                 out.push(AGAIN);
                 put_varint(out, repeated.len() as u32 - 1);
                 let positions = Vec::from_iter(repeated.iter().filter_map(|rule| rule.bounds).flatten());
-                positions[1..]
-                    .windows(2)
-                    .for_each(|pair| put_distance(out, pair[0], pair[1]));
+                for pair in positions[1..].windows(2) {
+                    put_distance(out, pair[0], pair[1]);
+                }
             }
         }
     }
@@ -350,8 +358,8 @@ impl ChangeSet {
         }
 
         let mut set = ChangeSet::take_rules(&mut rest)?;
-        set.has_whole_transactions = take_mark(&mut rest, WHOLE_TRANSACTIONS);
-        while take_mark(&mut rest, LEFT) {
+        set.has_whole_transactions = take_marker(&mut rest, WHOLE_TRANSACTIONS);
+        while take_marker(&mut rest, LEFT) {
             set.left.push(ChangeSet::take_rules(&mut rest)?);
         }
         (rest.is_empty() && set.left.len() <= limits::SELECTED_ROWS_MAX).then_some(set)
@@ -367,7 +375,7 @@ impl ChangeSet {
 
         let mut rules = Vec::new();
         while rest.first().is_some_and(|byte| *byte <= EXCEPTION) {
-            let is_exception = take_mark(rest, EXCEPTION);
+            let is_exception = take_marker(rest, EXCEPTION);
             let bits = rest.try_get_uint(5).ok()?;
             let flag = |number: u32| bits >> (36 - number) & 1 == 1;
             let mut rule = Rule {
@@ -387,7 +395,11 @@ impl ChangeSet {
             };
             rules.push(rule);
 
-            let repeats = if take_mark(rest, AGAIN) { take_varint(rest)? } else { 0 };
+            let repeats = if take_marker(rest, AGAIN) {
+                take_varint(rest)?
+            } else {
+                0
+            };
             for _ in 0..repeats {
                 let since = take_distance(rest, rule.bounds?[1])?;
                 rule.bounds = Some([since, take_distance(rest, since)?]);
@@ -395,21 +407,22 @@ impl ChangeSet {
             }
         }
 
-        (1..=limits::INCIDENT_RULES_MAX)
-            .contains(&rules.len())
-            .then_some(ChangeSet {
-                since,
-                until,
-                rules,
-                has_whole_transactions: false,
-                left: Vec::new(),
-            })
+        if !(1..=limits::INCIDENT_RULES_MAX).contains(&rules.len()) {
+            return None;
+        }
+        Some(ChangeSet {
+            since,
+            until,
+            rules,
+            has_whole_transactions: false,
+            left: Vec::new(),
+        })
     }
 }
 
-/// Skips a mark if it comes next, and returns whether it did.
-fn take_mark(bytes: &mut &[u8], mark: u8) -> bool {
-    let is_next = bytes.first() == Some(&mark);
+/// Skips a marker if it comes next, and returns whether it did.
+fn take_marker(bytes: &mut &[u8], marker: u8) -> bool {
+    let is_next = bytes.first() == Some(&marker);
     bytes.advance(is_next.into());
     is_next
 }

@@ -76,6 +76,7 @@ impl Dataset {
         let mut dataset = Dataset::empty(at);
         dataset.add(catalog.config, |name| name.is_backed_up() && name.db == "admin");
         dataset.members.extend(catalog.shards.into_values());
+
         for (name, resolved) in catalog.collections {
             if !name.is_backed_up() || resolved.parts.is_empty() {
                 continue;
@@ -128,6 +129,7 @@ impl Dataset {
     /// The size of a collection, without a scan. That of a sharded one includes orphans, and so is not exact.
     pub(super) async fn size(&self, name: &Namespace) -> Result<Count, RequestError> {
         self.require_complete(name)?;
+
         let mut sum = Count {
             is_exact: true,
             ..Count::default()
@@ -180,12 +182,13 @@ impl Dataset {
         self.definition(name).is_some_and(Collection::is_capped)
     }
 
-    /// Like [`Dataset::definition`], with a refusal that says what else has the name.
+    /// Like [`Dataset::definition`], with an error that says what else has the name.
     pub(super) async fn require(&self, name: &Namespace) -> Result<&Collection, RequestError> {
         self.require_complete(name)?;
         if let Some(collection) = self.definition(name) {
             return Ok(collection);
         }
+
         for member in &self.members {
             let found = views(&**member).await.map_err(RequestError::internal)?;
             if let Some((_, lost)) = found.lost.iter().find(|(db, _)| *db == name.db) {
@@ -198,6 +201,7 @@ impl Dataset {
                 )));
             }
         }
+
         let message = format!(
             "there is no collection {name} at {}; `headwater changes NAME --op create,drop,rename` shows when it existed",
             self.at
@@ -216,7 +220,7 @@ impl Dataset {
         name.map_or(Ok(ByKey(Vec::new())), |name| self.by_key(name))
     }
 
-    /// Reads the documents of a collection within a range of keys, from its begin or after a place.
+    /// Reads the documents of a collection within a range of keys, from its start or after a position.
     pub(super) fn in_order(
         &self,
         name: &Namespace,
@@ -224,14 +228,18 @@ impl Dataset {
         after: Option<ScanPosition>,
     ) -> Result<InOrder<'_>, RequestError> {
         range.from = range.from.max(after.as_ref().map(|(key, _)| key.clone()));
-        let is_done = range.to.is_some() && range.to < range.from;
+        let is_empty_range = range.to.is_some() && range.to < range.from;
+
         let mut scans = Vec::new();
-        for part in self.parts(name).iter().filter(|_| !is_done) {
-            let scan = part.data.head().scan(part.uuid, range.from.clone());
-            scans.push((part, scan.map_err(unreadable)?));
+        if !is_empty_range {
+            for part in self.parts(name) {
+                let scan = part.data.head().scan(part.uuid, range.from.clone());
+                scans.push((part, scan.map_err(unreadable)?));
+            }
         }
+
         Ok(InOrder {
-            behind: (0..scans.len()).collect(),
+            to_advance: (0..scans.len()).collect(),
             scans,
             next: BTreeMap::new(),
             after,
@@ -272,7 +280,7 @@ impl ByKey<'_> {
     }
 }
 
-/// The place of a document in a scan: its key, and the number of its shard, since several can have the key.
+/// The position of a document in a scan: its key, and the number of its shard, since several can have the key.
 pub(super) type ScanPosition = (DocumentKey, usize);
 
 /// Merges the scans of all shards in the order of keys.
@@ -282,7 +290,7 @@ pub(super) struct InOrder<'a> {
     next: BTreeMap<ScanPosition, Bytes>,
     after: Option<ScanPosition>,
     /// The scans whose next document is not read yet.
-    behind: Vec<usize>,
+    to_advance: Vec<usize>,
     last: Option<DocumentKey>,
 }
 
@@ -290,19 +298,21 @@ impl InOrder<'_> {
     pub async fn next(&mut self) -> Result<Option<(ScanPosition, Bytes)>, RequestError> {
         // A block has many documents, and a filter can take long for each.
         tokio::task::coop::consume_budget().await;
-        while let Some(number) = self.behind.pop() {
+        while let Some(number) = self.to_advance.pop() {
             let (part, scan) = &mut self.scans[number];
             while let Some((key, document, _)) = scan.next_up_to(self.last.as_ref()).await.map_err(unreadable)? {
-                let place = (key, number);
-                if self.after.as_ref() < Some(&place) && part.owns(&document)? {
-                    self.next.insert(place, document);
+                let position = (key, number);
+                if self.after.as_ref() < Some(&position) && part.owns(&document)? {
+                    self.next.insert(position, document);
                     break;
                 }
             }
         }
-        Ok(self
-            .next
-            .pop_first()
-            .inspect(|((_, number), _)| self.behind.push(*number)))
+
+        let Some(((key, number), document)) = self.next.pop_first() else {
+            return Ok(None);
+        };
+        self.to_advance.push(number);
+        Ok(Some(((key, number), document)))
     }
 }

@@ -28,7 +28,9 @@ pub struct Difference {
 impl Difference {
     /// Pairs the documents that have one key. Each side can have several, because `_id` is unique only within a shard.
     pub fn between(key: &DocumentKey, mut before: Vec<Bytes>, mut after: Vec<Bytes>) -> Vec<Difference> {
+        // Documents that are equal on both sides cancel out.
         before.retain(|old| after.extract_if(.., |new| new == old).count() == 0);
+
         let pairs = 0..before.len().max(after.len());
         pairs
             .map(|_| Difference {
@@ -59,18 +61,20 @@ pub struct Differences<'a> {
     after: ByKey<'a>,
     found: Vec<Difference>,
     /// Keys up to this one are left out.
-    skipped: Option<DocumentKey>,
+    resume_after: Option<DocumentKey>,
 }
 
 impl<'a> Differences<'a> {
     /// Compares the collections that have this name.
     pub fn new(name: &Namespace, from: &'a Dataset, to: &'a Dataset) -> Result<Self, RequestError> {
-        let (old, new) = (from.parts(name), to.parts(name));
+        let old = from.parts(name);
+        let new = to.parts(name);
         let shards: BTreeSet<&String> = old.iter().chain(new).map(|part| &part.shard).collect();
         let has_same_chunks = from.chunks(name) == to.chunks(name);
+
         let mut candidates = Candidates::default();
         for shard in shards {
-            let state = |parts: &'a [Part]| {
+            let lookup = |parts: &'a [Part]| {
                 parts
                     .iter()
                     .find(|part| part.shard == *shard)
@@ -78,13 +82,14 @@ impl<'a> Differences<'a> {
                     .transpose()
             };
             if has_same_chunks {
-                candidates.add([state(old)?, state(new)?]);
+                candidates.add([lookup(old)?, lookup(new)?]);
             } else {
                 // A document that was deleted after its chunk moved may be unchanged here, as an orphan.
-                candidates.add([state(old)?, None]);
-                candidates.add([None, state(new)?]);
+                candidates.add([lookup(old)?, None]);
+                candidates.add([None, lookup(new)?]);
             }
         }
+
         Ok(Differences {
             candidates,
             upcoming: UpcomingKeys::default(),
@@ -92,7 +97,7 @@ impl<'a> Differences<'a> {
             before: from.by_key(name)?,
             after: to.by_key(name)?,
             found: Vec::new(),
-            skipped: None,
+            resume_after: None,
         })
     }
 
@@ -129,7 +134,7 @@ impl<'a> Differences<'a> {
             && let Some(key) = self.candidates.next().await.map_err(unreadable)?
         {
             tokio::task::coop::consume_budget().await;
-            if self.skipped.as_ref() < Some(&key) {
+            if self.resume_after.as_ref() < Some(&key) {
                 self.upcoming.push(&key);
             }
         }
@@ -159,27 +164,28 @@ pub async fn run(
         out.send(PastLine::From(from.at.into())).await?;
         out.send(PastLine::To(to.at.into())).await?;
         let earlier = if from.at <= to.at { from } else { to };
-        for doubt in earlier
+        let warnings = earlier
             .doubts
             .iter()
             .chain(&from.remarks)
             .chain(&to.remarks)
-            .chain(&lacking)
-        {
-            out.warn(doubt.clone()).await?;
+            .chain(&lacking);
+        for warning in warnings {
+            out.warn(warning.clone()).await?;
         }
     }
+
     for name in chosen {
-        let (mut report, mut last) = (
-            Report::new(name, from, to.definition(name).map(defined), show, out),
-            None,
-        );
+        let mut report = Report::new(name, from, to.definition(name).map(defined), show, out);
+        let mut last = None;
         if let Some((_, key, summary)) = progress.0.take() {
-            (last, report.summary) = (key, summary);
+            last = key;
+            report.summary = summary;
         }
-        let compared = async {
+
+        let comparison = async {
             let mut differences = Differences {
-                skipped: last.clone(),
+                resume_after: last.clone(),
                 ..Differences::new(name, from, to)?
             };
             while let Some(difference) = differences.next().await? {
@@ -188,9 +194,9 @@ pub async fn run(
             }
             Ok(())
         };
-        if let Err(refusal) = compared.await {
+        if let Err(error) = comparison.await {
             progress.0 = Some((name.clone(), last, report.summary));
-            return Err(refusal);
+            return Err(error);
         }
         report.finish().await?;
     }
@@ -210,6 +216,7 @@ pub(super) fn chosen<'a>(
         let message = "--ns-include matches no collection on either side; check its spelling";
         return Err(RequestError::new(RequestErrorKind::NotFound, message));
     }
+
     let require = |name: &Namespace| sides.iter().try_for_each(|side| side.require_complete(name));
     let lacking = Vec::from_iter(chosen.extract_if(.., |name| require(name).is_err()));
     let Some(first) = lacking.first() else {
@@ -218,6 +225,7 @@ pub(super) fn chosen<'a>(
     if chosen.is_empty() {
         require(first)?;
     }
+
     let remark = format!(
         "collections that the backup lacks because of its filter are not compared: {}, such as {first}",
         lacking.len()
@@ -251,6 +259,7 @@ impl<'a> Report<'a> {
         if !self.show {
             return Ok(());
         }
+
         let shown = DocumentDiff {
             namespace: self.summary.namespace.clone(),
             before: difference.before.as_deref().map(json::relaxed).transpose()?,
@@ -283,10 +292,10 @@ pub(super) fn redefined(old: Option<Defined>, new: Option<Defined>) -> Vec<Strin
         (None, _) => return vec!["created".to_owned()],
         (_, None) => return vec!["dropped".to_owned()],
     };
-    let replaced = (old.0 != new.0).then_some("replaced");
-    replaced
-        .into_iter()
-        .chain(old.1.differing_parts(&new.1))
-        .map(str::to_owned)
-        .collect()
+    let (old_uuid, old_definition) = old;
+    let (new_uuid, new_definition) = new;
+
+    let replaced = (old_uuid != new_uuid).then_some("replaced");
+    let parts = old_definition.differing_parts(&new_definition);
+    replaced.into_iter().chain(parts).map(str::to_owned).collect()
 }

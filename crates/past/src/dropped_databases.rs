@@ -22,8 +22,9 @@ pub struct DroppedDatabase {
     pub last: Ts,
 }
 
+/// Consecutive drops in one database, which may turn out to belong to a `dropDatabase`.
 #[derive(Default)]
-struct Run {
+struct Candidate {
     /// The begin of the operation, in a cluster.
     begun: Option<Ts>,
     /// The first and the last drop.
@@ -33,7 +34,7 @@ struct Run {
 /// Follows the entries of one replica set.
 #[derive(Default)]
 pub(super) struct DroppedDatabases {
-    runs: BTreeMap<String, Run>,
+    candidates: BTreeMap<String, Candidate>,
     pub found: Vec<DroppedDatabase>,
 }
 
@@ -41,31 +42,38 @@ impl DroppedDatabases {
     /// A shard begins to coordinate the drop of a database.
     pub fn begin(&mut self, db: &str, at: Ts) {
         let begun = Some(at);
-        self.runs.insert(db.to_owned(), Run { begun, drops: None });
+        self.candidates.insert(db.to_owned(), Candidate { begun, drops: None });
     }
 
     /// A collection is dropped.
     pub fn drop_collection(&mut self, db: &str, at: Ts) {
-        let run = self.runs.entry(db.to_owned()).or_default();
-        let goes_on = |(_, last): &(Ts, Ts)| run.begun.is_some() || millis(at) - millis(*last) <= PAUSE;
-        run.drops = Some((run.drops.filter(goes_on).map_or(at, |(first, _)| first), at));
+        let candidate = self.candidates.entry(db.to_owned()).or_default();
+        let first = match candidate.drops {
+            Some((first, last)) if candidate.begun.is_some() || millis(at) - millis(last) <= PAUSE => first,
+            _ => at,
+        };
+        candidate.drops = Some((first, at));
     }
 
     /// Whether [`DroppedDatabases::write`] can have an effect.
     pub fn is_waiting(&self) -> bool {
-        !self.runs.is_empty()
+        !self.candidates.is_empty()
     }
 
     /// Anything else changes in a database.
     pub fn write(&mut self, db: &str) {
-        if self.runs.get(db).is_some_and(|run| run.begun.is_none()) {
-            self.runs.remove(db);
+        if self
+            .candidates
+            .get(db)
+            .is_some_and(|candidate| candidate.begun.is_none())
+        {
+            self.candidates.remove(db);
         }
     }
 
     /// The command is logged.
     pub fn end(&mut self, db: &str, at: Ts) {
-        let Some((db, Run { begun, drops })) = self.runs.remove_entry(db) else {
+        let Some((db, Candidate { begun, drops })) = self.candidates.remove_entry(db) else {
             return;
         };
         self.found.extend(drops.map(|(first, _)| DroppedDatabase {

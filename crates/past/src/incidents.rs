@@ -8,6 +8,14 @@
 //!    * Later changes of other kinds do not matter.
 //!    * Each other rare change of the incident's seconds is included if it shares a session, and else named as `left`.
 //! 4. `steps` and `references` add what more than a session ties to them: the rest of a loop, and of a cascade.
+//!
+//! These modules share some terms:
+//!
+//! * A *series* has all changes of one kind, as *marks*; see `activity`.
+//! * *Traffic* is the ordinary work of applications.
+//! * A *burst* is a part of a series whose changes came faster than its traffic.
+//! * A *suspect* is a burst, or a change of a definition, that is unusual enough to start an incident.
+//! * A *left* row has changes that may belong to an incident. They are shown to the user, but not selected.
 
 mod bursts;
 mod groups;
@@ -35,43 +43,44 @@ use self::suspects::Suspect;
 pub(crate) use self::suspects::{STATEMENT_GAP, is_queue};
 use self::words::parts;
 pub(crate) use self::words::{described, summary};
-use crate::activity::{Activity, PAUSE, Place, Places, millis};
+use crate::activity::{Activity, MarkId, MarkIds, PAUSE, millis};
 use crate::change_set::ChangeSet;
 use crate::kind::WHOLE;
 use crate::runs::RunId;
 
 /// The history begins this long before the search, so that it shows an hourly job twice.
 pub(crate) const HISTORY_SECONDS: u32 = 3900;
-/// A mass change has so many documents.
+/// A mass change has at least this many documents.
 pub(crate) const MASS: u64 = 10;
 /// A change of a definition ranks like one of so many documents.
 const DEFINITION_WEIGHT: u64 = 100;
 
-/// An id names so many left rows one by one, with about 20 characters for each. The others are one row to it.
-const LEFT_APART: usize = 4;
+/// An id lists this many left rows separately, with about 20 characters for each. It merges all further ones into one row.
+const SEPARATE_LEFT_ROWS: usize = 4;
 
 /// An incident, with its changes.
 pub(crate) struct Case {
     pub incident: Incident,
-    pub selected: Places,
-    pub left: Vec<Places>,
+    pub selected: MarkIds,
+    pub left: Vec<MarkIds>,
 }
 
 impl Case {
+    /// Whether reading documents can refine the incident: its time has replacements, or changes that it does not select.
     fn needs_documents(&self, activity: &Activity<'_>) -> bool {
         let seconds = activity.span(&self.selected).widened(MARGIN);
-        let mut of_data = activity
+        let mut data_series = activity
             .series
             .iter()
             .enumerate()
             .filter(|(_, all)| all.kind.is_of_data());
 
-        self.selected.iter().any(|place| activity.kind(*place).is_of_data())
-            && of_data.any(|(series, all)| {
-                let places = activity.of_clients(series, all.during(&seconds));
-                places
+        self.selected.iter().any(|mark_id| activity.kind(*mark_id).is_of_data())
+            && data_series.any(|(series, all)| {
+                let mark_ids = activity.of_clients(series, all.during(&seconds));
+                mark_ids
                     .iter()
-                    .any(|place| all.kind.fields == WHOLE || !self.selected.contains(place))
+                    .any(|mark_id| all.kind.fields == WHOLE || !self.selected.contains(mark_id))
             })
     }
 }
@@ -81,7 +90,7 @@ pub(crate) struct Judgement {
     /// The incidents that have a change which the search selects: the open ones first, and the gravest at the top.
     pub cases: Vec<Case>,
     /// The changes of each burst, also of usual ones.
-    pub bursts: Vec<Vec<Place>>,
+    pub bursts: Vec<Vec<MarkId>>,
 }
 
 impl Judgement {
@@ -97,7 +106,7 @@ impl Judgement {
             }
 
             let incident = precedents.incident(&group, search);
-            let weight: u64 = group.suspects.iter().map(|one| precedents.weight(one)).sum();
+            let weight: u64 = group.suspects.iter().map(|suspect| precedents.weight(suspect)).sum();
 
             // People search soon after a mistake, and have lived with what is older.
             let age = (millis(activity.end) - millis(incident.last.into())).max(0);
@@ -147,13 +156,15 @@ impl Judgement {
             .filter(|case| case.needs_documents(activity));
 
         // Replacements may stand out only once their traffic is taken out.
-        let is_searched = |places: &&Vec<Place>| activity.mark(places[0]).searched > 0;
+        let is_searched = |mark_ids: &&Vec<MarkId>| activity.mark(mark_ids[0]).searched > 0;
         let bursts = self
             .bursts
             .iter()
             .filter(is_searched)
-            .filter(|places| activity.kind(places[0]).fields == WHOLE);
-        let largest = bursts.map(|places| activity.span(places)).max_by_key(|span| span.count);
+            .filter(|mark_ids| activity.kind(mark_ids[0]).fields == WHOLE);
+        let largest = bursts
+            .map(|mark_ids| activity.span(mark_ids))
+            .max_by_key(|span| span.count);
 
         let mut times: Vec<[Ts; 2]> = Vec::new();
         for span in cases.map(|case| activity.span(&case.selected)).chain(largest) {
@@ -173,10 +184,10 @@ impl Judgement {
     pub fn day_before(&self, activity: &Activity<'_>) -> Option<[Ts; 2]> {
         let offered = || {
             self.incidents()
-                .filter(|one| one.selection.is_some() || one.state == IncidentState::Unclear)
+                .filter(|incident| incident.selection.is_some() || incident.state == IncidentState::Unclear)
         };
-        let first = offered().map(|one| millis(one.first.into())).min()?;
-        let last = offered().map(|one| millis(one.last.into())).max()?;
+        let first = offered().map(|incident| millis(incident.first.into())).min()?;
+        let last = offered().map(|incident| millis(incident.last.into())).max()?;
 
         let position = |time: i64| Some(Ts::new(u32::try_from(time / 1000).ok()?, 0));
         let since = position(first - DAY - LATE)?;
@@ -185,9 +196,9 @@ impl Judgement {
     }
 }
 
-fn distinct(bursts: Vec<Vec<Burst>>) -> Vec<Vec<Place>> {
+fn distinct(bursts: Vec<Vec<Burst>>) -> Vec<Vec<MarkId>> {
     let distinct = bursts.into_iter().flatten().filter(|burst| burst.is_distinct);
-    distinct.map(|burst| burst.places).collect()
+    distinct.map(|burst| burst.mark_ids).collect()
 }
 
 impl Precedents<'_> {
@@ -204,6 +215,7 @@ impl Precedents<'_> {
         .collect()
     }
 
+    /// How much a suspect counts in the ranking, in documents.
     fn weight(&self, suspect: &Suspect<'_>) -> u64 {
         match suspect.kind.operation {
             // These are often intended.
@@ -233,10 +245,10 @@ impl Precedents<'_> {
         if let Some(id) = &id
             && state != IncidentState::Undone
         {
-            left.extend(group.left.iter().filter_map(|places| {
+            left.extend(group.left.iter().filter_map(|mark_ids| {
                 Some(LeftRow {
-                    row: self.row(places)?.to_string(),
-                    summary: summary(&parts(activity, places)),
+                    row: self.row(mark_ids)?.to_string(),
+                    summary: summary(&parts(activity, mark_ids)),
                 })
             }));
             if group.harm == Harm::Destruction || search.is_narrowed() {
@@ -248,7 +260,7 @@ impl Precedents<'_> {
         }
 
         let parts = parts(activity, &group.selected);
-        let ends = group.selected.iter().map(|place| activity.completed_at(*place));
+        let ends = group.selected.iter().map(|mark_id| activity.completed_at(*mark_id));
         Incident {
             id: id.as_ref().map(ToString::to_string),
             summary: summary(&parts),
@@ -276,14 +288,14 @@ impl Precedents<'_> {
         let begin = activity.span(&group.members.named).begin;
         let is_cut = begin - millis(activity.since) <= PAUSE;
         let before = if is_cut { begin - 2 * suspects::REST } else { begin };
-        let mut mixed = BTreeSet::from_iter(group.members.named.iter().map(|place| place.series));
+        let mut mixed = BTreeSet::from_iter(group.members.named.iter().map(|mark_id| mark_id.series));
         mixed.retain(|series| self.frequency_of_kind(*series, before) != Frequency::New);
 
         let mut left: Vec<ChangeSet> = group.left.iter().map(|row| self.row(row)).collect::<Option<_>>()?;
-        if left.len() > LEFT_APART + 1
-            && let Some(rest) = self.row(&group.left[LEFT_APART..].iter().flatten().copied().collect())
+        if left.len() > SEPARATE_LEFT_ROWS + 1
+            && let Some(rest) = self.row(&group.left[SEPARATE_LEFT_ROWS..].iter().flatten().copied().collect())
         {
-            left.truncate(LEFT_APART);
+            left.truncate(SEPARATE_LEFT_ROWS);
             left.push(rest);
         }
 
@@ -294,13 +306,13 @@ impl Precedents<'_> {
         })
     }
 
-    fn row(&self, places: &Places) -> Option<ChangeSet> {
-        ChangeSet::of(self.activity, places, &BTreeSet::new())
+    fn row(&self, mark_ids: &MarkIds) -> Option<ChangeSet> {
+        ChangeSet::of(self.activity, mark_ids, &BTreeSet::new())
     }
 
     /// The runs that took back any of some changes.
-    fn runs_of(&self, places: &Places) -> Vec<RunId> {
-        let runs = BTreeSet::from_iter(places.iter().flat_map(|place| self.activity.reverted_by(*place)));
+    fn runs_of(&self, mark_ids: &MarkIds) -> Vec<RunId> {
+        let runs = BTreeSet::from_iter(mark_ids.iter().flat_map(|mark_id| self.activity.reverted_by(*mark_id)));
         runs.into_iter().collect()
     }
 
@@ -312,19 +324,20 @@ impl Precedents<'_> {
             return true;
         }
 
-        let all = Places::from_iter(group.left.iter().flatten().chain(&group.selected).copied());
-        all.iter().all(|place| !activity.reverted_by(*place).is_empty())
+        let all = MarkIds::from_iter(group.left.iter().flatten().chain(&group.selected).copied());
+        all.iter().all(|mark_id| !activity.reverted_by(*mark_id).is_empty())
             && activity.runs.completed(&self.runs_of(&all)) >= activity.span(&all).count
     }
 
+    /// Explains to the user why the weightiest suspect of a group stands out.
     fn reason(&self, group: &Group<'_>) -> String {
         let activity = self.activity;
-        let gravest = group.suspects.iter().filter(|one| one.harm == Some(group.harm));
-        let Some(suspect) = gravest.max_by_key(|one| self.weight(one)) else {
+        let gravest = group.suspects.iter().filter(|suspect| suspect.harm == Some(group.harm));
+        let Some(suspect) = gravest.max_by_key(|suspect| self.weight(suspect)) else {
             return String::new();
         };
         let span = &suspect.span;
-        let series = suspect.places[0].series;
+        let series = suspect.mark_ids[0].series;
 
         let history = readable::seconds(span.first.seconds().saturating_sub(activity.begin.seconds()).into());
         let expected = self.expected(series, span);

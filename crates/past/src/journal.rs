@@ -77,7 +77,12 @@ impl Step {
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.record.weight());
-        out.push(OPERATIONS.iter().take_while(|one| **one != self.operation).count() as u8);
+        out.push(
+            OPERATIONS
+                .iter()
+                .take_while(|operation| **operation != self.operation)
+                .count() as u8,
+        );
         out.push(self.is_candidate.into());
         out.put_u32(self.name as u32);
         out.put_u32(self.member);
@@ -117,7 +122,7 @@ pub(super) struct Trail {
     pub has_candidates: bool,
 }
 
-/// Takes the changes of replays.
+/// Collects the changes of replays, in order to sort them. A *candidate* is a change whose oplog entry fits the selection.
 pub struct Journal {
     followed: Followed,
     renamed: Followed,
@@ -155,14 +160,22 @@ impl Journal {
         if operation == Operation::Rename {
             self.renamed.insert(collection, Continuation::always(collection));
         }
+
         let continuation = self.followed.get(&collection).filter(|next| at > next.after);
         let Some(collection) = continuation.map_or(Some(collection), |next| next.of) else {
             return Ok(());
         };
+
         let trail = self.trails.entry(collection).or_default();
         trail.has_candidates |= is_candidate;
-        let name = trail.names.iter().take_while(|name| **name != namespace).count();
-        trail.names.extend((name == trail.names.len()).then_some(namespace));
+        let name = match trail.names.iter().position(|name| *name == namespace) {
+            Some(index) => index,
+            None => {
+                trail.names.push(namespace);
+                trail.names.len() - 1
+            }
+        };
+
         let Detail::Document(key, record) = detail else {
             return Ok(());
         };
@@ -175,12 +188,8 @@ impl Journal {
             name,
             member,
         };
-        self.steps
-            .push(
-                [&collection.0, key.as_bytes(), &at.0.to_be_bytes()].concat(),
-                step.encode(),
-            )
-            .await
+        let sort_key = [&collection.0, key.as_bytes(), &at.0.to_be_bytes()].concat();
+        self.steps.push(sort_key, step.encode()).await
     }
 
     /// Sorts the changes.
@@ -218,7 +227,7 @@ impl Histories {
     }
 }
 
-/// A choice that has these names. A star in one of them only widens it.
+/// Patterns that match these names. A `*` in a name acts as a wildcard, which harmlessly matches more.
 pub(super) fn named<'a>(names: impl Iterator<Item = &'a Namespace>) -> Result<Namespaces, RequestError> {
     match &Vec::from_iter(names.map(Namespace::to_string).collect::<BTreeSet<_>>())[..] {
         [] => Ok(Namespaces::Nothing),
@@ -307,7 +316,8 @@ impl Reader<'_> {
 
     /// The next changes of the document that became visible together; empty after the last.
     pub async fn next_commit(&mut self) -> Result<Vec<Step>, RequestError> {
-        let (mut steps, mut bytes) = (Vec::<Step>::new(), 0);
+        let mut steps = Vec::<Step>::new();
+        let mut bytes = 0;
         while let Some(step) = self.next_step().await? {
             if steps.first().is_some_and(|first| first.at != step.at) {
                 self.ahead.push_front(step);

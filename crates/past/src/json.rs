@@ -48,16 +48,18 @@ fn shortened(text: String) -> String {
 }
 
 /// Like [`brief`], in a form that differs from that of another value: with its types, or from near the first difference on.
-fn contrasted(own: Element<'_>, other: Option<&Element<'_>>) -> String {
+fn brief_in_contrast(own: Element<'_>, other: Option<&Element<'_>>) -> String {
     let Some(other) = other.filter(|other| **other != own) else {
         return brief(own);
     };
+
     let is_canonical = of_value(own) == of_value(*other);
     let [own, other] = [own, *other].map(|element| {
         let mut out = String::new();
         _ = value(&mut out, element, is_canonical);
         out
     });
+
     match own.chars().zip(other.chars()).take_while(|(a, b)| a == b).count() {
         same if same < BRIEF_CHARACTERS => shortened(own),
         same => shortened(format!(
@@ -81,10 +83,12 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
     let side = |own: &Option<Bytes>, other: &Option<Bytes>| {
         let others = other.iter().flat_map(|other| raw::elements(other)).flatten();
         let others: BTreeMap<_, _> = others.map(|field| (field.name, field)).collect();
+
         let shown = raw::elements(own.as_ref()?).flatten();
         let shown = shown.filter(|field| field.name == b"_id" || others.get(field.name) != Some(field));
         let fields = shown.take(EXAMPLE_FIELDS).map(|field| {
-            let (mut out, value) = (String::new(), contrasted(field, others.get(field.name)));
+            let mut out = String::new();
+            let value = brief_in_contrast(field, others.get(field.name));
             json::text(&mut out, &String::from_utf8_lossy(field.name));
             out.push(':');
             if value.ends_with('…') || value.starts_with('…') {
@@ -96,6 +100,7 @@ pub(super) fn example(name: &Namespace, [before, after]: [&Option<Bytes>; 2]) ->
         });
         Some(format!("{{{}}}", Vec::from_iter(fields).join(",")))
     };
+
     DocumentDiff {
         namespace: name.to_string(),
         before: side(before, after),

@@ -1,4 +1,6 @@
-//! What changes have in common if one statement can have made them. Pure.
+//! Classifies changes by their *kind*: collection, operation, updated paths, and whether they have a session. Pure.
+//!
+//! The oplog does not record statements. The changes of one statement mostly have one kind, so the kind stands in for it.
 
 use std::collections::BTreeSet;
 
@@ -33,8 +35,8 @@ pub(crate) struct Kind {
     pub fields: String,
 }
 
-/// A byte for each of the first values that a change wrote, dates aside; 0 stands for none. It shows what changes have in common
-/// although a framework gives each its own version or tag.
+/// A one-byte hash for each of the first values that a change wrote, other than dates; 0 stands for none. Traits show what changes
+/// have in common even if a framework adds a different version or tag to each.
 pub(crate) type Traits = [u8; 16];
 
 /// What a change wrote. All but `traits` needs an update that is logged as a difference.
@@ -135,9 +137,9 @@ impl Kind {
 
 /// Whether one statement can have written both lists of paths. The oplog leaves out fields that had their new value already, and has
 /// the whole document where that is shorter.
-pub(crate) fn are_related(one: &str, other: &str) -> bool {
+pub(crate) fn are_related(paths: &str, other: &str) -> bool {
     let is_unknown = |fields: &str| ["", WHOLE, OTHER_FIELDS].contains(&fields);
-    is_unknown(one) || is_unknown(other) || roots(one).any(|root| roots(other).any(|theirs| root == theirs))
+    is_unknown(paths) || is_unknown(other) || roots(paths).any(|root| roots(other).any(|theirs| root == theirs))
 }
 
 /// The top-level fields in a list of paths.
@@ -156,12 +158,14 @@ pub(crate) fn fields_of(operation: Operation, record: &Record) -> String {
     written(operation, record).0
 }
 
-/// Those paths, and what is known of their values.
+/// The paths of [`fields_of`], and what is known of their values.
 fn written(operation: Operation, record: &Record) -> (String, Written) {
     let mut written = Written::default();
     if let Record::Document { doc, .. } = record {
         let fields = raw::elements(doc).map_while(Result::ok).take(size_of::<Traits>());
-        fields.for_each(|field| written.add_trait(field));
+        for field in fields {
+            written.add_trait(field);
+        }
     }
 
     let body = match record {
@@ -173,7 +177,7 @@ fn written(operation: Operation, record: &Record) -> (String, Written) {
     let mut paths = Vec::new();
     match body {
         Some(ChangeBody::V2(diff)) => {
-            let hashes = of_diff(diff, "", &mut paths, &mut written);
+            let hashes = read_diff(diff, "", &mut paths, &mut written);
             [written.values, written.without_dates] = hashes.map(|hash| hash as u32);
         }
         Some(ChangeBody::V1 { modifiers, .. }) => {
@@ -195,8 +199,11 @@ fn written(operation: Operation, record: &Record) -> (String, Written) {
     (canonical(&paths.join(",")), written)
 }
 
-/// Returns the hashes of the values, with and without dates.
-fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Written) -> [u64; 2] {
+/// Adds the paths of a `$v: 2` update to `paths`, and returns the hashes of its values, with and without dates.
+///
+/// The sections `i`, `u` and `d` have inserted, updated and deleted fields. `sNAME` has the diff of the field `NAME`, which
+/// begins with `a` if that is an array.
+fn read_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Written) -> [u64; 2] {
     let path = |name: &[u8]| [prefix, &String::from_utf8_lossy(name)].concat();
     let mut hashes = [0; 2];
     let mut add = |[all, without_dates]: [u64; 2]| hashes = [hashes[0] ^ all, hashes[1] ^ without_dates];
@@ -209,7 +216,7 @@ fn of_diff(diff: &[u8], prefix: &str, paths: &mut Vec<String>, written: &mut Wri
                 add([hash(&[name, section.value]); 2]);
             }
             Some(name) => {
-                let inner = of_diff(section.value, &(path(name) + "."), paths, written);
+                let inner = read_diff(section.value, &(path(name) + "."), paths, written);
                 add(inner.map(|inner| hash(&[name, &inner.to_be_bytes()])));
             }
             None => {

@@ -1,4 +1,6 @@
-//! Reads the past of a deployment without restoring it.
+//! Reads the past of a deployment without restoring it, and takes changes back at the source.
+//!
+//! Begin with [`dataset`] for the state at a point in time, and with [`replay`] for the changes between two.
 //!
 //! * [`dataset`]: a deployment at one instant, as its routers show it; [`query`] searches it, [`diff`] compares two.
 //! * [`listing`] and [`scan`]: its definitions and documents as BSON.
@@ -77,15 +79,17 @@ impl Lines {
     pub async fn send(&self, line: PastLine) -> Result<(), RequestError> {
         const SMALL_BYTES: usize = 16 << 10;
         let is_small = matches!(&line, PastLine::Document(text) if text.len() <= SMALL_BYTES);
-        let places = self
-            .0
-            .reserve_many(if is_small { 1 } else { self.0.max_capacity() })
-            .await;
-        let sent = places
-            .ok()
-            .and_then(|mut places| places.next())
-            .map(|place| place.send(line));
-        sent.ok_or_else(|| RequestError::new(RequestErrorKind::Conflict, "the reader disconnected before the end"))
+        let slots = if is_small { 1 } else { self.0.max_capacity() };
+
+        let permits = self.0.reserve_many(slots).await;
+        let Some(permit) = permits.ok().and_then(|mut permits| permits.next()) else {
+            return Err(RequestError::new(
+                RequestErrorKind::Conflict,
+                "the reader disconnected before the end",
+            ));
+        };
+        permit.send(line);
+        Ok(())
     }
 
     async fn batch(&self, documents: Vec<u8>, resume_token: Option<String>) -> Result<(), RequestError> {
@@ -139,13 +143,13 @@ fn unreadable(error: HeadError) -> RequestError {
     }
 }
 
-/// Refuses a request that holds too much in memory.
-fn check_memory(bytes: usize, what: &str, cure: &str) -> Result<(), RequestError> {
+/// Rejects a request that holds too much in memory.
+fn check_memory(bytes: usize, what: &str, advice: &str) -> Result<(), RequestError> {
     if bytes <= limits::PAST_MEMORY_MAX_BYTES {
         return Ok(());
     }
-    let most = readable::bytes(limits::PAST_MEMORY_MAX_BYTES as u64);
+    let limit = readable::bytes(limits::PAST_MEMORY_MAX_BYTES as u64);
     Err(RequestError::invalid(format!(
-        "{what} need more than {most} of memory; {cure}"
+        "{what} need more than {limit} of memory; {advice}"
     )))
 }

@@ -38,18 +38,16 @@ impl Resumable for Listing {
             all.extend_from_slice(definition);
             check_memory(all.len(), "the definitions", "use `query`")
         };
+
         for name in dataset.names() {
             // No partial collection can be read. One that should be in the backup is listed, so that a dump of everything fails.
             let is_whole = dataset.require_complete(name).is_ok();
-            if !is_whole
-                && dataset
-                    .members
-                    .iter()
-                    .any(|member| name.is_optional() || !member.head().filter().includes(name))
-            {
+            let mut members = dataset.members.iter();
+            if !is_whole && members.any(|member| name.is_optional() || !member.head().filter().includes(name)) {
                 add(bson::rawdoc! { "excluded": name.to_string() }.as_bytes())?;
                 continue;
             }
+
             let Some(found) = dataset.definition(name) else {
                 continue;
             };
@@ -62,6 +60,7 @@ impl Resumable for Listing {
             if collection.is_temporary() {
                 continue;
             }
+
             let definition = doc! {
                 "ns": name.to_string(),
                 "uuid": Uuid::from_bytes(collection.uuid.0),
@@ -70,9 +69,9 @@ impl Resumable for Listing {
                 "count": collection.documents as i64,
                 "size": collection.bytes as i64,
             };
-            add(definitions::encode(&definition)
-                .map_err(RequestError::internal)?
-                .as_bytes())?;
+            let encoded = definitions::encode(&definition).map_err(RequestError::internal)?;
+            add(encoded.as_bytes())?;
+
             if name.coll == "system.views" {
                 let mut views = dataset.in_order(name, KeyRange::ALL, None)?;
                 while let Some((_, view)) = views.next().await? {
@@ -80,6 +79,7 @@ impl Resumable for Listing {
                 }
             }
         }
+
         if let Some(member) = dataset.members.first() {
             out.send(PastLine::ServerVersion(member.source_version().to_owned()))
                 .await?;

@@ -67,15 +67,16 @@ impl LiveDatabase {
             role,
             is_cluster,
         };
+
         let is_router = live.hello().await?.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
-        let cure = match (is_cluster, is_router) {
+        let advice = match (is_cluster, is_router) {
             (true, false) => "is not a router of a sharded cluster; pass a mongos in --to-uri",
             (false, true) => "is a router, and one replica set is read; pass its address in --to-uri",
             _ => return Ok(live),
         };
         Err(RequestError::new(
             RequestErrorKind::Conflict,
-            format!("{} {cure}", live.target.shown()),
+            format!("{} {advice}", live.target.shown()),
         ))
     }
 
@@ -86,7 +87,7 @@ impl LiveDatabase {
 
     /// Asks who answers.
     pub async fn server(&self) -> Result<Server, RequestError> {
-        self.target.server().await.map_err(|fault| self.explained(fault))
+        self.target.server().await.map_err(|error| self.explained(error))
     }
 
     pub(super) async fn hello(&self) -> Result<Document, RequestError> {
@@ -99,7 +100,10 @@ impl LiveDatabase {
         let listed = self
             .list(db, doc! { "listCollections": 1, "filter": { "name": coll } })
             .await?;
-        Ok(listed.iter().find_map(|one| Listed::read(db, one)).map(|one| one.uuid))
+        Ok(listed
+            .iter()
+            .find_map(|collection| Listed::read(db, collection))
+            .map(|collection| collection.uuid))
     }
 
     /// The position of the last write of the replica sets that have the documents of a collection.
@@ -116,6 +120,7 @@ impl LiveDatabase {
                 .get_document("lastWrite")
                 .and_then(|last| last.get_document("opTime")?.get_timestamp("ts"))
         };
+
         last.map(Ts::from).map_err(|_| {
             let message = "the server at --to-uri is not a member of a replica set; pass the address of the source";
             RequestError::new(RequestErrorKind::Conflict, message)
@@ -128,6 +133,7 @@ impl LiveDatabase {
         let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
         let reply = self.target.try_run("admin", &command).await;
         let reply = reply.map_err(|error| self.error("listDatabases", &error))?;
+
         let mut found = BTreeMap::new();
         for database in reply.get_array("databases").map_err(RequestError::internal)? {
             let name = database
@@ -137,10 +143,12 @@ impl LiveDatabase {
             else {
                 continue;
             };
+
             let listed = self.list(db, doc! { "listCollections": 1 }).await?;
-            let collections = listed.iter().filter_map(|one| Listed::read(db, one));
-            let chosen = collections.filter(|one| is_users(&one.data.name) && names.contains(&one.data.name));
-            found.extend(chosen.map(|one| (one.data.name.clone(), one)));
+            let collections = listed.iter().filter_map(|collection| Listed::read(db, collection));
+            let chosen = collections
+                .filter(|collection| is_users(&collection.data.name) && names.contains(&collection.data.name));
+            found.extend(chosen.map(|collection| (collection.data.name.clone(), collection)));
         }
         Ok(found)
     }
@@ -169,14 +177,16 @@ impl LiveDatabase {
             "find": &name.coll, "sort": { "_id": 1 }, "collation": { "locale": "simple" }, "allowDiskUse": true,
             "maxTimeMS": 0,
         };
-        let refused = move |error| self.error(&format!("reading {name}"), &error);
+
+        let read_error = move |error| self.error(&format!("reading {name}"), &error);
         let cursor = self
             .target
             .cursor(&name.db, collection.data.reading(find))
             .await
-            .map_err(refused)?;
+            .map_err(read_error)?;
+
         let documents = cursor.map(move |document| {
-            let document = Bytes::from(document.map_err(refused)?.into_bytes());
+            let document = Bytes::from(document.map_err(read_error)?.into_bytes());
             meter.count(document.len() as u64);
             Ok(document)
         });
@@ -192,8 +202,9 @@ impl LiveDatabase {
         self.explained(self.target.error(what, error))
     }
 
-    pub(super) fn explained(&self, fault: LoadError) -> RequestError {
-        match fault {
+    /// Turns an error of the connection into one with advice for undo, rewind and diff.
+    pub(super) fn explained(&self, error: LoadError) -> RequestError {
+        match error {
             LoadError::Unreachable { target, detail } => {
                 let message =
                     format!("{target} cannot be reached: {detail}; the daemon must reach the address in --to-uri");

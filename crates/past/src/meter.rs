@@ -22,24 +22,24 @@ pub struct Meter {
     /// Stops the queries of the request in the middle of a document.
     pub interrupt: Interrupt,
     read: AtomicU64,
-    most: u64,
+    limit: u64,
     exceeded: Notify,
 }
 
 impl Meter {
-    /// A meter that allows `most` bytes.
-    pub fn new(most: u64) -> Arc<Meter> {
+    /// A meter that allows `limit` bytes.
+    pub fn new(limit: u64) -> Arc<Meter> {
         Arc::new(Meter {
             interrupt: Interrupt::default(),
             read: AtomicU64::new(0),
-            most,
+            limit,
             exceeded: Notify::new(),
         })
     }
 
     /// Counts bytes.
     pub fn count(&self, bytes: u64) {
-        if self.read.fetch_add(bytes, Ordering::Relaxed) + bytes > self.most {
+        if self.read.fetch_add(bytes, Ordering::Relaxed) + bytes > self.limit {
             self.exceeded.notify_one();
         }
     }
@@ -58,7 +58,7 @@ impl Meter {
     /// Waits until the limit is exceeded, and returns it.
     pub async fn exceeded(&self) -> u64 {
         self.exceeded.notified().await;
-        self.most
+        self.limit
     }
 
     /// A blockstore whose reads are counted.
@@ -87,8 +87,10 @@ impl Blocks for Counted {
         if let Some((_, block)) = self.recent.lock().iter().find(|(known, _)| *known == id) {
             return Ok(block.clone());
         }
+
         let block = self.blocks.get(id).await?;
         self.meter.add(block.len() as u64).await;
+
         // A leaf ends with the record that takes it over its limit. Only blocks of one large document are left out.
         if block.len() <= 2 * limits::LEAF_MAX_BYTES {
             let mut recent = self.recent.lock();
@@ -99,7 +101,8 @@ impl Blocks for Counted {
     }
 
     fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        let (reading, meter) = (self.blocks.read_ahead(ids), self.meter.clone());
+        let reading = self.blocks.read_ahead(ids);
+        let meter = self.meter.clone();
         Box::pin(async move {
             let blocks = reading.await;
             let bytes: usize = blocks.iter().flatten().map(Bytes::len).sum();

@@ -19,7 +19,7 @@ pub struct Query {
     namespace: Namespace,
     request: QueryRequest,
     /// The last document that was read.
-    place: Option<ScanPosition>,
+    position: Option<ScanPosition>,
     found: u64,
     sorted: Sorted,
 }
@@ -46,7 +46,7 @@ impl Query {
     pub fn new(request: QueryRequest) -> Result<Query, RequestError> {
         let query = Query {
             namespace: namespace(&request.namespace)?,
-            place: None,
+            position: None,
             found: 0,
             sorted: Sorted::new(request.limit.unwrap_or(u64::MAX)),
             request,
@@ -71,6 +71,7 @@ impl Query {
                 })?,
             (None, None) => Collation::simple(),
         };
+
         let member = dataset.and_then(|dataset| dataset.members.first());
         let context = Context::new(&collation).with_version(member.map_or("", |member| member.source_version()));
         let filter = request.filter.as_deref().unwrap_or("{}");
@@ -107,28 +108,29 @@ impl Resumable for Query {
             projection,
             sort,
         } = self.compile(Some(dataset))?;
-        if raw::find(options, "timeseries")
-            .map_err(RequestError::internal)?
-            .is_some()
-            && self.place.is_none()
-        {
+
+        let time_series = raw::find(options, "timeseries").map_err(RequestError::internal)?;
+        if time_series.is_some() && self.position.is_none() {
             out.warn("these documents are the buckets of a time series, not its measurements".to_owned())
                 .await?;
         }
+
         let project = |document: &[u8]| match &projection {
             Some(projection) => projection.apply(document).map_err(RequestError::invalid),
             None => Ok(document.to_vec()),
         };
+
         let limit = self.request.limit.unwrap_or(u64::MAX);
         for range in filter.id_ranges() {
-            let mut documents = dataset.in_order(&self.namespace, range, self.place.clone())?;
+            let mut documents = dataset.in_order(&self.namespace, range, self.position.clone())?;
             while (self.found < limit || sort.is_some())
-                && let Some((place, document)) = documents.next().await?
+                && let Some((position, document)) = documents.next().await?
             {
-                self.place = Some(place);
+                self.position = Some(position);
                 if !filter.matches(&document).map_err(RequestError::invalid)? {
                     continue;
                 }
+
                 self.found += 1;
                 match &sort {
                     Some(sort) => {
@@ -143,6 +145,7 @@ impl Resumable for Query {
                 }
             }
         }
+
         while let Some(document) = self.sorted.pop().map_err(RequestError::invalid)? {
             self.send(&document, out).await?;
         }

@@ -26,8 +26,11 @@ impl Renames {
 
     /// A collection gets a name.
     pub fn rename(&mut self, to: &Namespace, at: Ts) {
-        let own = self.open.values_mut().filter(|(operation, _)| operation.names(to));
-        own.for_each(|(_, renames)| renames.push(at));
+        for (operation, renames) in self.open.values_mut() {
+            if operation.names(to) {
+                renames.push(at);
+            }
+        }
     }
 
     /// An operation ends.

@@ -159,12 +159,12 @@ impl Event {
 
     /// Whether it changes the definition of a collection that a command such as `$out` is building.
     pub(super) fn is_of_temporary(&self) -> bool {
-        let before = self.redefined().and_then(|it| it.before.as_ref());
+        let before = self.redefined().and_then(|redefined| redefined.before.as_ref());
         before.is_some_and(PointInTimeCollection::is_temporary)
     }
 }
 
-/// Actions of several entries. Their parts were events.
+/// Actions that take several oplog entries. Each of those entries is an [`Event`] too.
 #[derive(Clone, Debug, Default)]
 pub struct Actions {
     /// The databases that were dropped.
@@ -204,8 +204,10 @@ pub struct Replay<'a> {
     dropped_partial: BTreeSet<CollectionUuid>,
     /// Gets a warning for each filter that has left changes out.
     out: &'a Lines,
-    /// It is about these collections, after this position.
-    warned: (&'a Namespaces, Ts),
+    /// Warnings are only about these collections.
+    warns_of: &'a Namespaces,
+    /// Warnings are only about changes after this position.
+    warns_after: Ts,
     /// The filter that was last warned of.
     filter: Option<NamespaceFilter>,
 }
@@ -238,7 +240,8 @@ impl<'a> Replay<'a> {
             renames: Renames::default(),
             dropped_partial: BTreeSet::new(),
             out,
-            warned: (&interest.namespaces, Ts::ZERO),
+            warns_of: &interest.namespaces,
+            warns_after: Ts::ZERO,
             filter: None,
             head,
         }
@@ -246,7 +249,8 @@ impl<'a> Replay<'a> {
 
     /// Narrows the warnings of changes that a filter has left out.
     pub fn warn_only_of(&mut self, names: &'a Namespaces, after: Ts) {
-        self.warned = (names, after);
+        self.warns_of = names;
+        self.warns_after = after;
     }
 
     /// About how many documents each collection has where the replay begins.
@@ -267,7 +271,7 @@ impl<'a> Replay<'a> {
         found.is_some_and(|found| has_expiry(found.options()) || found.indexes().iter().any(|spec| has_expiry(spec)))
     }
 
-    /// The rule by which they do.
+    /// The rule by which the documents of a collection expire, after the last event.
     pub(crate) fn expiry(&self, uuid: CollectionUuid) -> Expiry {
         let found = self.head.collection(uuid);
         found
@@ -294,11 +298,8 @@ impl<'a> Replay<'a> {
 
     /// Whether the filter of the backup leaves the collection of the last event out, under each of its names.
     pub fn excludes(&self, event: &Event) -> bool {
-        !event
-            .renamed_to
-            .iter()
-            .chain([&event.namespace])
-            .any(|name| self.head.filter().includes(name))
+        let mut names = event.renamed_to.iter().chain([&event.namespace]);
+        !names.any(|name| self.head.filter().includes(name))
     }
 
     /// Whether the backup has lacked the documents of a collection at any time so far.
@@ -332,9 +333,15 @@ impl<'a> Replay<'a> {
     async fn read_slice(&mut self) -> Result<bool, RequestError> {
         limit_memtable(&mut self.head).await.map_err(unreadable)?;
         let Some(slice) = self.entries.next().await? else {
-            let ended = |tip| RequestError::internal(format!("the stored oplog ends at {tip}, before {}", self.until));
-            return self.entries.early_end().map(ended).map_or(Ok(false), Err);
+            return match self.entries.early_end() {
+                Some(tip) => Err(RequestError::internal(format!(
+                    "the stored oplog ends at {tip}, before {}",
+                    self.until
+                ))),
+                None => Ok(false),
+            };
         };
+
         self.meter.add(slice.bytes() as u64).await;
         self.unread = slice;
         Ok(true)
@@ -345,12 +352,15 @@ impl<'a> Replay<'a> {
         self.position = entry.position;
         self.visible_at = commit_time(&entry).unwrap_or(entry.position.ts);
         self.millisecond = millisecond(bytes, self.visible_at).unwrap_or_default();
-        (self.origin, self.is_migration) = (Origin::of(&entry), entry.from_migrate);
+        self.origin = Origin::of(&entry);
+        self.is_migration = entry.from_migrate;
+
         if entry.op == Op::Command && entry.command().is_ok_and(|command| command.name == b"dropDatabase") {
             let name = String::from_utf8_lossy(entry.ns);
             self.databases.end(name.trim_end_matches(".$cmd"), entry.position.ts);
         }
         self.head.follow_filter(&entry).map_err(RequestError::internal)?;
+
         let mut effects = Vec::new();
         self.interpreter
             .interpret(bytes, &mut effects)
@@ -371,6 +381,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
+    /// Returns the event of an effect, if it is of interest. The head gets only changes of definitions and of followed documents.
     async fn apply(&mut self, effect: Effect) -> Result<Option<Event>, RequestError> {
         let (operation, uuid, key) = classify(&effect);
         let drops_partial = operation == Operation::Drop && self.lacks(uuid);
@@ -381,13 +392,15 @@ impl<'a> Replay<'a> {
         if drops_partial {
             self.dropped_partial.insert(uuid);
         }
+
         match (&self.interest.follow, key) {
             (Follow::Nothing, Some(_)) => return Ok(self.event(operation, uuid, &effect)),
             (Follow::Key(wanted), Some(key)) if key != wanted => return Ok(None),
             _ => {}
         }
+
         let event = self.event(operation, uuid, &effect);
-        let key = key.filter(|_| event.is_some()).cloned();
+        let key = if event.is_some() { key.cloned() } else { None };
         let before = self.get(uuid, key.as_ref()).await?;
         let after = match &effect {
             Effect::Put { doc, .. } if key.is_some() => Some(doc.clone()),
@@ -399,6 +412,7 @@ impl<'a> Replay<'a> {
             }
             _ => None,
         };
+
         self.head
             .apply_one(self.position, effect)
             .map_err(RequestError::internal)?;
@@ -409,28 +423,27 @@ impl<'a> Replay<'a> {
         let is_wanted = self
             .head
             .collection(uuid)
-            .is_some_and(|found| self.warned.0.contains(found.namespace()) && self.position.ts > self.warned.1);
+            .is_some_and(|found| self.warns_of.contains(found.namespace()) && self.position.ts > self.warns_after);
         if !is_wanted || self.filter.as_ref() == Some(self.head.filter()) {
             return Ok(());
         }
+
         let filter = self.filter.insert(self.head.filter().clone());
-        let why = match self.head.collection(uuid).map(Collection::namespace) {
+        let reason = match self.head.collection(uuid).map(Collection::namespace) {
             Some(name) if name.is_optional() => format!("the agent was not allowed to read {name}"),
             _ => format!("the filter of the backup kept {filter}"),
         };
         self.out
-            .warn(format!("some changed documents are not known, since {why}"))
+            .warn(format!("some changed documents are not known, since {reason}"))
             .await
     }
 
+    /// Tracks the [`Actions`]. A shard records each operation that it coordinates as a document, which it deletes at the end.
     fn follow_actions(&mut self, uuid: CollectionUuid, effect: &Effect) {
-        let (at, is_operation) = (self.position.ts, |name| Watched::of(name) == Some(Watched::Operations));
-        let db = || {
-            self.head
-                .collection(uuid)
-                .map(|found| &found.namespace().db)
-                .into_iter()
-        };
+        let at = self.position.ts;
+        let is_operation = |name| Watched::of(name) == Some(Watched::Operations);
+        let database = || self.head.collection(uuid).map(|found| &found.namespace().db);
+
         match effect {
             Effect::Put {
                 named,
@@ -445,42 +458,51 @@ impl<'a> Replay<'a> {
                 else {
                     return;
                 };
-                operation
-                    .database_to_drop()
-                    .into_iter()
-                    .for_each(|db| self.databases.begin(db, at));
+                if let Some(db) = operation.database_to_drop() {
+                    self.databases.begin(db, at);
+                }
                 self.renames.begin(operation);
             }
             Effect::Delete { named, key, .. } if is_operation(named) => self.renames.end(key, at),
-            Effect::Drop { .. } => db().for_each(|db| self.databases.drop_collection(db, at)),
+            Effect::Drop { .. } => {
+                if let Some(db) = database() {
+                    self.databases.drop_collection(db, at);
+                }
+            }
             Effect::Create { namespace, .. } => self.databases.write(&namespace.db),
             Effect::Rename { to, .. } => {
                 self.databases.write(&to.db);
                 self.renames.rename(to, at);
             }
-            _ if self.databases.is_waiting() => db().for_each(|db| self.databases.write(db)),
+            _ if self.databases.is_waiting() => {
+                if let Some(db) = database() {
+                    self.databases.write(db);
+                }
+            }
             _ => {}
         }
     }
 
     /// The event of an effect that is not applied yet, if it is of interest.
     fn event(&self, operation: Operation, uuid: CollectionUuid, effect: &Effect) -> Option<Event> {
-        let (
-            at,
-            Interest {
-                namespaces, operations, ..
-            },
-        ) = (self.visible_at, self.interest);
+        let Interest {
+            namespaces, operations, ..
+        } = self.interest;
         let (namespace, renamed_to) = match effect {
             Effect::Omitted { .. } => return None,
             Effect::Create { namespace, .. } => (namespace, None),
             Effect::Rename { to, .. } => (self.head.collection(uuid)?.namespace(), Some(to)),
             _ => (self.head.collection(uuid)?.namespace(), None),
         };
+
         let is_wanted = (operations.is_empty() || operations.contains(&operation))
             && (namespaces.contains(namespace) || renamed_to.is_some_and(|to| namespaces.contains(to)));
-        is_wanted.then(|| Event {
-            at,
+        if !is_wanted {
+            return None;
+        }
+
+        Some(Event {
+            at: self.visible_at,
             millisecond: self.millisecond,
             operation,
             namespace: namespace.clone(),
@@ -496,8 +518,11 @@ impl<'a> Replay<'a> {
     fn detail(&self, uuid: CollectionUuid, effect: &Effect) -> Detail {
         let indexes = match effect {
             Effect::Put { key, doc, .. } => {
-                let (doc, place) = (doc.clone(), CappedOrder::None);
-                return Detail::Document(key.clone(), Record::Document { doc, place });
+                let record = Record::Document {
+                    doc: doc.clone(),
+                    place: CappedOrder::None,
+                };
+                return Detail::Document(key.clone(), record);
             }
             Effect::Change { key, change, .. } => {
                 return Detail::Document(key.clone(), Record::Changes(vec![change.clone()]));
@@ -507,6 +532,7 @@ impl<'a> Replay<'a> {
             Effect::DropIndex { name, .. } => vec![&name[..]],
             _ => Vec::new(),
         };
+
         Detail::Definition(Box::new(Redefined {
             sets_expiry: match effect {
                 Effect::CreateIndexes { specs, .. } => specs.iter().any(|spec| has_expiry(spec)),

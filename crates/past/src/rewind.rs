@@ -21,8 +21,8 @@ use super::writer::graph::Graph;
 use super::writer::plan::{Destination, Planner, Write};
 use super::writer::{Outcome, Purpose, Session, Writes};
 
-/// How many of the server's refusals are quoted; the others usually have the same cause.
-const REFUSALS_SHOWN: u64 = 5;
+/// How many of the server's rejections are quoted; the others usually have the same cause.
+const REJECTIONS_SHOWN: u64 = 5;
 
 /// The states that a rewind compares.
 pub struct Rewind {
@@ -57,16 +57,17 @@ impl Steps<'_> {
                            `headwater diff NAME --from TIME --show` prints them";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let mut is_undone = self.only.is_empty() || self.only.contains(&difference.operation());
-        if is_undone && let Some(then) = &mut self.keep_newer {
+        if is_undone && let Some(reader) = &mut self.keep_newer {
             if !self.prefetch.reaches(&difference.key) {
-                self.prefetch = ByKey::prefetch(&[then], self.differences.upcoming()).await;
+                self.prefetch = ByKey::prefetch(&[reader], self.differences.upcoming()).await;
             }
 
-            let then = then.get_from(&mut self.prefetch, &difference.key).await?;
+            let after_mistake = reader.get_from(&mut self.prefetch, &difference.key).await?;
             is_undone = match &difference.after {
-                Some(present) => then.contains(present),
-                None => then.is_empty(),
+                Some(present) => after_mistake.contains(present),
+                None => after_mistake.is_empty(),
             };
         }
         Ok(Some((difference, is_undone)))
@@ -80,17 +81,18 @@ impl Rewind {
             keep_newer: self
                 .keep_newer
                 .as_ref()
-                .map(|then| then.by_key(&self.namespace))
+                .map(|dataset| dataset.by_key(&self.namespace))
                 .transpose()?,
             prefetch: Prefetch::default(),
             only: &self.only,
         })
     }
 
-    /// Refuses what cannot be rewound, and returns remarks for the user. `live` is the UUID of the collection that would be
+    /// Rejects what cannot be rewound, and returns remarks for the user. `live` is the UUID of the collection that would be
     /// written to.
     pub async fn check(&self, live: Option<CollectionUuid>) -> Result<Vec<String>, RequestError> {
-        let (name, at) = (&self.namespace, self.wanted.at);
+        let name = &self.namespace;
+        let at = self.wanted.at;
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         let whole = headwater_model::shell::quoted(&name.as_users_see().to_string());
         let restore = format!(
@@ -101,11 +103,12 @@ impl Rewind {
                 "{name} is a part of {owner}, whose queries would miss documents after a rewind; {restore}"
             ));
         }
-        if self.keep_newer.as_ref().is_some_and(|then| then.at < at) {
+        if self.keep_newer.as_ref().is_some_and(|dataset| dataset.at < at) {
             return Err(RequestError::invalid(
                 "--keep-newer is before --to; pass the time at which the mistake ended",
             ));
         }
+
         let wanted = self.wanted.require(name).await?;
         self.present.require_complete(name)?;
         let Some(present) = self.present.definition(name) else {
@@ -118,10 +121,13 @@ impl Rewind {
                 "the server at --to-uri does not have the {name} of this backup; pass the address of the source"
             ));
         }
+
         let has = |spec: &Bytes, field| raw::find(spec, field).is_ok_and(|found| found.is_some());
         if !is_users(name)
             || present.is_capped()
-            || [wanted, present].iter().any(|one| has(one.options(), "timeseries"))
+            || [wanted, present]
+                .iter()
+                .any(|collection| has(collection.options(), "timeseries"))
         {
             return conflict(format!(
                 "{name} is capped, a time series or a system collection, so single documents cannot be rewritten; \
@@ -131,19 +137,23 @@ impl Rewind {
         if wanted.uuid() != present.uuid()
             && [wanted, present]
                 .iter()
-                .any(|one| has(one.options(), "encryptedFields"))
+                .any(|collection| has(collection.options(), "encryptedFields"))
         {
             return conflict(format!(
                 "{name} uses Queryable Encryption and was replaced since, so its queries would miss the earlier documents; \
                  {restore}"
             ));
         }
+
         // What a repair corrected looks like a change at the source, and undoing it would destroy sound documents there.
-        if let Some(doubt) = self.wanted.doubts.first().filter(|_| self.only != [Operation::Delete]) {
+        if self.only != [Operation::Delete]
+            && let Some(doubt) = self.wanted.doubts.first()
+        {
             return conflict(format!(
                 "{doubt}; choose a later point in time, or --only deleted, which overwrites nothing"
             ));
         }
+
         let mut remarks = self.wanted.doubts.clone();
         remarks.extend_from_slice(&self.wanted.remarks);
         let aspects = redefined(Some(defined(wanted)), Some(defined(present)));
@@ -153,12 +163,8 @@ impl Rewind {
                 aspects.join(", ")
             ));
         }
-        if present
-            .indexes()
-            .iter()
-            .chain([present.options()])
-            .any(|spec| has(spec, "expireAfterSeconds"))
-        {
+        let mut specs = present.indexes().iter().chain([present.options()]);
+        if specs.any(|spec| has(spec, "expireAfterSeconds")) {
             remarks.push(format!(
                 "{name} has a TTL index: the server deletes expired documents again"
             ));
@@ -168,12 +174,15 @@ impl Rewind {
 
     /// What the rewind would write.
     pub async fn plan(&self, scratch: &Arc<dyn Blocks>) -> Result<(RewindView, Writes), RequestError> {
-        let (mut view, mut steps, mut planner) = (RewindView::default(), self.steps()?, Planner::new(scratch));
+        let mut view = RewindView::default();
+        let mut steps = self.steps()?;
+        let mut planner = Planner::new(scratch);
         let destination = planner.destination(Destination::new(
             self.namespace.clone(),
             &self.present,
             Some(&self.namespace),
         ));
+
         while let Some((difference, is_undone)) = steps.next().await? {
             match difference.operation() {
                 _ if !is_undone => view.kept += 1,
@@ -229,7 +238,7 @@ impl Purpose for Rewinding<'_> {
             Outcome::Written => self.view.written += 1,
             Outcome::Rejected(reason) => {
                 self.view.refused += 1;
-                if self.view.refused <= REFUSALS_SHOWN {
+                if self.view.refused <= REJECTIONS_SHOWN {
                     self.out
                         .warn(format!("the server rejected a document: {reason}"))
                         .await?;

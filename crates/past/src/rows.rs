@@ -11,7 +11,7 @@ use headwater_protocol::admin::At;
 use headwater_protocol::past::{Burst, Operation, Routine};
 use headwater_protocol::undo::Selection;
 
-use crate::activity::{Activity, Cause, Mark, PAUSE, Place, Span};
+use crate::activity::{Activity, Cause, Mark, MarkId, PAUSE, Span};
 use crate::change_set::{ChangeSet, Writer};
 use crate::incidents::{Judgement, MASS, is_queue};
 use crate::selector::holds_views;
@@ -51,7 +51,7 @@ enum Key<'a> {
 }
 
 struct Row {
-    places: Vec<Place>,
+    mark_ids: Vec<MarkId>,
     part: Part,
 }
 
@@ -66,28 +66,34 @@ pub(crate) fn rows(
     let mut all = partition(activity, &parts(activity, judgement, is_folded), is_folded);
     all.sort_by_cached_key(|row| {
         let is_of_catalog = matches!(
-            activity.kind(row.places[0]).operation,
+            activity.kind(row.mark_ids[0]).operation,
             Operation::Drop | Operation::Rename
         );
         let is_of_incident = matches!(row.part, Part::Incident(_));
-        let first = activity.mark(row.places[0]).first;
-        Reverse((is_of_catalog, is_of_incident, searched(activity, &row.places), first))
+        let first = activity.mark(row.mark_ids[0]).first;
+        Reverse((is_of_catalog, is_of_incident, searched(activity, &row.mark_ids), first))
     });
     let left_out = all.len().saturating_sub(limit);
     all.truncate(limit);
 
     let mut rows = Vec::new();
     while let Some(mut row) = all.pop() {
-        let id = ChangeSet::of(activity, &row.places.iter().copied().collect(), &BTreeSet::new());
-        if id.is_none() && row.places.len() > 1 {
+        let id = ChangeSet::of(activity, &row.mark_ids.iter().copied().collect(), &BTreeSet::new());
+        if id.is_none() && row.mark_ids.len() > 1 {
             // The changes alternate with others too often for one id.
-            let places = row.places.split_off(row.places.len() / 2);
-            all.extend([Row { places, part: row.part }, row]);
+            let mark_ids = row.mark_ids.split_off(row.mark_ids.len() / 2);
+            all.extend([
+                Row {
+                    mark_ids,
+                    part: row.part,
+                },
+                row,
+            ]);
             continue;
         }
 
         let mut burst = describe(activity, &row);
-        if activity.mark(row.places[0]).cause != Cause::NotBackedUp {
+        if activity.mark(row.mark_ids[0]).cause != Cause::NotBackedUp {
             burst.row = id.as_ref().map(ToString::to_string);
         }
         if let Part::Incident(number) = row.part {
@@ -103,29 +109,34 @@ pub(crate) fn rows(
 }
 
 /// The part of each change that is not ordinary.
-fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTreeMap<Place, Part> {
+fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTreeMap<MarkId, Part> {
     let mut parts = BTreeMap::new();
-    let mut assign = |place: &Place, part: Part| {
-        let known = parts.entry(*place).or_insert(part);
+    let mut assign = |mark_id: &MarkId, part: Part| {
+        let known = parts.entry(*mark_id).or_insert(part);
         *known = part.min(*known);
     };
 
     for (number, case) in judgement.cases.iter().enumerate() {
-        case.selected
-            .iter()
-            .for_each(|place| assign(place, Part::Incident(number)));
-        for (row, places) in case.left.iter().enumerate() {
-            places.iter().for_each(|place| assign(place, Part::Left(number, row)));
+        for mark_id in &case.selected {
+            assign(mark_id, Part::Incident(number));
+        }
+        for (row, mark_ids) in case.left.iter().enumerate() {
+            for mark_id in mark_ids {
+                assign(mark_id, Part::Left(number, row));
+            }
         }
     }
+
     for of_kind in judgement.bursts.chunk_by(|a, b| a[0].series == b[0].series) {
         let mut bursts = Vec::from_iter(of_kind);
         if is_folded {
-            bursts.retain(|places| activity.span(*places).count >= MASS);
+            bursts.retain(|mark_ids| activity.span(*mark_ids).count >= MASS);
         }
         if !is_folded || bursts.len() <= BURSTS_UNFOLDED {
-            for (number, places) in bursts.iter().enumerate() {
-                places.iter().for_each(|place| assign(place, Part::Burst(number)));
+            for (number, mark_ids) in bursts.iter().enumerate() {
+                for mark_id in *mark_ids {
+                    assign(mark_id, Part::Burst(number));
+                }
             }
         }
     }
@@ -133,58 +144,58 @@ fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTr
 }
 
 /// Puts each change of the search into a row.
-fn partition(activity: &Activity<'_>, parts: &BTreeMap<Place, Part>, is_folded: bool) -> Vec<Row> {
+fn partition(activity: &Activity<'_>, parts: &BTreeMap<MarkId, Part>, is_folded: bool) -> Vec<Row> {
     let mut by_key = BTreeMap::<Key<'_>, Row>::new();
     for (series, all) in activity.series.iter().enumerate() {
         for (number, mark) in all.marks.iter().enumerate() {
-            let place = Place { series, mark: number };
-            let part = parts.get(&place).copied().unwrap_or(Part::Ordinary);
+            let mark_id = MarkId { series, mark: number };
+            let part = parts.get(&mark_id).copied().unwrap_or(Part::Ordinary);
 
             // No search lists the collection of a database's views, but they belong to its drop.
             let is_listed = mark.searched > 0;
-            let key = match activity.dropped_database(place) {
+            let key = match activity.dropped_database(mark_id) {
                 Some(database) if is_listed || holds_views(&all.kind.namespace) => {
                     Key::Database(&database.db, database.since)
                 }
                 _ if is_listed => Key::Kind {
                     series,
-                    renamed_to: activity.definition(place).and_then(|one| one.renamed_to.as_ref()),
+                    renamed_to: activity
+                        .definition(mark_id)
+                        .and_then(|definition| definition.renamed_to.as_ref()),
                     cause: mark.cause,
                     part,
                 },
                 _ => continue,
             };
-            by_key
-                .entry(key)
-                .or_insert(Row {
-                    places: Vec::new(),
-                    part,
-                })
-                .places
-                .push(place);
+            let row = by_key.entry(key).or_insert(Row {
+                mark_ids: Vec::new(),
+                part,
+            });
+            row.mark_ids.push(mark_id);
         }
     }
 
     let mut rows = Vec::new();
     for (key, row) in by_key {
-        let is_of_documents = activity.kind(row.places[0]).operation.is_of_document();
+        let is_of_documents = activity.kind(row.mark_ids[0]).operation.is_of_document();
         if matches!(key, Key::Database(..)) || row.part != Part::Ordinary || is_folded && is_of_documents {
             rows.push(row);
             continue;
         }
 
-        let goes_on = |a: &Place, b: &Place| activity.mark(*b).begin - activity.mark(*a).end <= PAUSE;
-        rows.extend(row.places.chunk_by(goes_on).map(|places| Row {
-            places: places.to_vec(),
+        let has_no_pause = |a: &MarkId, b: &MarkId| activity.mark(*b).begin - activity.mark(*a).end <= PAUSE;
+        rows.extend(row.mark_ids.chunk_by(has_no_pause).map(|mark_ids| Row {
+            mark_ids: mark_ids.to_vec(),
             part: row.part,
         }));
     }
-    rows.retain(|row| searched(activity, &row.places) > 0);
+    rows.retain(|row| searched(activity, &row.mark_ids) > 0);
     rows
 }
 
-fn searched(activity: &Activity<'_>, places: &[Place]) -> u64 {
-    activity.marks(places).map(|mark| u64::from(mark.searched)).sum()
+/// The number of the changes that the options of the search select.
+fn searched(activity: &Activity<'_>, mark_ids: &[MarkId]) -> u64 {
+    activity.marks(mark_ids).map(|mark| u64::from(mark.searched)).sum()
 }
 
 /// The value that all marks have, if they agree.
@@ -194,14 +205,14 @@ fn common<T: PartialEq>(marks: &[&Mark], value: impl Fn(&Mark) -> T) -> Option<T
 }
 
 fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
-    let place = row.places[0];
-    let kind = activity.kind(place);
-    let marks = Vec::from_iter(activity.marks(&row.places));
-    let database = activity.dropped_database(place);
+    let mark_id = row.mark_ids[0];
+    let kind = activity.kind(mark_id);
+    let marks = Vec::from_iter(activity.marks(&row.mark_ids));
+    let database = activity.dropped_database(mark_id);
 
     let mut span = Span::of(marks.iter().copied());
     span.first = database.map_or(span.first, |database| database.first.min(span.first));
-    let ends = row.places.iter().map(|place| activity.completed_at(*place));
+    let ends = row.mark_ids.iter().map(|mark_id| activity.completed_at(*mark_id));
     let seconds = marks.chunk_by(|a, b| a.first.seconds() == b.first.seconds()).count();
 
     let transaction = common(&marks, Mark::transaction).flatten();
@@ -212,7 +223,7 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
             Cause::Expiry => Some(Routine::Expiry),
             Cause::Cap => Some(Routine::Cap),
             Cause::Compaction => Some(Routine::Compaction),
-            Cause::Client if kind.operation == Operation::Delete && !is_of_incident && is_worked_off(activity, row) => {
+            Cause::Client if kind.operation == Operation::Delete && !is_of_incident && is_queue_work(activity, row) => {
                 Some(Routine::Queue)
             }
             _ => None,
@@ -221,9 +232,9 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
         is_database: database.is_some(),
         operation: kind.operation,
         renamed_to: activity
-            .definition(place)
-            .and_then(|one| Some(one.renamed_to.as_ref()?.to_string())),
-        count: searched(activity, &row.places),
+            .definition(mark_id)
+            .and_then(|definition| Some(definition.renamed_to.as_ref()?.to_string())),
+        count: searched(activity, &row.mark_ids),
         before: span.before().into(),
         first: span.first.into(),
         last: ends.fold(span.last, Ts::max).into(),
@@ -241,22 +252,22 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
 }
 
 /// Whether a row has many changes, and all between two pauses are those of a queue.
-fn is_worked_off(activity: &Activity<'_>, row: &Row) -> bool {
-    let marks = Vec::from_iter(activity.marks(&row.places));
+fn is_queue_work(activity: &Activity<'_>, row: &Row) -> bool {
+    let marks = Vec::from_iter(activity.marks(&row.mark_ids));
     let mut shifts = marks.chunk_by(|a, b| b.begin - a.end <= PAUSE);
-    activity.span(&row.places).count >= MASS
-        && shifts.all(|shift| is_queue(&activity.series[row.places[0].series], shift))
+    activity.span(&row.mark_ids).count >= MASS
+        && shifts.all(|shift| is_queue(&activity.series[row.mark_ids[0].series], shift))
 }
 
 /// Whether the search has no other change with the kind, the session and the time of a row.
 fn is_alone(activity: &Activity<'_>, row: &Row) -> bool {
-    let series = &activity.series[row.places[0].series];
-    let writer = common(&Vec::from_iter(activity.marks(&row.places)), |mark| mark.writer);
-    let span = activity.span(&row.places);
+    let series = &activity.series[row.mark_ids[0].series];
+    let writer = common(&Vec::from_iter(activity.marks(&row.mark_ids)), |mark| mark.writer);
+    let span = activity.span(&row.mark_ids);
 
     let during = series.between(&span).map(|mark| &series.marks[mark]);
     let alike = during.filter(|mark| mark.searched > 0 && writer.is_none_or(|writer| writer == mark.writer));
-    alike.count() == row.places.len()
+    alike.count() == row.mark_ids.len()
 }
 
 /// The options that select a row, if an undo of it makes sense.
@@ -267,8 +278,11 @@ fn selection(burst: &Burst, search: &Selection) -> Option<Selection> {
         _ => true,
     };
     let is_spared = burst.run.is_some() && search.written_by.is_empty();
+    if !can_be_undone || burst.is_steady || is_spared {
+        return None;
+    }
 
-    (can_be_undone && !burst.is_steady && !is_spared).then(|| Selection {
+    Some(Selection {
         namespaces: vec![burst.namespace.clone()],
         operations: vec![burst.operation],
         since: Some(At::Position(burst.before)),

@@ -37,10 +37,12 @@ impl FromStr for RunId {
     type Err = RequestError;
 
     fn from_str(text: &str) -> Result<RunId, RequestError> {
-        let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-        id.map(RunId).ok_or_else(|| {
-            RequestError::invalid(format!("{text:?} is not a run id; `headwater access log` shows them"))
-        })
+        match u64::from_str_radix(text, 16) {
+            Ok(id) if text.len() == 16 => Ok(RunId(id)),
+            _ => Err(RequestError::invalid(format!(
+                "{text:?} is not a run id; `headwater access log` shows them"
+            ))),
+        }
     }
 }
 
@@ -58,7 +60,7 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// That of a rewind of a collection, which is whole unless it keeps any document.
+    /// The footprint of a rewind of a collection, which is whole unless it keeps any document.
     pub fn of_rewind(name: &Namespace, is_whole: bool) -> Footprint {
         Footprint {
             kinds: bits(name, &[]),
@@ -77,6 +79,7 @@ impl Footprint {
     }
 }
 
+/// The four bits that stand for an item in a Bloom filter.
 fn bits(name: &Namespace, more: &[&[u8]]) -> u128 {
     let hash = hash(&[&[name.db.as_bytes(), name.coll.as_bytes()], more].concat());
     (0..4).fold(0, |bits, n| bits | 1 << ((hash >> (7 * n)) % 128))
@@ -101,9 +104,9 @@ fn bits_of_step(operation: Operation, name: &Namespace) -> u64 {
 pub struct Run {
     /// Its id.
     pub id: RunId,
-    /// It takes back changes after this position…
+    /// It takes back changes after this position.
     pub since: Ts,
-    /// …and up to this one.
+    /// It takes back changes up to and including this position.
     pub until: Ts,
     /// All its writes come after this position.
     pub planned: Ts,
@@ -131,23 +134,28 @@ impl Run {
             until,
             planned,
             reverts,
-            footprint:
-                Footprint {
-                    kinds,
-                    steps,
-                    changes,
-                    settles_incident,
-                },
+            footprint,
             node,
             ..
         } = self;
         let reverts = Vec::from_iter(reverts.iter().map(RunId::to_string)).join(",");
         let mut path = format!("run={id}&since={since}&until={until}&planned={planned}&reverts={reverts}");
-        // Eight runs fill the entry.
+
+        // The ids of eight reverted runs fill an audit entry, so only a run that reverts none has room for more.
         if reverts.is_empty() {
+            let Footprint {
+                kinds,
+                steps,
+                changes,
+                settles_incident,
+            } = footprint;
             path += &format!("&kinds={kinds:x}&steps={steps:x}&changes={changes}");
-            path.extend(node.map(|node| format!("&node={node}")));
-            path.extend(settles_incident.then_some("&settles"));
+            if let Some(node) = node {
+                path += &format!("&node={node}");
+            }
+            if *settles_incident {
+                path += "&settles";
+            }
         }
         path
     }
@@ -156,20 +164,23 @@ impl Run {
     pub fn of_path(path: &str) -> Option<Run> {
         let (id, rest) = path.strip_prefix("run=")?.split_once('&')?;
         let field = |name: &str| rest.split('&').find_map(|field| field.strip_prefix(name));
+        let footprint = match field("kinds=") {
+            Some(kinds) => Footprint {
+                kinds: u128::from_str_radix(kinds, 16).ok()?,
+                steps: u64::from_str_radix(field("steps=")?, 16).ok()?,
+                changes: field("changes=")?.parse().ok()?,
+                settles_incident: field("settles").is_some(),
+            },
+            None => Footprint::default(),
+        };
+
         Some(Run {
             id: id.parse().ok()?,
             since: field("since=")?.parse().ok()?,
             until: field("until=")?.parse().ok()?,
             planned: field("planned=")?.parse().ok()?,
             reverts: field("reverts=")?.split(',').flat_map(str::parse).collect(),
-            footprint: field("kinds=").map_or(Some(Footprint::default()), |kinds| {
-                Some(Footprint {
-                    kinds: u128::from_str_radix(kinds, 16).ok()?,
-                    steps: u64::from_str_radix(field("steps=")?, 16).ok()?,
-                    changes: field("changes=")?.parse().ok()?,
-                    settles_incident: field("settles").is_some(),
-                })
-            })?,
+            footprint,
             node: field("node=").and_then(|node| node.parse().ok()),
             is_complete: false,
         })
@@ -204,6 +215,7 @@ impl Runs {
         ) {
             return self.of(event.origin);
         }
+
         let step = bits_of_step(event.operation, &event.namespace);
         let is_soon =
             |run: &Run| run.planned < event.at && event.at.seconds() - run.planned.seconds() <= STEPS_WITHIN_SECONDS;
@@ -221,13 +233,14 @@ impl Runs {
         };
         let runs = self
             .all()
-            .filter(|run| run.since < last && first <= run.until && has_kind(run) && self.stands(run));
+            .filter(|run| run.since < last && first <= run.until && has_kind(run) && self.is_in_effect(run));
         runs.map(|run| run.id).collect()
     }
 
-    fn stands(&self, run: &Run) -> bool {
+    /// Whether no later run that is itself in effect has taken a run back.
+    fn is_in_effect(&self, run: &Run) -> bool {
         let mut later = self.all().filter(|other| other.planned > run.planned);
-        !later.any(|other| other.reverts.contains(&run.id) && self.stands(other))
+        !later.any(|other| other.reverts.contains(&run.id) && self.is_in_effect(other))
     }
 
     /// Whether one of these runs has ended with nothing left of an incident between two positions.

@@ -25,7 +25,7 @@ pub struct Scan {
     limit: u64,
     only_counts: bool,
     /// The last document that was examined.
-    place: Option<ScanPosition>,
+    position: Option<ScanPosition>,
     found: u64,
     batch: Vec<u8>,
     /// The bytes that were examined for the batch.
@@ -38,14 +38,15 @@ impl Scan {
         let selection = BASE64_STANDARD.decode(&request.selection);
         let selection =
             selection.map_err(|error| RequestError::invalid(format!("the selection is not base64: {error}")))?;
-        let place =
-            |token| place_of(token).ok_or_else(|| RequestError::invalid("resume_after is not a valid batch token"));
+        let parse_token =
+            |token| position_of(token).ok_or_else(|| RequestError::invalid("resume_after is not a valid batch token"));
+
         Ok(Scan {
             namespace: namespace(&request.namespace)?,
             filter: Filter::of_selection(&selection).map_err(RequestError::invalid)?,
             limit: request.limit.unwrap_or(u64::MAX),
             only_counts: request.count,
-            place: request.resume_after.as_deref().map(place).transpose()?,
+            position: request.resume_after.as_deref().map(parse_token).transpose()?,
             found: 0,
             batch: Vec::new(),
             examined: 0,
@@ -54,18 +55,18 @@ impl Scan {
 
     async fn by_key(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         for range in self.filter.id_ranges() {
-            let mut documents = dataset.in_order(&self.namespace, range, self.place.clone())?;
+            let mut documents = dataset.in_order(&self.namespace, range, self.position.clone())?;
             while self.found < self.limit
-                && let Some((place, document)) = documents.next().await?
+                && let Some((position, document)) = documents.next().await?
             {
-                self.examine(place, &document, out).await?;
+                self.examine(position, &document, out).await?;
             }
         }
         Ok(())
     }
 
     async fn by_insertion(&mut self, part: &Part, out: &Lines) -> Result<(), RequestError> {
-        let after = self.place.clone().map(|(key, _)| key.0);
+        let after = self.position.clone().map(|(key, _)| key.0);
         let mut rows = part.data.rows(part.uuid, after).await.map_err(RequestError::internal)?;
         loop {
             let batch = rows.next_batch().await.map_err(RequestError::internal)?;
@@ -81,8 +82,8 @@ impl Scan {
         }
     }
 
-    async fn examine(&mut self, place: ScanPosition, document: &[u8], out: &Lines) -> Result<(), RequestError> {
-        self.place = Some(place);
+    async fn examine(&mut self, position: ScanPosition, document: &[u8], out: &Lines) -> Result<(), RequestError> {
+        self.position = Some(position);
         self.examined += document.len();
         if self.filter.matches(document).map_err(RequestError::invalid)? {
             self.found += 1;
@@ -90,6 +91,7 @@ impl Scan {
                 self.batch.extend_from_slice(document);
             }
         }
+
         if self.examined >= BATCH_BYTES {
             self.flush(out).await?;
         }
@@ -101,7 +103,7 @@ impl Scan {
         if self.batch.is_empty() {
             return Ok(());
         }
-        out.batch(std::mem::take(&mut self.batch), self.place.as_ref().map(token_of))
+        out.batch(std::mem::take(&mut self.batch), self.position.as_ref().map(token_of))
             .await
     }
 }
@@ -118,12 +120,13 @@ impl Resumable for Scan {
     /// Sends the documents, and then their number.
     async fn resume(&mut self, dataset: &Dataset, out: &Lines) -> Result<(), RequestError> {
         let is_capped = dataset.require(&self.namespace).await?.is_capped();
-        if self.only_counts && self.filter.is_empty() && self.place.is_none() {
+        if self.only_counts && self.filter.is_empty() && self.position.is_none() {
             let size = dataset.size(&self.namespace).await?;
             if size.is_exact {
                 return out.send(PastLine::Count(size.documents.min(self.limit))).await;
             }
         }
+
         match dataset.parts(&self.namespace) {
             [part] if is_capped => self.by_insertion(part, out).await?,
             _ => self.by_key(dataset, out).await?,
@@ -137,7 +140,7 @@ fn token_of((key, shard): &ScanPosition) -> String {
     format!("{shard}:{}", BASE64_STANDARD.encode(key.as_bytes()))
 }
 
-fn place_of(token: &str) -> Option<ScanPosition> {
+fn position_of(token: &str) -> Option<ScanPosition> {
     let (shard, key) = token.split_once(':')?;
     Some((
         DocumentKey(BASE64_STANDARD.decode(key).ok()?.into()),

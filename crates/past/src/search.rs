@@ -100,7 +100,7 @@ impl<'a> Search<'a> {
         let times = judgement.times_to_read(activity);
 
         if let Some(day) = day {
-            // Most backups lack that day at first, and then the rest of the history decides.
+            // A young backup does not reach back to the day before. The error is ignored, and the rest of the history decides.
             _ = self.add_day_before(day, activity).await;
             activity.settle();
         }
@@ -126,25 +126,25 @@ impl<'a> Search<'a> {
         }
 
         let begin = Ts::new(self.since.seconds().saturating_sub(HISTORY_SECONDS), 0);
-        let counted = match self.backup.stretches(begin, ends(window)[1]).await {
+        let result = match self.backup.stretches(begin, ends(window)[1]).await {
             Ok(history) => self.count(&history, Scope::Everything).await,
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         };
-        let why = match counted {
-            Err(refusal) if refusal.kind != RequestErrorKind::Conflict => refusal.message,
-            counted => return Ok((counted?, Scope::Everything)),
+        let reason = match result {
+            Err(error) if error.kind != RequestErrorKind::Conflict => error.message,
+            result => return Ok((result?, Scope::Everything)),
         };
 
         if let Ok(activity) = self.count(window, Scope::Everything).await {
             self.out
-                .warn(format!("the time before the search cannot be compared: {why}"))
+                .warn(format!("the time before the search cannot be compared: {reason}"))
                 .await?;
             return Ok((activity, Scope::Everything));
         }
 
         // The searched collections alone may still fit into memory.
         let activity = self.count(window, Scope::Searched).await?;
-        self.out.warn(format!("no incidents can be found: {why}")).await?;
+        self.out.warn(format!("no incidents can be found: {reason}")).await?;
         Ok((activity, Scope::Searched))
     }
 
@@ -181,11 +181,11 @@ impl<'a> Search<'a> {
             activity.settle();
 
             match self.mark_expired(member, stretch, &expiring, &mut activity).await {
-                Err(refusal) if refusal.kind == RequestErrorKind::NotRestorable => {
-                    let remark = format!("expiry cannot be told from other deletions: {}", refusal.message);
+                Err(error) if error.kind == RequestErrorKind::NotRestorable => {
+                    let remark = format!("expiry cannot be told from other deletions: {}", error.message);
                     self.out.warn(remark).await?;
                 }
-                marked => marked?,
+                result => result?,
             }
         }
         Ok(activity)

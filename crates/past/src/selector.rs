@@ -47,7 +47,7 @@ pub struct Selector {
     /// The transactions of the incident.
     transactions: BTreeSet<(u128, i64)>,
     /// The collections that any transaction changed in the time of the incident.
-    tied: BTreeSet<Namespace>,
+    transaction_collections: BTreeSet<Namespace>,
     operations: Vec<Operation>,
     fields: Vec<String>,
     session: Option<Sessions>,
@@ -66,16 +66,15 @@ impl Selector {
             (&selection.filter_after, [false, true]),
         ] {
             if let Some(text) = text {
-                filters.push((
-                    parsed("filter", text, |spec| Filter::parse(spec, &Collation::simple()))?,
-                    sides,
-                ));
+                let filter = parsed("filter", text, |spec| Filter::parse(spec, &Collation::simple()))?;
+                filters.push((filter, sides));
             }
         }
+
         if selection.written_by.len() > limits::UNDONE_RUNS_MAX {
-            let most = limits::UNDONE_RUNS_MAX;
+            let limit = limits::UNDONE_RUNS_MAX;
             return Err(RequestError::invalid(format!(
-                "--written-by takes at most {most} runs; begin with the newest"
+                "--written-by takes at most {limit} runs; begin with the newest"
             )));
         }
         if selection.incident.is_some() && !selection.written_by.is_empty() {
@@ -84,11 +83,12 @@ impl Selector {
             ));
         }
         if selection.rows.len() + selection.except_rows.len() > limits::SELECTED_ROWS_MAX {
-            let most = limits::SELECTED_ROWS_MAX;
+            let limit = limits::SELECTED_ROWS_MAX;
             return Err(RequestError::invalid(format!(
-                "--row and --except-row take at most {most} rows; select the changes by --ns-include, --op, --since and --until"
+                "--row and --except-row take at most {limit} rows; select the changes by --ns-include, --op, --since and --until"
             )));
         }
+
         let rows = |ids: &[String], option: &str| -> Result<Vec<ChangeSet>, RequestError> {
             ids.iter().map(|id| ChangeSet::parse(id, option)).collect()
         };
@@ -106,6 +106,7 @@ impl Selector {
             parsed
                 .ok_or_else(|| RequestError::invalid("--transaction takes the UUID of a session and a number, as ID:N"))
         };
+
         Ok(Selector {
             namespaces: Namespaces::parse(&selection.namespaces).map_err(RequestError::invalid)?,
             written_by: selection
@@ -121,7 +122,7 @@ impl Selector {
             rows: rows(&selection.rows, "--row")?,
             except_rows: rows(&selection.except_rows, "--except-row")?,
             transactions: BTreeSet::new(),
-            tied: BTreeSet::new(),
+            transaction_collections: BTreeSet::new(),
             operations: selection.operations.clone(),
             fields: selection.fields.iter().map(|list| canonical(list)).collect(),
             session: selection.session.as_deref().map(session).transpose()?,
@@ -160,16 +161,16 @@ impl Selector {
                 .as_ref()
                 .filter(|id| id.has_whole_transactions && id.covers(event.at))
         {
-            self.tied.insert(event.namespace.clone());
+            self.transaction_collections.insert(event.namespace.clone());
             if incident.has(event) {
                 self.transactions.insert(origin.id());
             }
         }
 
         if self.transactions.len() > limits::WRITE_DEPENDENCIES_MAX {
-            let most = limits::WRITE_DEPENDENCIES_MAX;
+            let limit = limits::WRITE_DEPENDENCIES_MAX;
             return Err(RequestError::invalid(format!(
-                "the incident has more than {most} transactions; search and undo shorter time ranges, the latest first"
+                "the incident has more than {limit} transactions; search and undo shorter time ranges, the latest first"
             )));
         }
         Ok(())
@@ -189,10 +190,10 @@ impl Selector {
 
     /// Whether a change belongs to the incident, whatever the other options say.
     pub(crate) fn is_of_incident(&self, event: &Event) -> bool {
-        let is_tied = event
+        let is_in_its_transaction = event
             .origin
             .is_some_and(|origin| self.transactions.contains(&origin.id()));
-        is_tied && is_of_users(event) || self.incident.as_ref().is_some_and(|id| id.has(event))
+        is_in_its_transaction && is_of_users(event) || self.incident.as_ref().is_some_and(|id| id.has(event))
     }
 
     /// Whether a change is in one of the selected rows.
@@ -228,7 +229,9 @@ impl Selector {
             return event.is_in(&self.namespaces) || is_default && holds_views(&event.namespace);
         }
 
-        let may_concern = |name: &Namespace| self.tied.contains(name) || self.sets().any(|set| set.may_concern(name));
+        let may_concern = |name: &Namespace| {
+            self.transaction_collections.contains(name) || self.sets().any(|set| set.may_concern(name))
+        };
         (event.is_in(&self.namespaces) || is_default && is_of_users(event))
             && event.renamed_to.iter().chain([&event.namespace]).any(may_concern)
     }
@@ -241,7 +244,9 @@ impl Selector {
             Detail::Definition(_) if self.has_filter() => return false,
             Detail::Definition(_) => None,
         };
-        let (operation, origin) = (event.operation, event.origin);
+
+        let operation = event.operation;
+        let origin = event.origin;
         let session = origin.map(|origin| origin.session);
         let has_session = |wanted| match wanted {
             Sessions::Without => session.is_none(),
@@ -249,6 +254,7 @@ impl Selector {
             Sessions::One(id) => session == Some(id),
         };
         let has_fields = |record| operation == Operation::Update && self.fields.contains(&fields_of(operation, record));
+
         (self.operations.is_empty() || self.operations.contains(&operation))
             && self.session.is_none_or(has_session)
             && self
@@ -263,8 +269,9 @@ impl Selector {
     /// Whether the document before and after a change meets the filters.
     pub(super) fn matches(&self, states: [&Option<Bytes>; 2]) -> Result<bool, RequestError> {
         'filters: for (filter, sides) in &self.filters {
-            for (state, counts) in states.iter().zip(sides) {
-                if let (Some(document), true) = (state, counts)
+            for (state, may_match) in states.iter().zip(sides) {
+                if *may_match
+                    && let Some(document) = state
                     && filter.matches(document).map_err(RequestError::invalid)?
                 {
                     continue 'filters;
@@ -295,11 +302,8 @@ pub(super) fn is_of_users(event: &Event) -> bool {
 }
 
 fn session_id(text: &str) -> Option<u128> {
-    hex::decode(text.replace('-', ""))
-        .ok()?
-        .try_into()
-        .ok()
-        .map(u128::from_be_bytes)
+    let bytes = hex::decode(text.replace('-', "")).ok()?;
+    Some(u128::from_be_bytes(bytes.try_into().ok()?))
 }
 
 /// A session as servers print it.

@@ -60,7 +60,7 @@ pub async fn run(
         }
 
         let mut last = resumed_after.clone();
-        let compared = async {
+        let comparison = async {
             let mut before = Side::new(stored.boxed()).await?;
             let mut after = Side::new(documents).await?;
             while let Some(key) = lowest_key(&before, &after) {
@@ -75,7 +75,7 @@ pub async fn run(
             }
             Ok::<(), RequestError>(())
         };
-        if let Err(error) = compared.await {
+        if let Err(error) = comparison.await {
             progress.0 = Some((name.clone(), last, report.summary));
             return Err(error);
         }
@@ -84,8 +84,8 @@ pub async fn run(
     Ok(())
 }
 
-fn lowest_key(one: &Side<'_>, other: &Side<'_>) -> Option<DocumentKey> {
-    one.next.iter().chain(&other.next).map(|(key, _)| key).min().cloned()
+fn lowest_key(before: &Side<'_>, after: &Side<'_>) -> Option<DocumentKey> {
+    before.next.iter().chain(&after.next).map(|(key, _)| key).min().cloned()
 }
 
 /// Documents in the order of their keys, with the next one read ahead.

@@ -48,10 +48,18 @@ impl Spool {
         if self.bytes < limits::SPOOL_RUN_BYTES {
             return Ok(());
         }
+        self.spill().await
+    }
+
+    /// Sorts the rows in memory, and moves them to the scratch store as one run.
+    async fn spill(&mut self) -> Result<(), RequestError> {
         self.bytes = 0;
         let Sorted { scratch, runs, rows } = &mut self.sorted;
         rows.sort_by(|a, b| a.0.cmp(&b.0));
-        let (mut run, mut block, last) = (Vec::new(), Vec::new(), rows.len() - 1);
+
+        let mut run = Vec::new();
+        let mut block = Vec::new();
+        let last = rows.len() - 1;
         for (number, (key, value)) in rows.drain(..).enumerate() {
             put_part(&mut block, &key);
             // A reader holds one block of each run, so a large value is not in the block of its key.
@@ -82,7 +90,7 @@ impl Sorted {
             runs: self.runs.iter().map(|run| (run.iter(), Bytes::new())).collect(),
             in_memory: self.rows.iter(),
             next: BTreeSet::new(),
-            behind: (0..=self.runs.len()).collect(),
+            to_advance: (0..=self.runs.len()).collect(),
         }
     }
 }
@@ -97,7 +105,7 @@ pub struct Rows<'a> {
     /// The next key of each run.
     next: BTreeSet<(Bytes, usize)>,
     /// The runs whose next key is not read yet.
-    behind: Vec<usize>,
+    to_advance: Vec<usize>,
 }
 
 impl Rows<'_> {
@@ -109,12 +117,15 @@ impl Rows<'_> {
         {
             *rest = self.scratch.get(*block).await?;
         }
-        Ok((!rest.is_empty()).then(|| take_part(rest)))
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(take_part(rest)))
     }
 
     /// The key of the next row.
     pub async fn peek(&mut self) -> Result<Option<&Bytes>, RequestError> {
-        while let Some(run) = self.behind.pop() {
+        while let Some(run) = self.to_advance.pop() {
             tokio::task::coop::consume_budget().await;
             let key = if run < self.runs.len() {
                 self.part(run).await?
@@ -129,10 +140,14 @@ impl Rows<'_> {
     /// The next row, if its key has this prefix.
     pub async fn next_with(&mut self, prefix: &[u8]) -> Result<Option<Row>, RequestError> {
         let is_wanted = self.peek().await?.is_some_and(|key| key.starts_with(prefix));
-        let Some((key, run)) = is_wanted.then(|| self.next.pop_first()).flatten() else {
+        if !is_wanted {
+            return Ok(None);
+        }
+        let Some((key, run)) = self.next.pop_first() else {
             return Ok(None);
         };
-        self.behind.push(run);
+
+        self.to_advance.push(run);
         Ok(if run < self.runs.len() {
             self.part(run).await?.map(|value| (key, value))
         } else {

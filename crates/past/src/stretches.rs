@@ -17,7 +17,10 @@ pub struct Stretch {
 impl Stretch {
     /// The stretch up to `until`, if it has every change between the two positions.
     pub(crate) fn covering(&self, since: Ts, until: Ts) -> Option<Stretch> {
-        (self.start.until <= since && until <= self.until).then(|| Stretch {
+        if since < self.start.until || self.until < until {
+            return None;
+        }
+        Some(Stretch {
             start: self.start.clone(),
             until,
         })
@@ -44,7 +47,10 @@ pub fn stretches(bases: &[Base], ranges: &[ContiguousRange], since: Ts, until: T
     let mut usable: Vec<(&Base, Ts)> = bases.iter().filter_map(reach).collect();
     usable.retain(|(base, reach)| *reach >= since && base.at.ts <= until);
     usable.sort_by_key(|(base, _)| (base.at.ts, base.incarnation));
-    let (mut found, mut covered) = (Vec::new(), since);
+
+    let mut found = Vec::new();
+    let mut covered = since;
+    // Each stretch starts from the newest image within what is covered so far or, after a gap, from the next image.
     while let Some(&(base, reach)) = usable
         .iter()
         .rfind(|(base, _)| base.at.ts <= covered)
@@ -59,6 +65,7 @@ pub fn stretches(bases: &[Base], ranges: &[ContiguousRange], since: Ts, until: T
             },
             until: reach.min(until),
         });
+
         covered = reach;
         usable.retain(|(_, reach)| *reach > covered && covered < until);
     }

@@ -63,6 +63,7 @@ impl Intent {
         if request.prefer.is_none() && !request.ids.is_empty() {
             return Err(RequestError::invalid("--id needs --prefer; --filter selects documents"));
         }
+
         Ok(Intent {
             selector: Selector::new(&request.selection)?,
             runs: Runs::default(),
@@ -78,11 +79,10 @@ impl Intent {
     }
 
     fn rules(&self, key: &DocumentKey) -> Rules<'_> {
+        let is_preferred = self.preferred.is_empty() || self.preferred.contains(key);
         Rules {
             counters: &self.counters,
-            prefer: self
-                .prefer
-                .filter(|_| self.preferred.is_empty() || self.preferred.contains(key)),
+            prefer: if is_preferred { self.prefer } else { None },
             is_repair: false,
             times: None,
             keeps_stamps: false,

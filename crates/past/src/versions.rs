@@ -72,19 +72,25 @@ impl Versions {
             // A new shard key deletes the document on one shard and inserts it on another, at one instant.
             let states = states.into_iter().map(|(_, state)| state);
             let state = states.max_by_key(|state| (state.document.is_some(), state.operation.is_some()))?;
-            let version = (state.document != previous).then(|| version(at, previous.as_deref(), &state));
+            if state.document == previous {
+                return None;
+            }
+
+            let version = version(at, previous.as_deref(), &state);
             previous = state.document;
-            version
+            Some(version)
         })
     }
 }
 
 fn version(at: Ts, previous: Option<&[u8]>, state: &State) -> Result<DocumentVersion, RequestError> {
-    let (mut fields, mut operation) = (Vec::new(), state.operation);
+    let mut fields = Vec::new();
+    let mut operation = state.operation;
     if let (Some(old), Some(new)) = (previous, &state.document) {
         differing(old, new, "", &mut fields);
         operation = operation.map(|kind| if kind.is_of_document() { Operation::Update } else { kind });
     }
+
     Ok(DocumentVersion {
         at: at.into(),
         operation,
@@ -102,6 +108,7 @@ pub(crate) fn differing(old: &[u8], new: &[u8], prefix: &str, paths: &mut Vec<St
             .map(|field| (field.name, field))
             .collect()
     });
+
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let path = format!("{prefix}{}", String::from_utf8_lossy(name));
         match (old.get(name), new.get(name)) {

@@ -21,7 +21,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_protocol::error::RequestError;
 use tokio::time::Instant;
 
-use super::spool::{Sorted, Spool};
+use super::spool::{Rows, Sorted, Spool};
 pub use plan::Writes;
 use plan::{Tried, Unit, Write, sequence};
 pub use session::Session;
@@ -36,7 +36,7 @@ pub(super) enum Outcome<C> {
     AlreadyRight,
     /// The document has changed since the plan, and stays as it is.
     Changed(C),
-    /// That happened to another document of its unit.
+    /// Another document of its unit has changed since the plan.
     HeldBack,
     /// Applications wrote to its unit during every attempt.
     Busy,
@@ -75,7 +75,8 @@ impl Writes {
         session: &mut Session<'_>,
         purpose: &mut impl Purpose,
     ) -> Result<(), RequestError> {
-        let (mut rejected, mut is_last) = (None, false);
+        let mut rejected = None;
+        let mut is_last = false;
         loop {
             let mut round = Round {
                 writes: self,
@@ -85,8 +86,10 @@ impl Writes {
             round
                 .run(rejected.as_ref().unwrap_or(&self.units), session, purpose)
                 .await?;
+
             let Some(again) = round.rejected else { return Ok(()) };
-            (rejected, is_last) = (Some(again.finish()), !round.has_written);
+            rejected = Some(again.finish());
+            is_last = !round.has_written;
         }
     }
 }
@@ -106,52 +109,49 @@ impl Round<'_> {
         session: &mut Session<'_>,
         purpose: &mut impl Purpose,
     ) -> Result<(), RequestError> {
-        let (mut rows, mut waiting) = (units.read(), VecDeque::new());
-        let (mut most, mut contended, mut failed) = (limits::WRITE_BATCH_FIRST_DOCUMENTS, 0, 0);
+        let mut rows = units.read();
+        let mut waiting = VecDeque::new();
+        let mut batch_limit = limits::WRITE_BATCH_FIRST_DOCUMENTS;
+        // The attempts since the last outcome that met another writer, and those that had a transient error.
+        let mut contended = 0;
+        let mut failed = 0;
+
         loop {
-            let (mut batch, mut count, mut bytes) = (Vec::<Unit>::new(), 0, 0);
-            while count < most && bytes < limits::WRITE_BATCH_BYTES {
-                if waiting.is_empty() {
-                    waiting.extend(Unit::read(&mut rows).await?);
-                }
-                let shard = |unit: &Unit| unit.writes.first()?.shard(&self.writes.destinations);
-                let Some(unit) = waiting.pop_front() else { break };
-                if batch.first().is_some_and(|first| shard(first) != shard(&unit)) {
-                    waiting.push_front(unit);
-                    break;
-                }
-                count += unit.writes.len();
-                bytes += unit.writes.iter().map(Write::bytes).sum::<usize>();
-                batch.push(unit);
-            }
+            let mut batch = self.next_batch(&mut waiting, &mut rows, batch_limit).await?;
+            let count: usize = batch.iter().map(|unit| unit.writes.len()).sum();
             if batch.is_empty() {
                 return Ok(());
             }
+
             if let Some(left) = self.insert(&mut batch, session, purpose).await? {
-                most = (most * 2).min(limits::WRITE_BATCH_DOCUMENTS);
+                batch_limit = (batch_limit * 2).min(limits::WRITE_BATCH_DOCUMENTS);
                 waiting = left.into_iter().chain(waiting).collect();
                 continue;
             }
+
             let began = Instant::now();
             let attempt = self.transact(&batch, session, purpose).await;
-            most = match &attempt {
-                Ok(_) => next_size(most, began.elapsed()),
+            batch_limit = match &attempt {
+                Ok(_) => next_size(batch_limit, began.elapsed()),
                 Err(_) => {
                     session.abort().await;
-                    (count.min(most) / 2).max(1)
+                    (count.min(batch_limit) / 2).max(1)
                 }
             };
+
+            // If the server names the write that it rejected, only that unit stays in the batch, and the others are tried again.
             if let Err(TransactionError::Rejected(_, Some(number))) = &attempt {
                 let others = batch.extract_if(.., |unit| unit.writes.iter().all(|write| write.number != *number));
                 waiting = others.chain(waiting).collect();
             }
+
             contended += u32::from(batch.len() == 1 && matches!(attempt, Err(TransactionError::Contended)));
             failed += u32::from(matches!(attempt, Err(TransactionError::Transient(_))));
             let outcomes = match (attempt, &batch[..]) {
                 (Ok(outcomes), _) => outcomes,
-                (Err(TransactionError::Fatal(refusal)), _) => return Err(refusal),
-                (Err(TransactionError::Transient(refusal)), _) if failed == limits::WRITE_ATTEMPTS => {
-                    return Err(refusal);
+                (Err(TransactionError::Fatal(error)), _) => return Err(error),
+                (Err(TransactionError::Transient(error)), _) if failed == limits::WRITE_ATTEMPTS => {
+                    return Err(error);
                 }
                 (Err(TransactionError::Contended), _) if contended == limits::WRITE_ATTEMPTS => {
                     (0..count).map(|_| Outcome::Busy).collect()
@@ -163,9 +163,40 @@ impl Round<'_> {
                     continue;
                 }
             };
-            (contended, failed) = (0, 0);
+
+            contended = 0;
+            failed = 0;
             self.record(&batch, outcomes, purpose).await?;
         }
+    }
+
+    /// Takes units of one shard until they have `limit` writes: first those that are `waiting` for another attempt, then new ones.
+    async fn next_batch(
+        &self,
+        waiting: &mut VecDeque<Unit>,
+        rows: &mut Rows<'_>,
+        limit: usize,
+    ) -> Result<Vec<Unit>, RequestError> {
+        let mut batch = Vec::<Unit>::new();
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < limit && bytes < limits::WRITE_BATCH_BYTES {
+            if waiting.is_empty() {
+                waiting.extend(Unit::read(rows).await?);
+            }
+            let Some(unit) = waiting.pop_front() else { break };
+
+            let shard = |unit: &Unit| unit.writes.first()?.shard(&self.writes.destinations);
+            if batch.first().is_some_and(|first| shard(first) != shard(&unit)) {
+                waiting.push_front(unit);
+                break;
+            }
+
+            count += unit.writes.len();
+            bytes += unit.writes.iter().map(Write::bytes).sum::<usize>();
+            batch.push(unit);
+        }
+        Ok(batch)
     }
 
     async fn record<P: Purpose>(
@@ -194,6 +225,7 @@ impl Round<'_> {
         if batch.iter().any(|unit| unit.plain_insert(destinations).is_none()) {
             return Ok(None);
         }
+
         for units in batch.chunk_by_mut(|a, b| a.writes[0].destination == b.writes[0].destination) {
             let documents = units.iter().filter_map(|unit| unit.plain_insert(destinations).cloned());
             let to = &destinations[units[0].writes[0].destination];
@@ -206,6 +238,7 @@ impl Round<'_> {
                 };
             }
         }
+
         let left = batch.extract_if(.., |unit| unit.tried != Tried::Never).collect();
         let outcomes = batch.iter().map(|_| Outcome::Written).collect();
         self.record(batch, outcomes, purpose).await?;
@@ -236,14 +269,18 @@ impl Round<'_> {
         let destinations = &self.writes.destinations;
         session.begin().await?;
         let found = session.read(&writes_of(batch), destinations).await?;
-        let (mut outcomes, mut writes) = (Vec::new(), Vec::new());
+
+        let mut outcomes = Vec::new();
+        let mut writes = Vec::new();
         for unit in batch {
+            // An insert with an unknown result counts as written if its document is there.
             if let (Tried::Unknown, [write]) = (unit.tried, &unit.writes[..])
                 && self.live(write, &found).first() == write.wanted.as_ref()
             {
                 outcomes.push(Outcome::Written);
                 continue;
             }
+
             let decided: Vec<_> = unit
                 .writes
                 .iter()
@@ -260,6 +297,7 @@ impl Round<'_> {
                 }
             }));
         }
+
         session.write(&sequence(writes, destinations), destinations).await?;
         session.commit().await?;
         Ok(outcomes)
@@ -279,7 +317,8 @@ impl Round<'_> {
         let live = found
             .iter()
             .find(|live| to.shard_key(live) == to.shard_key(write.document()));
-        let live = live.or(found.first().filter(|_| P::FOLLOWS_MOVES));
+        let live = if P::FOLLOWS_MOVES { live.or(found.first()) } else { live };
+
         let wanted = if live == write.present.as_ref() {
             write.wanted.clone()
         } else {

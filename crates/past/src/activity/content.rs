@@ -19,11 +19,11 @@ const DEPTH: usize = 5;
 
 /// The ids in a changed document, as hashes.
 pub(crate) struct Content {
-    /// Its own.
+    /// The ids by which other documents can refer to this one.
     pub keys: Vec<u64>,
-    /// Those that it has before or after the change.
+    /// The ids that the document contains before or after the change.
     pub references: Vec<u64>,
-    /// Those that it has only before.
+    /// The ids that the change removed from it.
     pub removed: Vec<u64>,
 }
 
@@ -71,7 +71,9 @@ fn references(document: Option<&[u8]>) -> BTreeSet<u64> {
 
 /// `name` is that of the field, or of its array.
 fn add_references(field: Element<'_>, name: &[u8], depth: usize, found: &mut BTreeSet<u64>) {
-    if let Some(inner) = field.document().or(field.array()).filter(|_| depth > 0) {
+    if depth > 0
+        && let Some(inner) = field.document().or(field.array())
+    {
         for child in raw::elements(inner).map_while(Result::ok) {
             let name = if field.kind == kind::ARRAY { name } else { child.name };
             add_references(child, name, depth - 1, found);
@@ -91,7 +93,7 @@ fn is_foreign_key(name: &[u8]) -> bool {
 pub(crate) struct Replaced {
     /// The hash of the paths, which is never 0.
     pub paths: u32,
-    /// The new values, dates aside, each in a place that its path decides.
+    /// Hashes of the new values other than dates, each in the slot that the hash of its path selects.
     pub traits: Traits,
 }
 
@@ -103,8 +105,8 @@ impl Replaced {
         let mut traits = Traits::default();
         for path in &paths {
             if let Some(field) = at_path(after, path).filter(|field| field.kind != kind::DATE) {
-                let place = hash(&[path.as_bytes()]) as usize % traits.len();
-                traits[place] = 1 + (hash(&[field.value]) % 255) as u8;
+                let slot = hash(&[path.as_bytes()]) as usize % traits.len();
+                traits[slot] = 1 + (hash(&[field.value]) % 255) as u8;
             }
         }
         Replaced {

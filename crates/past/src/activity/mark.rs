@@ -42,7 +42,7 @@ pub(crate) struct Mark {
     pub count: u32,
     pub cause: Cause,
     pub writer: Writer,
-    /// The `txnNumber` that all of them have. It stands for one command or transaction of the session.
+    /// The `txnNumber`, if all of the changes have the same. It stands for one command or transaction of the session.
     pub number: Option<i64>,
     /// Whether any is part of a transaction.
     pub is_transaction: bool,
@@ -56,9 +56,9 @@ pub(crate) struct Mark {
     pub replaced: u32,
     /// The hash of the first `_id`.
     pub key: u32,
-    /// How many have another `_id` than the change of their kind before them…
+    /// How many of the changes have another `_id` than the previous change of their kind.
     pub moves: u32,
-    /// …and how many a higher one.
+    /// How many of the changes have a higher `_id` than the previous change of their kind.
     pub ascents: u32,
     /// The second in which the oldest of the documents was inserted; 0 if the history does not show it.
     pub born: u32,
@@ -66,20 +66,21 @@ pub(crate) struct Mark {
     pub only_adds: bool,
     /// How many the options of the search select.
     pub searched: u32,
-    /// How many deleted a document that was due anyway…
+    /// How many are deletions by a TTL index that would have happened anyway.
     pub expired: u32,
-    /// …and how many one that a new date or rule had made due.
+    /// How many are deletions by a TTL index that a change of the index or of the document's date caused.
     pub hastened: u32,
 }
 
 impl Mark {
-    /// Whether nothing tells the next changes from these.
+    /// Whether `next` comes from the same command and moment, so that merging the two loses nothing.
     pub fn is_continued_by(&self, next: &Mark) -> bool {
         let is_same_command = self.writer == next.writer && self.number == next.number;
         let is_same_moment = self.begin == next.begin && self.value == next.value;
         is_same_command && (self.last == next.first || is_same_moment)
     }
 
+    /// Merges `next` into this mark. Properties in which the two differ become unknown.
     pub fn absorb(&mut self, next: &Mark) {
         if self.writer != next.writer || self.number != next.number {
             self.number = None;

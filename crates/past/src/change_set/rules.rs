@@ -6,26 +6,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_model::limits;
 
 use super::{ChangeSet, LEVELS, Level, Pattern, Rule, Writer};
-use crate::activity::{Activity, Mark, Place, Places, Span};
+use crate::activity::{Activity, Mark, MarkId, MarkIds, Span};
 use crate::kind::{Kind, OTHER_FIELDS};
 
 impl ChangeSet {
     /// The set of exactly these changes; `None` if it needs too many rules. `mixed` has the series in which applications write too.
-    pub(crate) fn of(activity: &Activity<'_>, places: &Places, mixed: &BTreeSet<usize>) -> Option<ChangeSet> {
-        let time = activity.span(places);
+    pub(crate) fn of(activity: &Activity<'_>, mark_ids: &MarkIds, mixed: &BTreeSet<usize>) -> Option<ChangeSet> {
+        let time = activity.span(mark_ids);
         let has_others = |series: usize| {
             let mut marks = activity.series[series].between(&time);
-            marks.any(|mark| !places.contains(&Place { series, mark }))
+            marks.any(|mark| !mark_ids.contains(&MarkId { series, mark }))
         };
 
         let mut rules = Vec::new();
         let mut whole_kinds = BTreeSet::new();
-        for own in Vec::from_iter(places.iter().copied()).chunk_by(|a, b| a.series == b.series) {
+        for own in Vec::from_iter(mark_ids.iter().copied()).chunk_by(|a, b| a.series == b.series) {
             let kind = activity.kind(own[0]);
             let is_mixed = mixed.contains(&own[0].series);
             if is_mixed || has_others(own[0].series) || kind.fields == OTHER_FIELDS {
                 rules.extend(
-                    of_series(activity, own)
+                    rules_for_series(activity, own)
                         .into_iter()
                         .map(|rule| Rule { is_mixed, ..rule }),
                 );
@@ -33,7 +33,7 @@ impl ChangeSet {
                 whole_kinds.insert(kind);
             }
             if kind.fields == OTHER_FIELDS {
-                rules.extend(without_known_paths(activity, kind, places, &time));
+                rules.extend(without_known_paths(activity, kind, mark_ids, &time));
             }
         }
 
@@ -42,7 +42,7 @@ impl ChangeSet {
             let numbers = (0..activity.series.len()).filter(|series| has_others(*series));
             other_kinds.extend(numbers.map(|series| &activity.series[series].kind));
         }
-        rules.extend(of_whole_kinds(whole_kinds, &other_kinds));
+        rules.extend(rules_for_whole_kinds(whole_kinds, &other_kinds));
 
         for rule in &mut rules {
             let clamped = rule
@@ -50,20 +50,22 @@ impl ChangeSet {
                 .map(|[since, until]| [since.max(time.before()), until.min(time.last)]);
             rule.bounds = clamped.filter(|bounds| *bounds != [time.before(), time.last]);
         }
-        (1..=limits::INCIDENT_RULES_MAX)
-            .contains(&rules.len())
-            .then(|| ChangeSet {
-                since: time.before(),
-                until: time.last,
-                rules,
-                has_whole_transactions: false,
-                left: Vec::new(),
-            })
+
+        if !(1..=limits::INCIDENT_RULES_MAX).contains(&rules.len()) {
+            return None;
+        }
+        Some(ChangeSet {
+            since: time.before(),
+            until: time.last,
+            rules,
+            has_whole_transactions: false,
+            left: Vec::new(),
+        })
     }
 }
 
 /// The writer that stands for all changes of a kind.
-fn anybody(kind: &Kind) -> Writer {
+fn any_writer(kind: &Kind) -> Writer {
     if kind.has_session { Writer::Any } else { Writer::Without }
 }
 
@@ -86,37 +88,39 @@ fn exception(rule: Rule) -> Rule {
     }
 }
 
-/// The rules for some changes of one kind: those that name them, or those that except the others of their time.
-fn of_series(activity: &Activity<'_>, own: &[Place]) -> Vec<Rule> {
+/// The rules for some changes of one kind. They either name these changes, or select their whole time and except all others,
+/// whichever takes fewer rules.
+fn rules_for_series(activity: &Activity<'_>, own: &[MarkId]) -> Vec<Rule> {
     let series = &activity.series[own[0].series];
     let time = activity.span(own);
-    let is_own = |mark: usize| own.binary_search_by_key(&mark, |place| place.mark).is_ok();
+    let is_own = |mark: usize| own.binary_search_by_key(&mark, |mark_id| mark_id.mark).is_ok();
     let marks = Vec::from_iter(series.between(&time).map(|mark| (&series.marks[mark], is_own(mark))));
 
-    let mut by_exception = vec![rule(&series.kind, anybody(&series.kind), &time)];
+    let mut by_exception = vec![rule(&series.kind, any_writer(&series.kind), &time)];
     if marks.len() == own.len() {
         return by_exception;
     }
 
     let inverse = Vec::from_iter(marks.iter().map(|(mark, is_own)| (*mark, !is_own)));
-    by_exception.extend(naming(&series.kind, &inverse).into_iter().map(exception));
-    std::cmp::min_by_key(naming(&series.kind, &marks), by_exception, Vec::len)
+    by_exception.extend(fewest_rules(&series.kind, &inverse).into_iter().map(exception));
+    std::cmp::min_by_key(fewest_rules(&series.kind, &marks), by_exception, Vec::len)
 }
 
 /// The fewest rules that name the wanted ones among consecutive marks: by their value, their sessions or their times.
-fn naming(kind: &Kind, marks: &[(&Mark, bool)]) -> Vec<Rule> {
+fn fewest_rules(kind: &Kind, marks: &[(&Mark, bool)]) -> Vec<Rule> {
     let wanted = || marks.iter().filter(|(_, is_wanted)| *is_wanted).map(|(mark, _)| *mark);
 
     let value = wanted().next().map_or(0, |mark| mark.value);
-    let value_tells = |(mark, is_wanted): &(&Mark, bool)| mark.value != 0 && (mark.value == value) == *is_wanted;
-    if kind.fields != OTHER_FIELDS && marks.iter().all(value_tells) {
+    let is_separated_by_value =
+        |(mark, is_wanted): &(&Mark, bool)| mark.value != 0 && (mark.value == value) == *is_wanted;
+    if kind.fields != OTHER_FIELDS && marks.iter().all(is_separated_by_value) {
         return vec![Rule {
-            pattern: Pattern::all(Level::Values, kind, anybody(kind), value)[0],
-            ..rule(kind, anybody(kind), &Span::of(wanted()))
+            pattern: Pattern::all(Level::Values, kind, any_writer(kind), value)[0],
+            ..rule(kind, any_writer(kind), &Span::of(wanted()))
         }];
     }
 
-    let by_time = runs(kind, anybody(kind), marks);
+    let by_time = rules_for_ranges(kind, any_writer(kind), marks);
     let mut sessions = BTreeMap::<Writer, Vec<(&Mark, bool)>>::new();
     for (mark, is_wanted) in marks {
         sessions.entry(mark.writer).or_default().push((mark, *is_wanted));
@@ -125,12 +129,14 @@ fn naming(kind: &Kind, marks: &[(&Mark, bool)]) -> Vec<Rule> {
         return by_time;
     }
 
-    let by_session = sessions.iter().flat_map(|(writer, marks)| runs(kind, *writer, marks));
+    let by_session = sessions
+        .iter()
+        .flat_map(|(writer, marks)| rules_for_ranges(kind, *writer, marks));
     std::cmp::min_by_key(by_session.collect(), by_time, Vec::len)
 }
 
 /// One rule for each unbroken run of wanted marks.
-fn runs(kind: &Kind, writer: Writer, marks: &[(&Mark, bool)]) -> Vec<Rule> {
+fn rules_for_ranges(kind: &Kind, writer: Writer, marks: &[(&Mark, bool)]) -> Vec<Rule> {
     let wanted = marks.chunk_by(|a, b| a.1 == b.1).filter(|run| run[0].1);
     wanted
         .map(|run| rule(kind, writer, &Span::of(run.iter().map(|(mark, _)| *mark))))
@@ -138,25 +144,29 @@ fn runs(kind: &Kind, writer: Writer, marks: &[(&Mark, bool)]) -> Vec<Rule> {
 }
 
 /// The rule for updates of unknown paths selects all updates of their collection, so those of known paths need exceptions.
-fn without_known_paths(activity: &Activity<'_>, unknown: &Kind, places: &Places, time: &Span) -> Vec<Rule> {
+fn without_known_paths(activity: &Activity<'_>, unknown: &Kind, mark_ids: &MarkIds, time: &Span) -> Vec<Rule> {
     let mut rules = Vec::new();
     for (series, known) in activity.series.iter().enumerate() {
         if known.kind.is_sibling_of(unknown) && known.kind != *unknown {
-            let is_other = |mark| !places.contains(&Place { series, mark });
+            let is_other = |mark| !mark_ids.contains(&MarkId { series, mark });
             let marks = Vec::from_iter(known.between(time).map(|mark| (&known.marks[mark], is_other(mark))));
-            rules.extend(runs(&known.kind, anybody(unknown), &marks).into_iter().map(exception));
+            rules.extend(
+                rules_for_ranges(&known.kind, any_writer(unknown), &marks)
+                    .into_iter()
+                    .map(exception),
+            );
         }
     }
     rules
 }
 
 /// The rules for all changes of some kinds. One can stand for many kinds, if it selects none of the `others`.
-fn of_whole_kinds(mut kinds: BTreeSet<&Kind>, others: &[&Kind]) -> Vec<Rule> {
+fn rules_for_whole_kinds(mut kinds: BTreeSet<&Kind>, others: &[&Kind]) -> Vec<Rule> {
     let has_unknown_paths = others.iter().any(|kind| kind.fields == OTHER_FIELDS);
     let is_usable = |level: &&Level| **level != Level::Values && !(has_unknown_paths && **level == Level::Field);
     let patterns = |kind: &Kind| {
         let levels = LEVELS.iter().filter(is_usable);
-        BTreeSet::from_iter(levels.flat_map(|level| Pattern::all(*level, kind, anybody(kind), 0)))
+        BTreeSet::from_iter(levels.flat_map(|level| Pattern::all(*level, kind, any_writer(kind), 0)))
     };
 
     let forbidden = BTreeSet::from_iter(others.iter().flat_map(|kind| patterns(kind)));

@@ -9,29 +9,29 @@ use super::MASS;
 use super::precedent::{Precedents, typical_gap};
 use super::sieve::FEW;
 use super::suspects::{MANY, REST, STATEMENT_GAP};
-use crate::activity::{Mark, Millis, PAUSE, Place, Span, documents, millis};
+use crate::activity::{Mark, MarkId, Millis, PAUSE, Span, documents, millis};
 use crate::change_set::Writer;
 
-/// A burst is a time that this multiple of the usual rate explains better than the usual rate…
+/// A burst is a time whose changes fit this multiple of the usual rate better than they fit the usual rate.
 pub(super) const BURST_FACTOR: f64 = 5.0;
-/// …by this logarithm of the odds, which five changes at once reach.
+/// The log-likelihood ratio of the two rates from which a burst is distinct. Five changes at once reach it.
 const EVIDENCE: f64 = 8.0;
-/// The usual time between changes of a kind that has none.
+/// The gap between changes that is assumed for a kind without a usual rate.
 pub(super) const SILENCE: Millis = 60_000;
 /// The changes of a statement or a bulk write are at most this far apart. A client that waits for each reply is slower.
 pub(super) const BULK_GAP: Millis = 5;
 
 /// Changes of one kind that came closer together than its others.
 pub(super) struct Burst {
-    pub places: Vec<Place>,
+    pub mark_ids: Vec<MarkId>,
     pub span: Span,
     /// Changes of that kind and time that may or may not belong to it.
-    pub doubtful: Vec<Place>,
+    pub doubtful: Vec<MarkId>,
     /// Whether chance does not explain it. A single write is a burst too, but not a distinct one.
     pub is_distinct: bool,
     /// Whether sessions made it that did nothing else, amid the writes of a pool.
     pub is_of_script: bool,
-    /// Whether much of it is traffic that nothing tells apart.
+    /// Whether much of it is ordinary traffic that cannot be separated from the rest.
     pub is_blurred: bool,
 }
 
@@ -45,9 +45,9 @@ impl Precedents<'_> {
     /// The bursts of a series within the search, in order.
     pub fn bursts(&self, series: usize) -> Vec<Burst> {
         let activity = self.activity;
-        let mut places = activity.of_clients(series, 0..activity.series[series].marks.len());
-        places.retain(|place| activity.mark(*place).first > activity.begin);
-        let marks = self.marks(&places);
+        let mut mark_ids = activity.of_clients(series, 0..activity.series[series].marks.len());
+        mark_ids.retain(|mark_id| activity.mark(*mark_id).first > activity.begin);
+        let marks = self.marks(&mark_ids);
         let Some(first) = marks.first() else {
             return Vec::new();
         };
@@ -66,22 +66,22 @@ impl Precedents<'_> {
             range,
             is_distinct: true,
         }));
-        for segment in dense(&marks, 0..marks.len(), usual_gap) {
+        for segment in dense_segments(&marks, 0..marks.len(), usual_gap) {
             let own = &marks[segment.range.clone()];
             if self.is_traffic(series, own) {
-                segments.extend(dense(&marks, segment.range, typical_gap(own, 0)));
+                segments.extend(dense_segments(&marks, segment.range, typical_gap(own, 0)));
             } else {
                 segments.push(segment);
             }
         }
 
         let mut bursts = Vec::new();
-        for segment in united(segments) {
-            let is_uncut = |a: &Place, b: &Place| activity.is_uncut(activity.mark(*a).first, activity.mark(*b).first);
-            for (number, part) in places[segment.range].chunk_by(is_uncut).enumerate() {
+        for segment in merge_overlapping(segments) {
+            let is_uncut = |a: &MarkId, b: &MarkId| activity.is_uncut(activity.mark(*a).first, activity.mark(*b).first);
+            for (number, part) in mark_ids[segment.range].chunk_by(is_uncut).enumerate() {
                 if activity.mark(part[0]).first > activity.since {
                     let mut burst = self.burst(part, segment.is_distinct);
-                    // What looks like its traffic is its own begin.
+                    // After a cut, the earlier part of the same burst would be mistaken for its traffic.
                     burst.is_blurred &= number == 0;
                     bursts.push(burst);
                 }
@@ -90,7 +90,7 @@ impl Precedents<'_> {
         bursts
     }
 
-    /// Whether changes are an application's although they have no precedent, because it began with them.
+    /// Whether changes without a precedent are ordinary work all the same, as those of an application that has just started are.
     pub fn is_traffic(&self, series: usize, marks: &[&Mark]) -> bool {
         let span = Span::of(marks.iter().copied());
         let seconds = Vec::from_iter(marks.chunk_by(|a, b| a.first.seconds() == b.first.seconds()));
@@ -98,25 +98,25 @@ impl Precedents<'_> {
             return false;
         }
 
-        if self
-            .scans(series, marks)
-            .iter()
-            .any(|scan| 10 * scan.len() >= 9 * marks.len())
-        {
+        let scans = self.scans(series, marks);
+        let is_mostly_one_scan = scans.iter().any(|scan| 10 * scan.len() >= 9 * marks.len());
+        if is_mostly_one_scan {
             return false;
         }
 
-        // A script comes to each document once.
+        // A script changes each document once, while an application returns to the same ones.
         let moves: u64 = marks.iter().map(|mark| u64::from(mark.moves)).sum();
         let is_from_begin = span.begin - millis(self.activity.begin) <= 1000;
-        if is_from_begin || !is_bulk(marks) && 3 * documents(marks.iter().copied()) < 2 * moves {
+        let revisits_documents = || 3 * documents(marks.iter().copied()) < 2 * moves;
+        if is_from_begin || (!is_bulk(marks) && revisits_documents()) {
             return true;
         }
         if span.duration().max(REST) <= self.observed(span.begin) {
             return false;
         }
 
-        // The past is too short to compare. So only the manner of a script counts, on a server that does little else.
+        // The history is too short for a comparison. The changes count as traffic unless they look mechanical in three quarters of
+        // their seconds, and are at least an eighth of all changes of that time.
         let all: u64 = (0..self.activity.series.len())
             .map(|other| self.count_during(other, &span))
             .sum();
@@ -132,8 +132,8 @@ impl Precedents<'_> {
         4 * mechanical < 3 * seconds.len() || 8 * span.count < all
     }
 
-    /// The long statements among some marks. Whatever its speed and its stalls, a statement comes once to each document that was there
-    /// before it, and goes on in the order of `_id` or with batches of one value.
+    /// Finds long statements such as `updateMany`, as ranges of `marks`. Such a statement changes each existing document once. It
+    /// writes in *spurts* with stalls between them, and continues in the order of `_id` or with batches of one value.
     pub fn scans(&self, series: usize, marks: &[&Mark]) -> Vec<Range<usize>> {
         let kind = &self.activity.series[series].kind;
         if kind.has_session || kind.operation == Operation::Insert {
@@ -142,14 +142,14 @@ impl Precedents<'_> {
 
         let stall = |a: &[&Mark], b: &[&Mark]| b[0].begin - a[a.len() - 1].end;
         let is_batch = |spurt: &[&Mark]| Span::of(spurt.iter().copied()).count > FEW;
-        let goes_on = |a: &&[&Mark], b: &&[&Mark]| {
+        let continues = |a: &&[&Mark], b: &&[&Mark]| {
             let is_same_work = a[a.len() - 1].value == b[0].value && (is_batch(a) || is_batch(b));
             stall(a, b) <= REST && (b[0].ascents > 0 || is_same_work)
         };
 
         let mut found = Vec::new();
         let mut next = 0;
-        for spurts in Vec::from_iter(marks.chunk_by(|a, b| is_one_spurt(a, b))).chunk_by(goes_on) {
+        for spurts in Vec::from_iter(marks.chunk_by(|a, b| is_one_spurt(a, b))).chunk_by(continues) {
             let own = spurts.concat();
             let range = next..next + own.len();
             next = range.end;
@@ -161,7 +161,7 @@ impl Precedents<'_> {
             let is_one_pass = 10 * documents(own.iter().copied()) >= 9 * span.count
                 && own.iter().all(|mark| mark.born <= span.first.seconds());
 
-            // A job that takes a batch now and then looks the same, but has done so from the begin.
+            // A job that takes a batch now and then looks the same, but has been running since the history began.
             let longest = spurts.windows(2).map(|pair| stall(pair[0], pair[1])).max();
             let has_begin = Some(span.begin - millis(self.activity.begin)) > longest.map(|stall| 2 * stall);
             if is_one_pass && (has_begin || 2 * span.count >= self.activity.size(&kind.namespace, span.first)) {
@@ -199,7 +199,8 @@ impl Precedents<'_> {
 }
 
 /// Splits some marks into the segments that the rate of a burst explains best. `usual_gap` is the time between ordinary changes.
-fn dense(marks: &[&Mark], range: Range<usize>, usual_gap: f64) -> Vec<Segment> {
+fn dense_segments(marks: &[&Mark], range: Range<usize>, usual_gap: f64) -> Vec<Segment> {
+    // The score is a log-likelihood ratio of two Poisson processes: each change speaks for a burst, and passing time against it.
     let cost = |time: Millis| (BURST_FACTOR - 1.0) * time as f64 / usual_gap;
     let gain = |mark: &Mark| f64::from(mark.count) * BURST_FACTOR.ln() - cost(mark.end - mark.begin);
 
@@ -233,7 +234,7 @@ fn dense(marks: &[&Mark], range: Range<usize>, usual_gap: f64) -> Vec<Segment> {
 }
 
 /// Segments in order, with one for all that overlap.
-fn united(mut segments: Vec<Segment>) -> Vec<Segment> {
+fn merge_overlapping(mut segments: Vec<Segment>) -> Vec<Segment> {
     segments.sort_by_key(|segment| segment.range.start);
     segments.dedup_by(|next, segment| {
         let overlaps = next.range.start < segment.range.end;
@@ -247,10 +248,10 @@ fn united(mut segments: Vec<Segment>) -> Vec<Segment> {
 }
 
 /// Whether one command made two consecutive marks without a stall.
-pub(super) fn is_one_spurt(one: &Mark, next: &Mark) -> bool {
-    match one.command() {
+pub(super) fn is_one_spurt(mark: &Mark, next: &Mark) -> bool {
+    match mark.command() {
         Some(command) => next.command() == Some(command),
-        None => next.writer == Writer::Without && next.begin - one.end <= BULK_GAP,
+        None => next.writer == Writer::Without && next.begin - mark.end <= BULK_GAP,
     }
 }
 
@@ -274,14 +275,16 @@ pub(super) fn is_bulk(marks: &[&Mark]) -> bool {
         Some(command) => b.command() == Some(command),
         None => {
             // A busy server stalls a statement, which then still logs batches, or one value in the order of `_id`.
-            let goes_on = a.count > 1 || a.value != 0 && a.value == b.value && b.ascents > 0;
-            b.writer == Writer::Without && b.begin - a.end <= if goes_on { STATEMENT_GAP } else { BULK_GAP }
+            let continues = a.count > 1 || a.value != 0 && a.value == b.value && b.ascents > 0;
+            b.writer == Writer::Without && b.begin - a.end <= if continues { STATEMENT_GAP } else { BULK_GAP }
         }
     };
+
     let all = Span::of(marks.iter().copied()).count;
     let commands = marks
         .chunk_by(is_same_command)
         .filter(|command| command[0].writer != Writer::Any);
     let counts = commands.map(|command| Span::of(command.iter().copied()).count);
-    2 * counts.filter(|count| *count >= all.clamp(2, MASS)).sum::<u64>() > all
+    let in_bulk: u64 = counts.filter(|count| *count >= all.clamp(2, MASS)).sum();
+    2 * in_bulk > all
 }

@@ -5,28 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::MASS;
 use super::groups::MARGIN;
 use super::suspects::{MANY, REST};
-use crate::activity::{Activity, Cause, Mark, Millis, PAUSE, Place, Span, millis};
+use crate::activity::{Activity, Cause, Mark, MarkId, Millis, PAUSE, Span, millis};
 use crate::change_set::{Writer, hash};
 
-/// An earlier time is comparable if it had this fraction of the changes. Jobs and traffic vary about as much.
+/// An earlier time is comparable if it had at least 1/N of the changes. Jobs and traffic vary about as much.
 const COMPARABLE: u64 = 3;
 /// What has happened so many times is usual. People try a wrong command twice.
 pub(super) const HABIT: usize = 3;
-/// An ordinary write is not reckoned with in a time that has fewer than this on average.
+/// If a time is expected to have fewer ordinary writes than this, it is assumed to have none.
 pub(super) const UNLIKELY: f64 = 0.02;
 /// Changes are compared with times of at least this length.
 const SHORTEST: Millis = 1000;
 /// Changes that fewer than one in so many earlier times had are no coincidence.
 const COINCIDENCE: Millis = 30;
-/// An application does something for the first time now and then. In this fraction of its history, that is no longer chance.
+/// An application does something for the first time now and then. Within 1/N of its history from an incident, that is no chance.
 const NOVELTY: Millis = 300;
 /// Long gaps fill more time than short ones. Between independent requests, the gap that prevails is this multiple of the mean.
 const LENGTH_BIAS: f64 = 1.68;
-/// So many marks show the traffic before a burst. A history can have thousands of bursts.
+/// Only this many marks before a burst are used to estimate its traffic, since a history can have thousands of bursts.
 const RECENT: usize = 500;
-/// Schedules repeat after a multiple of this…
+/// Scheduled jobs repeat after a multiple of this time.
 const SCHEDULE: Millis = 900_000;
-/// …give or take this much. Two accidents are so far apart once in twenty times.
+/// How far a job may be off its schedule. Two accidents fit a schedule by chance once in twenty times.
 const SCHEDULE_SLACK: Millis = 20_000;
 pub(super) const DAY: Millis = 86_400_000;
 /// A nightly job can begin this much earlier or later than the night before.
@@ -63,7 +63,7 @@ pub(super) struct Precedents<'a> {
     /// For each series, the changes of clients that no run has taken back. What was taken back was no habit.
     kept: Vec<Vec<&'a Mark>>,
     /// For each second with a change, for how long clients had been at work before it.
-    at_work: BTreeMap<Millis, Millis>,
+    active_time: BTreeMap<Millis, Millis>,
     /// When each session made each of its kinds of change for the first time, in order.
     first_uses: BTreeMap<Writer, Vec<Millis>>,
     /// For each transaction, the hash of its kinds of changes.
@@ -73,13 +73,13 @@ pub(super) struct Precedents<'a> {
 impl<'a> Precedents<'a> {
     pub fn new(activity: &'a Activity<'a>) -> Precedents<'a> {
         let mut kept = Vec::new();
-        let mut at_work = BTreeMap::new();
+        let mut active_time = BTreeMap::new();
         let mut shapes = BTreeMap::new();
         let mut first_uses = BTreeMap::<Writer, BTreeMap<usize, Millis>>::new();
         for (number, series) in activity.series.iter().enumerate() {
-            let mut places = activity.of_clients(number, 0..series.marks.len());
-            for mark in activity.marks(&places).filter(|mark| mark.first > activity.begin) {
-                at_work.insert(millis(mark.first), 0);
+            let mut mark_ids = activity.of_clients(number, 0..series.marks.len());
+            for mark in activity.marks(&mark_ids).filter(|mark| mark.first > activity.begin) {
+                active_time.insert(millis(mark.first), 0);
                 first_uses
                     .entry(mark.writer)
                     .or_default()
@@ -87,20 +87,20 @@ impl<'a> Precedents<'a> {
                     .or_insert(mark.begin);
             }
 
-            for transaction in BTreeSet::from_iter(activity.marks(&places).filter_map(Mark::transaction)) {
+            for transaction in BTreeSet::from_iter(activity.marks(&mark_ids).filter_map(Mark::transaction)) {
                 *shapes.entry(transaction).or_default() ^= hash(&[&number.to_be_bytes()]);
             }
 
-            places.retain(|place| activity.reverted_by(*place).is_empty());
-            kept.push(places.into_iter().map(|place| activity.mark(place)).collect());
+            mark_ids.retain(|mark_id| activity.reverted_by(*mark_id).is_empty());
+            kept.push(mark_ids.into_iter().map(|mark_id| activity.mark(mark_id)).collect());
         }
 
         let mut total = 0;
         let mut previous = None;
-        for (second, time) in &mut at_work {
-            total += previous
-                .replace(*second)
-                .map_or(0, |previous| PAUSE.min(second - previous));
+        for (second, time) in &mut active_time {
+            if let Some(previous) = previous.replace(*second) {
+                total += PAUSE.min(second - previous);
+            }
             *time = total;
         }
 
@@ -112,7 +112,7 @@ impl<'a> Precedents<'a> {
         Precedents {
             activity,
             kept,
-            at_work,
+            active_time,
             first_uses: first_uses.collect(),
             shapes,
         }
@@ -120,7 +120,10 @@ impl<'a> Precedents<'a> {
 
     /// For how long clients had been at work before a time. The absence of a kind says nothing while nobody writes.
     pub fn observed(&self, before: Millis) -> Millis {
-        self.at_work.range(..=before).next_back().map_or(0, |(_, time)| *time)
+        self.active_time
+            .range(..=before)
+            .next_back()
+            .map_or(0, |(_, time)| *time)
     }
 
     /// Whether the history before a span is long enough to show what the traffic of its time is.
@@ -154,7 +157,7 @@ impl<'a> Precedents<'a> {
         &marks[..marks.partition_point(|mark| mark.end < before)]
     }
 
-    /// The last of those, which show the traffic of that time.
+    /// The last [`RECENT`] marks of a series before a time, which show the traffic of that time.
     pub fn recent(&self, series: usize, before: Millis) -> &[&'a Mark] {
         let past = self.past(series, before);
         &past[past.len().saturating_sub(RECENT)..]
@@ -172,20 +175,20 @@ impl<'a> Precedents<'a> {
 
     /// How often a series had any change before a time.
     pub fn frequency_of_kind(&self, series: usize, before: Millis) -> Frequency {
-        Frequency::of(before, times_with(self.past(series, before), 1, SHORTEST, PAUSE))
+        Frequency::of(before, busy_windows(self.past(series, before), 1, SHORTEST, PAUSE))
     }
 
     /// Whether a change is rare beside an incident: the history before its `seconds` has none of that kind. If an application made it,
     /// the history must be long enough to say so, compared with the time that has both.
-    pub fn is_rare(&self, place: Place, incident: &Span, seconds: &Span, is_of_application: bool) -> bool {
-        let both = incident.join(self.activity.span([&place]));
+    pub fn is_rare(&self, mark_id: MarkId, incident: &Span, seconds: &Span, is_of_application: bool) -> bool {
+        let both = incident.join(self.activity.span([&mark_id]));
         let is_long_enough = !is_of_application || self.observed(seconds.begin) >= NOVELTY * both.duration();
-        is_long_enough && self.past(place.series, seconds.begin).is_empty()
+        is_long_enough && self.past(mark_id.series, seconds.begin).is_empty()
     }
 
     /// Whether a series has seldom had as many changes as a span, in as short a time.
     pub fn is_record(&self, series: usize, span: &Span) -> bool {
-        let mut times = times_with(
+        let mut times = busy_windows(
             self.past(series, span.begin),
             span.count,
             span.duration().max(SHORTEST),
@@ -213,7 +216,7 @@ impl<'a> Precedents<'a> {
         let count = (2 * span.count * length as u64).div_ceil(3 * span.duration().max(1) as u64);
 
         let enough = (observed / length / COINCIDENCE) as usize;
-        let mut times = times_with(self.past(series, span.begin), count, length, 0);
+        let mut times = busy_windows(self.past(series, span.begin), count, length, 0);
         times.nth(enough).is_none()
     }
 
@@ -254,19 +257,19 @@ impl<'a> Precedents<'a> {
         .count
     }
 
-    pub fn marks(&self, places: &[Place]) -> Vec<&'a Mark> {
-        places.iter().map(|place| self.activity.mark(*place)).collect()
+    pub fn marks(&self, mark_ids: &[MarkId]) -> Vec<&'a Mark> {
+        mark_ids.iter().map(|mark_id| self.activity.mark(*mark_id)).collect()
     }
 }
 
-/// Whether an average of so many ordinary writes is not reckoned with, beside a count of changes.
+/// Whether an expected number of `ordinary` writes is small enough to ignore among `count` changes.
 pub(super) fn is_negligible(ordinary: f64, count: u64) -> bool {
     ordinary <= UNLIKELY * count.min(MASS) as f64
 }
 
 /// The separate times at which some marks have changes like those of a span.
 fn comparable(marks: &[&Mark], span: &Span) -> impl Iterator<Item = Millis> {
-    times_with(
+    busy_windows(
         marks,
         span.count.div_ceil(COMPARABLE),
         span.duration().max(SHORTEST),
@@ -274,8 +277,9 @@ fn comparable(marks: &[&Mark], span: &Span) -> impl Iterator<Item = Millis> {
     )
 }
 
-/// The begins of the times of a `length` that have at least `count` changes, and are so far `apart`.
-fn times_with(marks: &[&Mark], count: u64, length: Millis, apart: Millis) -> impl Iterator<Item = Millis> {
+/// Slides a window of `length` over the marks, and yields its start whenever it has at least `count` changes. The next window
+/// starts more than `min_gap` after the end of that one.
+fn busy_windows(marks: &[&Mark], count: u64, length: Millis, min_gap: Millis) -> impl Iterator<Item = Millis> {
     let mut from = 0;
     let mut sum = 0;
     let mut resumes_at = Millis::MIN;
@@ -296,15 +300,15 @@ fn times_with(marks: &[&Mark], count: u64, length: Millis, apart: Millis) -> imp
         }
 
         let begin = marks[from].begin;
-        resumes_at = begin + length + apart;
+        resumes_at = begin + length + min_gap;
         from = number + 1;
         sum = 0;
         Some(begin)
     })
 }
 
-/// The time between two changes that prevails for half of the time, with a further `silence`. Bursts take little time, so they
-/// hardly move it.
+/// Estimates the mean gap between changes from the median of the gaps, each weighted by its duration. Bursts take little time, so
+/// they hardly move it. `silence` is the time since the last mark, and counts as one more gap.
 pub(super) fn typical_gap(marks: &[&Mark], silence: Millis) -> f64 {
     let between = marks
         .windows(2)
@@ -324,7 +328,8 @@ pub(super) fn typical_gap(marks: &[&Mark], silence: Millis) -> f64 {
 }
 
 /// Whether a schedule would run a job again after this time.
-fn is_scheduled(apart: Millis) -> bool {
-    let is_multiple = |period: Millis, slack: Millis| apart + slack >= period && (apart + slack) % period <= 2 * slack;
+fn is_scheduled(interval: Millis) -> bool {
+    let is_multiple =
+        |period: Millis, slack: Millis| interval + slack >= period && (interval + slack) % period <= 2 * slack;
     is_multiple(SCHEDULE, SCHEDULE_SLACK) || is_multiple(DAY, LATE)
 }

@@ -1,4 +1,7 @@
 //! Follows a cascade by the ids in its documents. Pure.
+//!
+//! A cascade is an action that changes related documents, such as a user and their orders. The *members* are the changes that
+//! an incident has already. A *relative* is a change whose document refers to that of a member, or the other way round.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +11,7 @@ use super::MASS;
 use super::groups::{MARGIN, Members};
 use super::precedent::{Precedents, is_negligible};
 use super::suspects::STATEMENT_GAP;
-use crate::activity::{Content, Millis, PAUSE, Place, Places, Span};
+use crate::activity::{Content, MarkId, MarkIds, Millis, PAUSE, Span};
 
 /// What the document of a change is to those of an incident.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,7 +28,7 @@ enum Relation {
 type Ids = fn(&Content) -> &[u64];
 
 impl Relation {
-    fn of_relative(self) -> Ids {
+    fn ids_of_relative(self) -> Ids {
         match self {
             Relation::Orphan => |content| &content.removed,
             Relation::Parent => |content| &content.keys,
@@ -33,7 +36,7 @@ impl Relation {
         }
     }
 
-    fn of_member(self) -> Ids {
+    fn ids_of_member(self) -> Ids {
         match self {
             Relation::Parent => |content| &content.references,
             Relation::Orphan | Relation::Child => |content| &content.keys,
@@ -45,6 +48,7 @@ impl Relation {
 struct Index(BTreeSet<(u64, Millis)>);
 
 impl Index {
+    /// Whether a change within `reach` of `time` has one of the ids.
     fn has_any(&self, ids: &[u64], time: Millis, reach: Millis) -> bool {
         ids.iter()
             .any(|id| self.0.range((*id, time - reach)..=(*id, time + reach)).next().is_some())
@@ -54,7 +58,7 @@ impl Index {
 /// The search for the relatives of an incident's changes of one kind.
 struct Family<'a> {
     precedents: &'a Precedents<'a>,
-    members: &'a [Place],
+    members: &'a [MarkId],
     /// Their `_id`s.
     keys: &'a BTreeSet<u64>,
     relation: Relation,
@@ -69,15 +73,15 @@ impl Precedents<'_> {
     pub fn follow_references(&self, members: &mut Members) {
         let activity = self.activity;
         let mut pending = Vec::from_iter(members.named.iter().copied());
-        pending.retain(|place| !activity.contents(*place).is_empty());
+        pending.retain(|mark_id| !activity.contents(*mark_id).is_empty());
 
         while !pending.is_empty() {
             let seconds = activity.span(&members.named).widened(MARGIN);
             let others = self.of_other_kinds(&members.named, &seconds);
 
-            let mut found = Places::new();
+            let mut found = MarkIds::new();
             for own in pending.chunk_by(|a, b| a.series == b.series) {
-                let contents = own.iter().flat_map(|place| activity.contents(*place));
+                let contents = own.iter().flat_map(|mark_id| activity.contents(*mark_id));
                 let keys = BTreeSet::from_iter(contents.filter_map(|content| content.keys.first().copied()));
                 for relation in [Relation::Orphan, Relation::Parent, Relation::Child] {
                     if relation == Relation::Orphan && activity.kind(own[0]).operation != Operation::Delete {
@@ -89,7 +93,7 @@ impl Precedents<'_> {
                         members: own,
                         keys: &keys,
                         relation,
-                        index: self.index(own, relation.of_member()),
+                        index: self.index(own, relation.ids_of_member()),
                         seconds,
                     };
                     for candidates in &others {
@@ -103,10 +107,10 @@ impl Precedents<'_> {
         }
     }
 
-    fn index(&self, places: &[Place], ids: Ids) -> Index {
-        let entries = places.iter().flat_map(|place| {
-            let time = self.activity.mark(*place).begin;
-            let contents = self.activity.contents(*place).iter();
+    fn index(&self, mark_ids: &[MarkId], ids: Ids) -> Index {
+        let entries = mark_ids.iter().flat_map(|mark_id| {
+            let time = self.activity.mark(*mark_id).begin;
+            let contents = self.activity.contents(*mark_id).iter();
             contents.flat_map(ids).map(move |id| (*id, time))
         });
         Index(entries.collect())
@@ -115,17 +119,18 @@ impl Precedents<'_> {
 
 impl Family<'_> {
     /// The relatives among changes of one kind: all in the incident's seconds, or else those right beside their members.
-    fn certain_among(&self, candidates: &[Place], doubtful: &mut Places) -> Vec<Place> {
+    fn certain_among(&self, candidates: &[MarkId], doubtful: &mut MarkIds) -> Vec<MarkId> {
         let activity = self.precedents.activity;
         let is_insert = activity.kind(candidates[0]).operation == Operation::Insert;
 
         for reach in [self.seconds.duration(), STATEMENT_GAP] {
             let mut relatives = self.relatives(candidates, reach);
-            if relatives.is_empty() || self.relation != Relation::Orphan && !self.are_of_most(&relatives, reach) {
+            if relatives.is_empty() || self.relation != Relation::Orphan && !self.cover_most_members(&relatives, reach)
+            {
                 break;
             }
             // Earlier inserts made what the incident has damaged.
-            relatives.retain(|place| !is_insert || activity.mark(*place).first > self.seconds.first);
+            relatives.retain(|mark_id| !is_insert || activity.mark(*mark_id).first > self.seconds.first);
             doubtful.extend(&relatives);
 
             // People go on adding to what they work on, so only the same request counts.
@@ -137,17 +142,18 @@ impl Family<'_> {
         Vec::new()
     }
 
-    fn relatives(&self, candidates: &[Place], reach: Millis) -> Vec<Place> {
+    fn relatives(&self, candidates: &[MarkId], reach: Millis) -> Vec<MarkId> {
         let activity = self.precedents.activity;
-        let is_relative = |place: &Place| {
-            let time = activity.mark(*place).begin;
-            let is_same_collection = activity.kind(*place).namespace == activity.kind(self.members[0]).namespace;
+        let is_relative = |mark_id: &MarkId| {
+            let time = activity.mark(*mark_id).begin;
+            let is_same_collection = activity.kind(*mark_id).namespace == activity.kind(self.members[0]).namespace;
             let is_related = |content: &Content| {
-                self.index.has_any(self.relation.of_relative()(content), time, reach)
+                self.index
+                    .has_any(self.relation.ids_of_relative()(content), time, reach)
                     && !(is_same_collection && self.is_member(content))
             };
 
-            let contents = activity.contents(*place);
+            let contents = activity.contents(*mark_id);
             !contents.is_empty() && contents.iter().all(is_related)
         };
         candidates.iter().copied().filter(is_relative).collect()
@@ -159,29 +165,29 @@ impl Family<'_> {
     }
 
     /// Whether most members have one of the relatives. Traffic comes to only a few.
-    fn are_of_most(&self, relatives: &[Place], reach: Millis) -> bool {
+    fn cover_most_members(&self, relatives: &[MarkId], reach: Millis) -> bool {
         let activity = self.precedents.activity;
-        let index = self.precedents.index(relatives, self.relation.of_relative());
+        let index = self.precedents.index(relatives, self.relation.ids_of_relative());
 
-        let mut lead = 0;
-        for place in self.members {
-            for content in activity.contents(*place) {
-                let ids = self.relation.of_member()(content);
-                let has_relative = index.has_any(ids, activity.mark(*place).begin, reach);
-                lead += if has_relative { 1 } else { -1 };
+        let mut majority = 0;
+        for mark_id in self.members {
+            for content in activity.contents(*mark_id) {
+                let ids = self.relation.ids_of_member()(content);
+                let has_relative = index.has_any(ids, activity.mark(*mark_id).begin, reach);
+                majority += if has_relative { 1 } else { -1 };
             }
         }
-        lead > 0
+        majority > 0
     }
 
     /// Whether traffic would hardly have come to just these documents at just that time.
-    fn are_beyond_chance(&self, relatives: &[Place], reach: Millis) -> bool {
+    fn are_beyond_chance(&self, relatives: &[MarkId], reach: Millis) -> bool {
         let activity = self.precedents.activity;
-        let Some(&Place { series, .. }) = relatives.first() else {
+        let Some(&MarkId { series, .. }) = relatives.first() else {
             return false;
         };
 
-        // Traffic prefers some documents, and then it did so just before too.
+        // If these documents are merely popular, traffic has changed them just before the incident too.
         let just_before = Span {
             begin: self.seconds.begin + MARGIN - PAUSE,
             end: self.seconds.begin - 1,

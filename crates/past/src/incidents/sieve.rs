@@ -1,4 +1,6 @@
-//! Tells the changes of a burst from the traffic in its time. What it takes out without being sure stays as doubtful. Pure.
+//! Separates the changes of a burst from the ordinary traffic of the same time. Pure.
+//!
+//! Each `by_…` method tries one criterion. Changes that are removed without certainty are recorded in [`Burst::doubtful`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +9,7 @@ use super::bursts::{BULK_GAP, BURST_FACTOR, Burst, SILENCE, is_bulk, is_sweep};
 use super::groups::{MARGIN, REQUEST};
 use super::precedent::{Precedents, UNLIKELY};
 use super::suspects::STATEMENT_GAP;
-use crate::activity::{Mark, Millis, Place, Span};
+use crate::activity::{Mark, MarkId, Millis, Span};
 use crate::kind::{Traits, WHOLE};
 
 /// One request of an application makes up to so many changes of a kind.
@@ -15,10 +17,10 @@ pub(super) const FEW: u64 = 2;
 
 impl Precedents<'_> {
     /// Takes the writes of others out of a segment.
-    pub fn burst(&self, places: &[Place], is_distinct: bool) -> Burst {
+    pub fn burst(&self, mark_ids: &[MarkId], is_distinct: bool) -> Burst {
         let mut burst = Burst {
-            places: places.to_vec(),
-            span: self.activity.span(places),
+            mark_ids: mark_ids.to_vec(),
+            span: self.activity.span(mark_ids),
             doubtful: Vec::new(),
             is_distinct,
             is_of_script: false,
@@ -28,7 +30,7 @@ impl Precedents<'_> {
             return burst;
         }
 
-        let series = places[0].series;
+        let series = mark_ids[0].series;
         let mut sieve = Sieve {
             precedents: self,
             usual_gap: self.usual_gap(series, burst.span.begin),
@@ -56,21 +58,23 @@ impl Precedents<'_> {
         };
         let taken_out = self.count_during(series, &burst.span).saturating_sub(burst.span.count);
         let ordinary = self.expected(series, &burst.span) - taken_out as f64;
-        burst.is_blurred = ordinary >= tolerated as f64 && !is_bulk(&self.marks(&burst.places));
+        burst.is_blurred = ordinary >= tolerated as f64 && !is_bulk(&self.marks(&burst.mark_ids));
         burst
     }
 }
 
-/// Narrows a burst by what most of its changes have in common. A method returns whether that has identified them.
+/// Narrows a burst by what most of its changes have in common. Unless it says otherwise, a `by_…` method returns `true` if it has
+/// identified the changes of the burst, so that no further criterion is needed.
 struct Sieve<'a> {
     precedents: &'a Precedents<'a>,
     burst: &'a mut Burst,
     usual_gap: Option<f64>,
+    /// The marks of the series just before the burst.
     past: &'a [&'a Mark],
 }
 
 impl Sieve<'_> {
-    /// Other requests make such changes in other transactions, or in none.
+    /// Keeps the changes whose transactions have the most common shape (set of kinds), or one that the traffic never had.
     fn by_shape(&mut self) {
         let precedents = self.precedents;
         let counts = self.counts(|mark| precedents.shape(mark));
@@ -80,14 +84,14 @@ impl Sieve<'_> {
 
         let known = BTreeSet::from_iter(self.past.iter().map(|mark| precedents.shape(mark)));
         let is_own = |mark: &Mark| precedents.shape(mark) == own || !known.contains(&precedents.shape(mark));
-        let places = self.burst.places.clone();
+        let mark_ids = self.burst.mark_ids.clone();
         let time = self.burst.span;
         if self.keep_most(is_own) && known.contains(&own) {
-            self.doubt(&places, &time);
+            self.doubt(&mark_ids, &time);
         }
     }
 
-    /// The changes of a bulk write or a transaction have one number.
+    /// Keeps the changes of large bulk writes and transactions, which share a `txnNumber`.
     fn by_command(&mut self) -> bool {
         let counts = self.counts(Mark::command);
         if counts.iter().all(|(command, count)| command.is_none() || *count < MASS) {
@@ -96,7 +100,7 @@ impl Sieve<'_> {
         self.keep_most(|mark| mark.command().is_some() && counts[&mark.command()] > FEW)
     }
 
-    /// A script has sessions of its own.
+    /// Keeps the changes of new sessions that did nothing else, as those of a script do.
     fn by_script(&mut self) -> bool {
         let precedents = self.precedents;
         let counts = self.counts(|mark| mark.writer);
@@ -107,7 +111,7 @@ impl Sieve<'_> {
                 && !known.contains(&mark.writer)
         };
 
-        let marks = precedents.marks(&self.burst.places);
+        let marks = precedents.marks(&self.burst.mark_ids);
         let others = Vec::from_iter(marks.iter().filter(|mark| !is_of_script(mark)));
         let are_of_pool = others
             .iter()
@@ -119,27 +123,27 @@ impl Sieve<'_> {
         true
     }
 
-    /// One statement writes one time stamp, and the requests around it write their own.
+    /// Keeps the time in which one date was written. A statement writes the same date everywhere, and other requests their own.
     fn by_date(&mut self) {
-        let marks = self.precedents.marks(&self.burst.places);
+        let marks = self.precedents.marks(&self.burst.mark_ids);
         let dates = marks[marks.len() / 2].dates;
         let time = Span::of(marks.iter().copied().filter(|mark| mark.dates == dates)).widened(BULK_GAP);
         if dates == 0 || self.past.is_empty() || time.count < MASS || time.count + FEW < self.burst.span.count {
             return;
         }
 
-        let places = self.burst.places.clone();
+        let mark_ids = self.burst.mark_ids.clone();
         self.keep(|mark| time.gap(&Span::of([mark])) == 0);
-        self.doubt(&places, &time.widened(STATEMENT_GAP));
+        self.doubt(&mark_ids, &time.widened(STATEMENT_GAP));
     }
 
     fn is_of_unknown_application(&self) -> bool {
-        let first = self.precedents.activity.mark(self.burst.places[0]);
+        let first = self.precedents.activity.mark(self.burst.mark_ids[0]);
         self.precedents.is_of_unknown_application(first)
     }
 
     fn is_of_replacements(&self) -> bool {
-        self.precedents.activity.kind(self.burst.places[0]).fields == WHOLE
+        self.precedents.activity.kind(self.burst.mark_ids[0]).fields == WHOLE
     }
 
     /// The number of ordinary changes that the time of the burst would have.
@@ -168,33 +172,33 @@ impl Sieve<'_> {
             mark.traits != Traits::default() && common.is_some_and(|(all, _)| is_within(all))
         };
 
-        let places = self.burst.places.clone();
+        let mark_ids = self.burst.mark_ids.clone();
         let span = self.burst.span;
         let is_narrowed = self.keep(|mark| mark.replaced == 0 || counts[&mark.replaced] >= enough || is_part(mark));
-        self.doubt(&places, &span);
+        self.doubt(&mark_ids, &span);
         is_narrowed && !counts.contains_key(&0)
     }
 
     /// Whether one statement explains every change, so that their pace says nothing.
     fn is_one_scan(&self) -> bool {
-        let marks = self.precedents.marks(&self.burst.places);
-        let scans = self.precedents.scans(self.burst.places[0].series, &marks);
+        let marks = self.precedents.marks(&self.burst.mark_ids);
+        let scans = self.precedents.scans(self.burst.mark_ids[0].series, &marks);
         self.past.is_empty()
             && scans.contains(&(0..marks.len()))
             && marks.iter().all(|mark| mark.value != 0 && mark.value == marks[0].value)
     }
 
-    /// A mistake often writes one value everywhere, which the traffic seldom does.
+    /// Keeps the changes with the prevailing value. A mistake often writes one value everywhere, which the traffic seldom does.
     fn by_value(&mut self) -> bool {
-        let places = self.burst.places.clone();
+        let mark_ids = self.burst.mark_ids.clone();
         let mut is_identified = self.by_common(|mark| mark.value);
         for field in 0..size_of::<Traits>() {
             is_identified = is_identified || self.by_common(|mark| mark.traits[field].into());
         }
 
-        // It may have computed its values, and got another one for a few documents.
+        // The mistake may have computed its values, and got another one for a few documents.
         let time = self.burst.span.widened(BULK_GAP);
-        self.doubt(&places, &time);
+        self.doubt(&mark_ids, &time);
         is_identified
     }
 
@@ -217,7 +221,7 @@ impl Sieve<'_> {
         }
 
         // Where nobody else makes such changes, other values amid those of a statement are its own.
-        let marks = self.precedents.marks(&self.burst.places);
+        let marks = self.precedents.marks(&self.burst.mark_ids);
         let is_alone = self.past.is_empty() && is_bulk(&marks);
         let time = Span::of(marks.into_iter().filter(|mark| value_of(mark) == value)).widened(BULK_GAP);
         let is_amid = |mark: &Mark| is_alone && time.gap(&Span::of([mark])) == 0;
@@ -227,13 +231,13 @@ impl Sieve<'_> {
         self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark)) && is_new
     }
 
-    /// A write that stands apart is rather one of the traffic. The limit lies halfway between the two paces, on a scale of ratios.
+    /// Removes isolated writes, which are probably traffic. The limit is the geometric mean of the burst's gap and the usual gap.
     fn by_pace(&mut self) {
         let activity = self.precedents.activity;
-        let places = self.burst.places.clone();
-        let gap = |a: &Place, b: &Place| activity.mark(*b).begin - activity.mark(*a).end;
+        let mark_ids = self.burst.mark_ids.clone();
+        let gap = |a: &MarkId, b: &MarkId| activity.mark(*b).begin - activity.mark(*a).end;
 
-        let mut gaps = Vec::from_iter(places.windows(2).map(|pair| gap(&pair[0], &pair[1])));
+        let mut gaps = Vec::from_iter(mark_ids.windows(2).map(|pair| gap(&pair[0], &pair[1])));
         gaps.sort_unstable();
         // The changes within a mark have no gaps, and count too.
         let slowest = self.burst.span.count as usize / 4;
@@ -242,7 +246,7 @@ impl Sieve<'_> {
 
         let has_traffic = self.usual_gap.is_some() || self.is_of_unknown_application();
         let few = if has_traffic { FEW } else { 1 };
-        let pieces = places.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
+        let pieces = mark_ids.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
         let mut kept = Vec::from_iter(
             pieces
                 .filter(|piece| activity.span(*piece).count > few)
@@ -250,23 +254,36 @@ impl Sieve<'_> {
                 .copied(),
         );
         if let (None, Some(&first), Some(&last)) = (self.usual_gap, kept.first(), kept.last()) {
-            kept = places
+            kept = mark_ids
                 .iter()
                 .copied()
-                .filter(|place| (first..=last).contains(place))
+                .filter(|mark_id| (first..=last).contains(mark_id))
                 .collect();
         }
 
-        // At the ends, nothing else speaks for a write that is out of step.
-        let marks = self.precedents.marks(&kept);
+        self.trim_strays(&mut kept, pace, has_traffic);
+
+        let positions = BTreeSet::from_iter(activity.marks(&kept).map(|mark| mark.first));
+        if self.keep_most(|mark| positions.contains(&mark.first)) {
+            // A busy server delays the writes of a loop too.
+            self.doubt(&mark_ids, &self.burst.span.widened(2 * limit));
+        }
+    }
+
+    /// Removes a few single writes from both ends of `kept`, if they break its pace or its order of `_id` and may be traffic.
+    fn trim_strays(&self, kept: &mut Vec<MarkId>, pace: Millis, has_traffic: bool) {
+        let activity = self.precedents.activity;
+        let gap = |a: &MarkId, b: &MarkId| activity.mark(*b).begin - activity.mark(*a).end;
+        let marks = self.precedents.marks(kept);
         let is_ordered = is_sweep(&marks);
         let descents: u32 = marks.iter().skip(1).map(|mark| mark.count - mark.ascents).sum();
-        let is_out_of_step = |a: &Place, b: &Place| {
+        let is_out_of_step = |a: &MarkId, b: &MarkId| {
             let is_out_of_order = is_ordered && activity.mark(*b).ascents == 0;
             let breaks_order = is_out_of_order && (u64::from(descents) <= FEW || gap(a, b) > REQUEST);
             gap(a, b) > STATEMENT_GAP.max(2 * pace) || breaks_order
         };
-        let is_single = |place: &Place| activity.mark(*place).count == 1;
+        let is_single = |mark_id: &MarkId| activity.mark(*mark_id).count == 1;
+
         let strays = if has_traffic { FEW } else { 0 };
         for _ in 0..strays {
             if matches!(&kept[..], [first, next, ..] if is_single(first) && is_out_of_step(first, next)) {
@@ -276,48 +293,45 @@ impl Sieve<'_> {
                 kept.pop();
             }
         }
-
-        let positions = BTreeSet::from_iter(activity.marks(&kept).map(|mark| mark.first));
-        if self.keep_most(|mark| positions.contains(&mark.first)) {
-            // A busy server delays the writes of a loop too.
-            self.doubt(&places, &self.burst.span.widened(2 * limit));
-        }
     }
 
-    /// While a loop uses one session of a pool, other requests get others. But the loop may change its session at any time.
+    /// Keeps the busy sessions. While a loop uses one session of a pool, other requests get others. The removed changes stay
+    /// doubtful, since the loop may change its session at any time.
     fn by_session(&mut self) {
         let counts = self.counts(|mark| mark.writer);
-        let places = self.burst.places.clone();
+        let mark_ids = self.burst.mark_ids.clone();
         let span = self.burst.span;
         let expected = self.expected();
         let most = FEW + (2.0 * expected) as u64;
         let of_others: u64 = counts.values().filter(|count| **count <= most).sum();
         if expected >= UNLIKELY && of_others <= FEW + most && self.keep_most(|mark| counts[&mark.writer] > most) {
-            self.doubt(&places, &span);
+            self.doubt(&mark_ids, &span);
         }
     }
 
+    /// The number of the burst's changes for each value of `key`.
     fn counts<K: Ord>(&self, key: impl Fn(&Mark) -> K) -> BTreeMap<K, u64> {
         let mut counts = BTreeMap::new();
-        for mark in self.precedents.marks(&self.burst.places) {
+        for mark in self.precedents.marks(&self.burst.mark_ids) {
             *counts.entry(key(mark)).or_default() += u64::from(mark.count);
         }
         counts
     }
 
+    /// Like [`Sieve::keep`], but only if that keeps the majority of the changes.
     fn keep_most(&mut self, is_own: impl Fn(&Mark) -> bool) -> bool {
         let counts = self.counts(&is_own);
         counts.get(&true) > counts.get(&false) && self.keep(is_own)
     }
 
-    /// Narrows the burst, unless that takes out more than the traffic can have written.
+    /// Narrows the burst, unless that removes more than the traffic can have written. Returns whether it did.
     fn keep(&mut self, is_own: impl Fn(&Mark) -> bool) -> bool {
         let activity = self.precedents.activity;
-        let (own, others): (Vec<Place>, Vec<Place>) = self
+        let (own, others): (Vec<MarkId>, Vec<MarkId>) = self
             .burst
-            .places
+            .mark_ids
             .iter()
-            .partition(|place| is_own(activity.mark(**place)));
+            .partition(|mark_id| is_own(activity.mark(**mark_id)));
 
         let expected = self
             .usual_gap
@@ -331,16 +345,16 @@ impl Sieve<'_> {
             self.burst.doubtful.extend(others);
         }
         self.burst.span = activity.span(&own);
-        self.burst.places = own;
+        self.burst.mark_ids = own;
         true
     }
 
-    /// Doubts those of some changes that were taken out, and lie in the time of a span.
-    fn doubt(&mut self, places: &[Place], time: &Span) {
-        for place in places {
-            let is_near = time.gap(&self.precedents.activity.span([place])) == 0;
-            if is_near && self.burst.places.binary_search(place).is_err() {
-                self.burst.doubtful.push(*place);
+    /// Records the given changes as doubtful if they were removed from the burst and lie within `time`.
+    fn doubt(&mut self, mark_ids: &[MarkId], time: &Span) {
+        for mark_id in mark_ids {
+            let is_near = time.gap(&self.precedents.activity.span([mark_id])) == 0;
+            if is_near && self.burst.mark_ids.binary_search(mark_id).is_err() {
+                self.burst.doubtful.push(*mark_id);
             }
         }
     }

@@ -1,4 +1,7 @@
 //! Finds what else a loop writes with each of its steps, such as versions, counters or children. Pure.
+//!
+//! The *steps* are the commands of a suspect that is a loop. For each other kind of change, a [`Pairing`] tries to give every
+//! step a nearby command as its *partner*. It repeats that in [`Round`]s, since a step can have several.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +12,17 @@ use super::bursts::is_one_spurt;
 use super::groups::{MARGIN, Members};
 use super::precedent::{Frequency, Precedents};
 use super::suspects::{STATEMENT_GAP, Suspect};
-use crate::activity::{Millis, Place, Places, Span};
+use crate::activity::{MarkId, MarkIds, Millis, Span};
 use crate::change_set::Writer;
 
 /// Changes are in step with a loop if they are this many times closer to its steps than chance would put them.
 const IN_STEP: Millis = 6;
-/// A step is followed through so many commands of one kind.
+/// A step gets at most this many partners of one kind.
 const ROUNDS: usize = 8;
 
 /// The changes of one command.
 struct Command<'a> {
-    places: &'a [Place],
+    mark_ids: &'a [MarkId],
     span: Span,
     writer: Writer,
 }
@@ -53,7 +56,7 @@ struct Pairing<'a> {
 impl Precedents<'_> {
     /// The steps of a suspect; none unless it is a loop.
     fn steps<'s>(&self, suspect: &'s Suspect<'_>) -> Vec<Command<'s>> {
-        let steps = self.commands(&suspect.places);
+        let steps = self.commands(&suspect.mark_ids);
         // The stalls of a statement are no steps.
         let is_statement = suspect.is_bulk && !suspect.kind.has_session;
         if is_statement || steps.len() < MASS as usize {
@@ -62,13 +65,13 @@ impl Precedents<'_> {
         steps
     }
 
-    fn commands<'s>(&self, places: &'s [Place]) -> Vec<Command<'s>> {
+    fn commands<'s>(&self, mark_ids: &'s [MarkId]) -> Vec<Command<'s>> {
         let activity = self.activity;
-        let spurts = places.chunk_by(|a, b| is_one_spurt(activity.mark(*a), activity.mark(*b)));
-        Vec::from_iter(spurts.map(|places| Command {
-            places,
-            span: activity.span(places),
-            writer: activity.mark(places[0]).writer,
+        let spurts = mark_ids.chunk_by(|a, b| is_one_spurt(activity.mark(*a), activity.mark(*b)));
+        Vec::from_iter(spurts.map(|mark_ids| Command {
+            mark_ids,
+            span: activity.span(mark_ids),
+            writer: activity.mark(mark_ids[0]).writer,
         }))
     }
 
@@ -81,11 +84,11 @@ impl Precedents<'_> {
             }
 
             let seconds = lead.span.widened(MARGIN);
-            for places in self.of_other_kinds(&members.named, &seconds) {
+            for mark_ids in self.of_other_kinds(&members.named, &seconds) {
                 let pairing = Pairing {
                     precedents: self,
                     steps: &steps,
-                    commands: &self.commands(&places),
+                    commands: &self.commands(&mark_ids),
                     seconds,
                     tie,
                 };
@@ -106,27 +109,27 @@ impl Precedents<'_> {
             return;
         }
 
-        let mut work = BTreeMap::<Writer, Vec<Place>>::new();
-        for (series, places) in self.around(&seconds) {
+        let mut work = BTreeMap::<Writer, Vec<MarkId>>::new();
+        for (series, mark_ids) in self.around(&seconds) {
             if self.frequency_of_kind(series, seconds.begin) != Frequency::New {
-                for place in places {
-                    work.entry(activity.mark(place).writer).or_default().push(place);
+                for mark_id in mark_ids {
+                    work.entry(activity.mark(mark_id).writer).or_default().push(mark_id);
                 }
             }
         }
 
-        let is_surge = |own: &[Place]| {
+        let is_surge = |own: &[MarkId]| {
             let span = activity.span(own);
             let is_amid = span.first < time.last && time.first < span.last;
             let count = span.count;
             is_amid && count >= MASS && self.exceeds_traffic(own[0].series, &Span { count, ..seconds })
         };
-        for places in sessions.iter().filter_map(|writer| work.get(writer)) {
-            let kinds = Vec::from_iter(places.chunk_by(|a, b| a.series == b.series));
+        for mark_ids in sessions.iter().filter_map(|writer| work.get(writer)) {
+            let kinds = Vec::from_iter(mark_ids.chunk_by(|a, b| a.series == b.series));
             if kinds.len() > 1 && kinds.into_iter().all(is_surge) {
-                members.named.extend(places);
+                members.named.extend(mark_ids);
             } else {
-                members.doubtful.extend(places);
+                members.doubtful.extend(mark_ids);
             }
         }
     }
@@ -138,13 +141,13 @@ impl Pairing<'_> {
         if 3 * self.commands.len() < self.steps.len() {
             return;
         }
-        let series = self.commands[0].places[0].series;
+        let series = self.commands[0].mark_ids[0].series;
         let knows_traffic = self.precedents.knows_traffic(&self.seconds.widened(-MARGIN));
 
         // A new kind has no traffic to tell it from, so some steps may lack it.
         let is_new = knows_traffic && self.precedents.past(series, self.seconds.begin).is_empty();
         if is_new && self.are_all_close() {
-            members.named.extend(self.places(0..self.commands.len()));
+            members.named.extend(self.mark_ids(0..self.commands.len()));
             return;
         }
 
@@ -162,7 +165,7 @@ impl Pairing<'_> {
         }
 
         // Traffic with the period of the loop keeps step too, but was there before.
-        let partners = self.places(taken(&rounds));
+        let partners = self.mark_ids(taken(&rounds));
         let usual = self.precedents.expected(series, &self.seconds);
         let excess = self.precedents.count_during(series, &self.seconds) as f64 - usual;
         if !knows_traffic || 2.0 * excess < self.precedents.activity.span(&partners).count as f64 {
@@ -170,15 +173,15 @@ impl Pairing<'_> {
             return;
         }
 
-        members.named.extend(self.places(self.certain(&rounds)));
+        members.named.extend(self.mark_ids(self.certain(&rounds)));
         let is_whole = rounds.iter().all(|round| round.partners.len() == self.steps.len());
         let near = (0..self.commands.len()).filter(|command| !is_whole || self.offset(*command) <= STATEMENT_GAP);
-        members.doubtful.extend(self.places(near).union(&partners));
+        members.doubtful.extend(self.mark_ids(near).union(&partners));
     }
 
-    fn places(&self, commands: impl IntoIterator<Item = usize>) -> Places {
-        let places = commands.into_iter().flat_map(|command| self.commands[command].places);
-        places.copied().collect()
+    fn mark_ids(&self, commands: impl IntoIterator<Item = usize>) -> MarkIds {
+        let mark_ids = commands.into_iter().flat_map(|command| self.commands[command].mark_ids);
+        mark_ids.copied().collect()
     }
 
     fn distance(&self, step: usize, command: usize) -> Millis {
@@ -186,7 +189,7 @@ impl Pairing<'_> {
     }
 
     /// The steps before and after a command.
-    fn beside(&self, command: usize) -> impl Iterator<Item = usize> {
+    fn adjacent_steps(&self, command: usize) -> impl Iterator<Item = usize> {
         let at = self.commands[command].span.first;
         let next = self.steps.partition_point(|step| step.span.first < at);
         next.saturating_sub(1)..self.steps.len().min(next + 1)
@@ -194,7 +197,7 @@ impl Pairing<'_> {
 
     /// The time between a command and the nearest step.
     fn offset(&self, command: usize) -> Millis {
-        let distances = self.beside(command).map(|step| self.distance(step, command));
+        let distances = self.adjacent_steps(command).map(|step| self.distance(step, command));
         distances.min().unwrap_or_default()
     }
 
@@ -210,9 +213,9 @@ impl Pairing<'_> {
         match self.tie {
             Tie::Reference => {
                 let activity = self.precedents.activity;
-                let own = || step.places.iter().flat_map(|place| activity.contents(*place));
-                command.places.iter().all(|place| {
-                    let theirs = activity.contents(*place).first();
+                let own = || step.mark_ids.iter().flat_map(|mark_id| activity.contents(*mark_id));
+                command.mark_ids.iter().all(|mark_id| {
+                    let theirs = activity.contents(*mark_id).first();
                     theirs.is_some_and(|theirs| own().any(|own| own.refers_to(theirs) || theirs.refers_to(own)))
                 })
             }
@@ -224,7 +227,9 @@ impl Pairing<'_> {
     /// The nearest free command between a step and its neighbour on one side.
     fn nearest(&self, step: usize, is_before: bool, taken: &BTreeSet<usize>) -> Option<usize> {
         let earlier = |step: usize| match self.steps.get(step) {
-            Some(step) => self.commands.partition_point(|one| one.span.first < step.span.first),
+            Some(step) => self
+                .commands
+                .partition_point(|command| command.span.first < step.span.first),
             None => self.commands.len(),
         };
         let fits = |command: &usize| !taken.contains(command) && self.are_tied(step, *command);
@@ -240,7 +245,9 @@ impl Pairing<'_> {
     fn next_round(&self, taken: &BTreeSet<usize>) -> Option<Round> {
         let sides = Vec::from_iter([false, true].into_iter().filter_map(|side| self.round(side, taken)));
         let closest = sides.iter().map(|round| round.distance).min()?;
-        let close = sides.into_iter().filter(|round| round.distance <= limit(closest));
+        let close = sides
+            .into_iter()
+            .filter(|round| round.distance <= max_distance(closest));
         close.max_by_key(|round| (round.partners.len(), -round.distance))
     }
 
@@ -254,9 +261,12 @@ impl Pairing<'_> {
 
         // A busy server delays some commands. But where steps can lack theirs, a distant one is rather of the traffic.
         if partners.len() < self.steps.len() {
-            partners.retain(|step, command| self.distance(*step, *command) <= limit(distance));
+            partners.retain(|step, command| self.distance(*step, *command) <= max_distance(distance));
         }
-        (10 * partners.len() >= 9 * self.steps.len()).then_some(Round {
+        if 10 * partners.len() < 9 * self.steps.len() {
+            return None;
+        }
+        Some(Round {
             is_before,
             partners,
             distance,
@@ -267,14 +277,14 @@ impl Pairing<'_> {
     fn are_closer_than_chance(&self, rounds: &[Round]) -> bool {
         let taken = taken(rounds);
         let others = (0..self.commands.len()).filter(|command| !taken.contains(command));
-        let tied = others.filter(|command| self.beside(*command).any(|step| self.are_tied(step, *command)));
+        let tied = others.filter(|command| self.adjacent_steps(*command).any(|step| self.are_tied(step, *command)));
         let usual_gap = self.seconds.widened(-MARGIN).duration() / tied.count().max(1) as Millis;
         rounds.iter().all(|round| IN_STEP * round.distance < usual_gap)
     }
 
-    /// The partners, but for those beside which another command fits as well.
+    /// The partners that are unambiguous: no other command fits their step about as well.
     fn certain(&self, rounds: &[Round]) -> BTreeSet<usize> {
-        let operation = self.precedents.activity.kind(self.commands[0].places[0]).operation;
+        let operation = self.precedents.activity.kind(self.commands[0].mark_ids[0]).operation;
         let are_children = self.tie == Tie::Reference && operation == Operation::Delete;
 
         let taken = taken(rounds);
@@ -287,8 +297,8 @@ impl Pairing<'_> {
                 };
 
                 if are_children {
-                    // A document can have any number of them.
-                    while let Some(sibling) = next(&certain, limit(round.distance)) {
+                    // A document can have any number of children.
+                    while let Some(sibling) = next(&certain, max_distance(round.distance)) {
                         certain.insert(sibling);
                     }
                 } else if next(&taken, 2 * round.distance).is_some() {
@@ -300,11 +310,12 @@ impl Pairing<'_> {
     }
 }
 
-/// How far a command can be from its step, if most are so far.
-fn limit(distance: Millis) -> Millis {
+/// How far a command can be from its step, given the median `distance` of such pairs.
+fn max_distance(distance: Millis) -> Millis {
     IN_STEP * distance.max(1)
 }
 
+/// The indexes of the commands that are partners in any of the rounds.
 fn taken(rounds: &[Round]) -> BTreeSet<usize> {
     let commands = rounds.iter().flat_map(|round| round.partners.values());
     commands.copied().collect()

@@ -11,15 +11,15 @@ use super::bursts::{BULK_GAP, Burst, is_bulk, is_even, is_sweep};
 use super::groups::MARGIN;
 use super::precedent::{Frequency, Precedents};
 use super::sets::connected;
-use crate::activity::{Mark, Millis, PAUSE, Place, Series, Span, documents, millis};
+use crate::activity::{Mark, MarkId, Millis, PAUSE, Series, Span, documents, millis};
 use crate::change_set::Writer;
 use crate::kind::{Kind, WHOLE, are_related};
 
 /// Scripts rest for up to this long between batches, and jobs run at most every minute.
 pub(super) const REST: Millis = 30_000;
-/// A change is small if it reaches less than this fraction of its collection…
+/// A change is wide if it reaches at least 1/N of its collection.
 const SHARE: u64 = 20;
-/// …and fewer documents than this.
+/// A change that is not wide is small if it has fewer documents than this.
 pub(super) const MANY: u64 = 100;
 /// A person applies an ordinary action to up to so many documents at once: one page of a list.
 const PAGE: u64 = 50;
@@ -35,8 +35,8 @@ const MOMENTS: Millis = 10_000;
 pub(super) struct Suspect<'a> {
     /// The kind of the first change.
     pub kind: &'a Kind,
-    pub places: Vec<Place>,
-    pub doubtful: Vec<Place>,
+    pub mark_ids: Vec<MarkId>,
+    pub doubtful: Vec<MarkId>,
     pub span: Span,
     pub writers: BTreeSet<Writer>,
     /// Whether statements or bulk writes made the changes.
@@ -60,30 +60,35 @@ impl<'a> Precedents<'a> {
                 .extend(self.episodes(series, bursts));
         }
 
-        let mut suspects = self.of_definitions();
+        let mut suspects = self.definition_suspects();
         for episodes in by_origin.into_values() {
-            for family in connected(episodes, |one| one.span, PAUSE, |a, b| self.are_of_one_statement(a, b)) {
-                let places = family.iter().flat_map(|one| one.places.iter().copied());
-                let doubtful = family.iter().flat_map(|one| one.doubtful.iter().copied());
-                suspects.extend(self.weighed(self.suspect(places.collect(), doubtful.collect())));
+            for family in connected(
+                episodes,
+                |episode| episode.span,
+                PAUSE,
+                |a, b| self.are_of_one_statement(a, b),
+            ) {
+                let mark_ids = family.iter().flat_map(|episode| episode.mark_ids.iter().copied());
+                let doubtful = family.iter().flat_map(|episode| episode.doubtful.iter().copied());
+                suspects.extend(self.with_harm(self.suspect(mark_ids.collect(), doubtful.collect())));
             }
         }
-        suspects.retain(|one| !self.is_scratch(&one.kind.namespace, one.span.first));
+        suspects.retain(|suspect| !self.is_scratch(&suspect.kind.namespace, suspect.span.first));
         suspects
     }
 
-    fn suspect(&self, mut places: Vec<Place>, doubtful: Vec<Place>) -> Suspect<'a> {
-        places.sort_by_key(|place| self.activity.mark(*place).first);
-        let kind = self.activity.kind(places[0]);
-        let marks = self.marks(&places);
+    fn suspect(&self, mut mark_ids: Vec<MarkId>, doubtful: Vec<MarkId>) -> Suspect<'a> {
+        mark_ids.sort_by_key(|mark_id| self.activity.mark(*mark_id).first);
+        let kind = self.activity.kind(mark_ids[0]);
+        let marks = self.marks(&mark_ids);
         Suspect {
             kind,
-            span: self.activity.span(&places),
+            span: self.activity.span(&mark_ids),
             writers: marks.iter().map(|mark| mark.writer).collect(),
             is_bulk: !kind.is_of_data() || is_bulk(&marks),
             youngest: marks.iter().map(|mark| mark.born).max().unwrap_or_default(),
             harm: None,
-            places,
+            mark_ids,
             doubtful,
         }
     }
@@ -96,7 +101,7 @@ impl<'a> Precedents<'a> {
             let is_unusual = |before| self.frequency(series, &burst.span, before) != Frequency::Usual;
             if !burst.is_distinct {
                 if self.frequency(series, &burst.span, burst.span.begin) == Frequency::New {
-                    found.push(self.suspect(burst.places.clone(), Vec::new()));
+                    found.push(self.suspect(burst.mark_ids.clone(), Vec::new()));
                 }
                 continue;
             }
@@ -117,16 +122,14 @@ impl<'a> Precedents<'a> {
         }
 
         for batches in episodes {
-            let places = batches.iter().flat_map(|burst| burst.places.iter().copied());
+            let mark_ids = batches.iter().flat_map(|burst| burst.mark_ids.iter().copied());
             let doubtful = batches.iter().flat_map(|burst| burst.doubtful.iter().copied());
-            let episode = self.suspect(places.collect(), doubtful.collect());
-            let marks = self.marks(&episode.places);
+            let episode = self.suspect(mark_ids.collect(), doubtful.collect());
+            let marks = self.marks(&episode.mark_ids);
 
-            if batches[0].is_of_script
-                || !(self.is_wave(series, &episode)
-                    || self.is_traffic(series, &marks)
-                    || self.is_rush(series, &episode))
-            {
+            let is_ordinary =
+                || self.is_wave(series, &episode) || self.is_traffic(series, &marks) || self.is_rush(series, &episode);
+            if batches[0].is_of_script || !is_ordinary() {
                 found.push(episode);
             }
         }
@@ -137,24 +140,27 @@ impl<'a> Precedents<'a> {
     fn is_job(&self, series: usize, burst: &Burst) -> bool {
         let past = self.past(series, burst.span.begin).iter().copied();
         let mut counts = BTreeMap::<Writer, u64>::new();
-        past.filter(|mark| self.is_dedicated(mark.writer, mark.end))
-            .any(|mark| {
-                let count = counts.entry(mark.writer).or_default();
-                *count += u64::from(mark.count);
-                *count >= MASS
-            })
+        for mark in past.filter(|mark| self.is_dedicated(mark.writer, mark.end)) {
+            let count = counts.entry(mark.writer).or_default();
+            *count += u64::from(mark.count);
+            if *count >= MASS {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether independent requests explain changes. They come unevenly and in waves, so one earlier wave explains another.
     fn is_wave(&self, series: usize, episode: &Suspect<'_>) -> bool {
-        let marks = self.marks(&episode.places);
+        let marks = self.marks(&episode.mark_ids);
         if episode.is_bulk || is_sweep(&marks) {
             return false;
         }
 
         let span = &episode.span;
         let is_usual = self.frequency_of_kind(series, span.begin) == Frequency::Usual;
-        span.count < 2 * MASS && (is_usual || !is_even(&marks)) || !self.is_surprising(series, span)
+        let is_small_wave = span.count < 2 * MASS && (is_usual || !is_even(&marks));
+        is_small_wave || !self.is_surprising(series, span)
     }
 
     /// Whether most other traffic rose in the same time, as in a sale.
@@ -185,40 +191,42 @@ impl<'a> Precedents<'a> {
     }
 
     /// The oplog leaves out the fields that had their new value already, so one statement makes changes of several kinds.
-    fn are_of_one_statement(&self, one: &Suspect<'_>, other: &Suspect<'_>) -> bool {
+    fn are_of_one_statement(&self, first: &Suspect<'_>, second: &Suspect<'_>) -> bool {
         let includes = |all: &Kind, some: &Kind| {
             some.fields
                 .split(',')
                 .all(|path| all.fields.split(',').any(|own| own == path))
         };
-        let are_nested = includes(one.kind, other.kind) || includes(other.kind, one.kind);
+        let are_nested = includes(first.kind, second.kind) || includes(second.kind, first.kind);
 
-        // A loop leaves time for another edit, which has the same time stamp among its fields.
+        // During a slow loop, an unrelated edit can come in between, and look related because it writes the same date field.
         let is_quick = |suspect: &Suspect<'_>| suspect.is_bulk || suspect.span.duration() <= STATEMENT_GAP;
-        let are_repeated = one.span.count.min(other.span.count) >= MASS / 2;
+        let are_repeated = first.span.count.min(second.span.count) >= MASS / 2;
 
-        one.kind != other.kind
-            && (are_nested || are_repeated || is_quick(one) && is_quick(other))
-            && one.span.gap(&other.span) <= STATEMENT_GAP
-            && self.activity.is_uncut(one.span.first, other.span.first)
-            && !one.writers.is_disjoint(&other.writers)
-            && are_related(&one.kind.fields, &other.kind.fields)
+        first.kind != second.kind
+            && (are_nested || are_repeated || is_quick(first) && is_quick(second))
+            && first.span.gap(&second.span) <= STATEMENT_GAP
+            && self.activity.is_uncut(first.span.first, second.span.first)
+            && !first.writers.is_disjoint(&second.writers)
+            && are_related(&first.kind.fields, &second.kind.fields)
     }
 
     /// Gives a suspect its harm; `None` if it is no suspect after all.
-    fn weighed(&self, suspect: Suspect<'a>) -> Option<Suspect<'a>> {
-        let marks = self.marks(&suspect.places);
+    fn with_harm(&self, suspect: Suspect<'a>) -> Option<Suspect<'a>> {
+        let marks = self.marks(&suspect.mark_ids);
         let changed = documents(marks.iter().copied());
-        if changed < 2 || is_queue(&self.activity.series[suspect.places[0].series], &marks) {
+        if changed < 2 || is_queue(&self.activity.series[suspect.mark_ids[0].series], &marks) {
             return None;
         }
 
         let size = self.activity.size(&suspect.kind.namespace, suspect.span.first);
         let is_wide = changed * SHARE >= size;
         let is_slow = suspect.span.duration() >= BY_HAND * changed as Millis && changed < MANY;
-        let is_of_script = matches!(Vec::from_iter(&suspect.writers)[..], [one] if self.is_new_session(*one, suspect.span.begin - MARGIN));
+        let is_new_session = |writer: &Writer| self.is_new_session(*writer, suspect.span.begin - MARGIN);
+        let is_of_script = suspect.writers.len() == 1 && suspect.writers.iter().all(is_new_session);
         let is_by_hand = !suspect.is_bulk && (is_slow || !is_of_script && !is_sweep(&marks) && !is_even(&marks));
         let is_one_page = changed <= PAGE && (suspect.span.duration() <= PAUSE || changed < 2 * MASS);
+
         let harm = if suspect.kind.operation == Operation::Insert {
             if changed < MASS {
                 return None;
@@ -233,7 +241,7 @@ impl<'a> Precedents<'a> {
             (size > 0 && 2 * changed >= size).then_some(Harm::Destruction)
         } else if !is_wide && marks.iter().all(|mark| mark.only_adds) {
             Some(Harm::Addition)
-        } else if is_by_hand || is_one_page && self.is_more_of_the_same(&suspect) || !is_wide && changed < MANY {
+        } else if is_by_hand || (is_one_page && self.is_more_of_the_same(&suspect)) || (!is_wide && changed < MANY) {
             Some(Harm::Small)
         } else {
             Some(Harm::Destruction)
@@ -243,8 +251,8 @@ impl<'a> Precedents<'a> {
 
     /// Whether updates write what most earlier ones of their kind did, as in marking messages as read.
     fn is_more_of_the_same(&self, suspect: &Suspect<'_>) -> bool {
-        let marks = self.marks(&suspect.places);
-        let past = self.past(suspect.places[0].series, suspect.span.begin);
+        let marks = self.marks(&suspect.mark_ids);
+        let past = self.past(suspect.mark_ids[0].series, suspect.span.begin);
 
         let mut common = Vec::from_iter(marks[0].traits.into_iter().enumerate());
         common.retain(|(field, value)| *value != 0 && marks.iter().all(|mark| mark.traits[*field] == *value));
@@ -263,32 +271,32 @@ impl<'a> Precedents<'a> {
     }
 
     /// The changes that take away a collection, an index, a view or an account, unless a job makes them.
-    fn of_definitions(&self) -> Vec<Suspect<'a>> {
+    fn definition_suspects(&self) -> Vec<Suspect<'a>> {
         let activity = self.activity;
-        let mut by_name = BTreeMap::<_, Vec<Place>>::new();
+        let mut by_name = BTreeMap::<_, Vec<MarkId>>::new();
         for (number, series) in activity.series.iter().enumerate() {
             if !series.kind.is_of_data() {
                 // Jobs put dates and numbers into names.
                 let name = series.kind.namespace.to_string().replace(char::is_numeric, "");
-                let places = by_name.entry((name, series.kind.operation)).or_default();
-                places.extend(activity.of_clients(number, 0..series.marks.len()));
+                let mark_ids = by_name.entry((name, series.kind.operation)).or_default();
+                mark_ids.extend(activity.of_clients(number, 0..series.marks.len()));
             }
         }
 
-        let time = |place: &Place| activity.mark(*place).begin;
+        let time = |mark_id: &MarkId| activity.mark(*mark_id).begin;
         let mut found = Vec::new();
-        for mut places in by_name.into_values() {
-            places.sort_by_key(time);
+        for mut mark_ids in by_name.into_values() {
+            mark_ids.sort_by_key(time);
             let mut earlier = Vec::new();
-            for episode in places.chunk_by(|a, b| time(b) - time(a) <= REST) {
+            for episode in mark_ids.chunk_by(|a, b| time(b) - time(a) <= REST) {
                 let begin = time(&episode[0]);
                 let is_steady =
                     time(&episode[episode.len() - 1]) - begin > (begin - millis(activity.begin)).max(10 * REST);
                 if !is_steady && Frequency::of(begin, earlier.iter().copied()) != Frequency::Usual {
-                    let harmful = episode.iter().filter(|place| self.takes_away(**place));
-                    found.extend(harmful.map(|place| Suspect {
+                    let harmful = episode.iter().filter(|mark_id| self.takes_away(**mark_id));
+                    found.extend(harmful.map(|mark_id| Suspect {
                         harm: Some(Harm::Destruction),
-                        ..self.suspect(vec![*place], Vec::new())
+                        ..self.suspect(vec![*mark_id], Vec::new())
                     }));
                 }
                 if activity.reverted_by(episode[0]).is_empty() {
@@ -296,20 +304,20 @@ impl<'a> Precedents<'a> {
                 }
             }
         }
-        found.retain(|one| one.span.first > activity.since);
+        found.retain(|suspect| suspect.span.first > activity.since);
         found
     }
 
-    fn takes_away(&self, place: Place) -> bool {
+    fn takes_away(&self, mark_id: MarkId) -> bool {
         let activity = self.activity;
-        let kind = activity.kind(place);
-        let Some(definition) = activity.definition(place) else {
+        let kind = activity.kind(mark_id);
+        let Some(definition) = activity.definition(mark_id) else {
             return kind.operation == Operation::Delete;
         };
 
-        let rebuilds = |creation: Place| {
-            activity.mark(creation).first > activity.mark(place).first
-                && activity.mark(creation).cause == activity.mark(place).cause
+        let rebuilds = |creation: MarkId| {
+            activity.mark(creation).first > activity.mark(mark_id).first
+                && activity.mark(creation).cause == activity.mark(mark_id).cause
                 && activity.definition(creation).is_some_and(|created| {
                     created.collection == definition.collection
                         && definition.indexes.iter().all(|index| created.indexes.contains(index))
@@ -317,7 +325,7 @@ impl<'a> Precedents<'a> {
         };
         match kind.operation {
             Operation::DropIndex => !activity
-                .places_of(&kind.namespace, Operation::CreateIndex)
+                .mark_ids_of(&kind.namespace, Operation::CreateIndex)
                 .any(rebuilds),
             Operation::Drop | Operation::Rename | Operation::Modify => !definition.is_temporary,
             _ => false,
@@ -325,8 +333,8 @@ impl<'a> Precedents<'a> {
     }
 }
 
-/// Whether a worker took documents one by one that had been inserted moments before it began, or since. Together with those inserts,
-/// its changes take nothing away.
+/// Whether the changes are those of a queue's worker: it took documents one by one, soon after they were inserted. Together with
+/// those inserts, such changes lose no data.
 pub(crate) fn is_queue(series: &Series, marks: &[&Mark]) -> bool {
     let span = Span::of(marks.iter().copied());
     let wait = match series.kind.operation {

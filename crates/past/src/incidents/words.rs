@@ -6,43 +6,42 @@ use headwater_model::{Namespace, readable};
 use headwater_protocol::incidents::IncidentPart;
 use headwater_protocol::past::Operation;
 
-use crate::activity::{Activity, Place, Places};
+use crate::activity::{Activity, MarkId, MarkIds};
 use crate::change_set::Writer;
 use crate::kind::WHOLE;
 use crate::selector::holds_accounts_or_views;
 
-/// The parts that a summary names, and the paths that it names of each.
+/// A summary names at most this many parts, and this many paths of each.
 const NAMED: usize = 3;
-/// A part names so many sessions.
+/// A part names at most this many sessions.
 const SESSIONS_NAMED: usize = 8;
 
 /// One part for each collection and operation, in the order of time.
-pub(super) fn parts(activity: &Activity<'_>, places: &Places) -> Vec<IncidentPart> {
-    let mut by_name = BTreeMap::<_, Vec<Place>>::new();
-    for place in places {
-        let kind = activity.kind(*place);
-        let is_database = activity.dropped_database(*place).is_some();
+pub(super) fn parts(activity: &Activity<'_>, mark_ids: &MarkIds) -> Vec<IncidentPart> {
+    let mut by_name = BTreeMap::<_, Vec<MarkId>>::new();
+    for mark_id in mark_ids {
+        let kind = activity.kind(*mark_id);
+        let is_database = activity.dropped_database(*mark_id).is_some();
         let collection = if is_database { "*" } else { &kind.namespace.coll };
 
         // The rename of a temporary collection is shown as the drop that it caused.
-        if places.len() == 1
-            || activity
-                .definition(*place)
-                .is_none_or(|definition| !definition.is_temporary)
-        {
+        let is_temporary = activity
+            .definition(*mark_id)
+            .is_some_and(|definition| definition.is_temporary);
+        if mark_ids.len() == 1 || !is_temporary {
             let name = (&kind.namespace.db, collection, is_database, kind.operation);
-            by_name.entry(name).or_default().push(*place);
+            by_name.entry(name).or_default().push(*mark_id);
         }
     }
 
     let mut parts = Vec::new();
-    for ((db, collection, is_database, operation), places) in by_name {
-        let span = activity.span(&places);
-        let kinds = BTreeSet::from_iter(places.iter().map(|place| activity.kind(*place)));
+    for ((db, collection, is_database, operation), mark_ids) in by_name {
+        let span = activity.span(&mark_ids);
+        let kinds = BTreeSet::from_iter(mark_ids.iter().map(|mark_id| activity.kind(*mark_id)));
         let paths = kinds.iter().flat_map(|kind| kind.fields.split(','));
         let paths = BTreeSet::from_iter(paths.filter(|path| !path.is_empty()));
 
-        let mut writers = BTreeSet::from_iter(activity.marks(&places).map(|mark| mark.writer));
+        let mut writers = BTreeSet::from_iter(activity.marks(&mark_ids).map(|mark| mark.writer));
         if writers.len() > SESSIONS_NAMED {
             writers = BTreeSet::from([Writer::Any]);
         }
@@ -74,22 +73,26 @@ pub(super) fn parts(activity: &Activity<'_>, places: &Places) -> Vec<IncidentPar
 /// What happened, as a sentence.
 pub(crate) fn summary(parts: &[IncidentPart]) -> String {
     let mut texts: Vec<String> = parts.iter().take(NAMED).map(described).collect();
-    texts.extend((parts.len() > NAMED).then(|| format!("{} more", parts.len() - NAMED)));
+    if parts.len() > NAMED {
+        texts.push(format!("{} more", parts.len() - NAMED));
+    }
     texts.join("; ")
 }
 
 /// A part in words, such as `300 updates of tier in shop.members without a session`.
 pub(crate) fn described(part: &IncidentPart) -> String {
-    let (name, count) = (&part.namespace, part.count);
+    let name = &part.namespace;
+    let count = part.count;
     let counted = |thing: &str| {
         let about = if part.is_estimate { "about " } else { "" };
         format!("{about}{count} {thing}{}", if count == 1 { "" } else { "s" })
     };
     let by = match &Vec::from_iter(part.sessions.iter().map(String::as_str))[..] {
         ["none"] => "without a session",
-        [one] if *one != "any" => "by one session",
+        [session] if *session != "any" => "by one session",
         _ => "by several sessions",
     };
+
     match (part.operation, part.fields.as_deref()) {
         (Operation::Drop, _) if part.is_database => {
             format!(

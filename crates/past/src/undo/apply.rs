@@ -27,16 +27,17 @@ use crate::writer::{Outcome, Purpose, Session};
 const RUN_SECONDS: u32 = 86_400;
 
 impl UndoPlan {
-    /// Requires that the collections of the server have the UUIDs of the backup. If the plan has only dropped
-    /// collections, any other one is asked.
+    /// Checks that the server is the source, by comparing the UUIDs of the plan's collections with those in the backup. If all of
+    /// them are dropped, it compares one other collection of each database.
     pub async fn check(&self, live: &LiveDatabase, out: &Lines) -> Result<(), RequestError> {
-        let other = |name: &str| {
+        let wrong_server = |name: &str| {
             let message = format!(
                 "the server at --to-uri does not have the {name} of this backup; pass the address of the source, or \
                  run the command again if a collection was created or dropped just now"
             );
             Err(RequestError::new(RequestErrorKind::Conflict, message))
         };
+
         let fates = self
             .catalog
             .fates
@@ -48,17 +49,19 @@ impl UndoPlan {
             let name = fate.known_as.as_ref().unwrap_or(&fate.name);
             let uuid = live.uuid(name).await?;
             if uuid.as_ref() != self.uuids.get(name) {
-                return other(&name.to_string());
+                return wrong_server(&name.to_string());
             }
             is_known |= uuid.is_some();
         }
         if is_known {
             return Ok(());
         }
-        let (mut asked, mut differs) = (BTreeSet::new(), false);
+
+        let mut tried_databases = BTreeSet::new();
+        let mut differs = false;
         for (name, uuid) in &self.uuids {
             // The user may have no right to list this database.
-            if asked.insert(&name.db)
+            if tried_databases.insert(&name.db)
                 && let Ok(found) = live.uuid(name).await
             {
                 if found == Some(*uuid) {
@@ -67,8 +70,9 @@ impl UndoPlan {
                 differs = true;
             }
         }
+
         if differs {
-            other("collections")
+            wrong_server("collections")
         } else {
             out.warn(
                 "the user in --to-uri lacks permission to list any collection that shows whether this server is \
@@ -89,7 +93,8 @@ impl UndoPlan {
         view: &mut UndoView,
         out: &Lines,
     ) -> Result<(), RequestError> {
-        let (live, features) = (session.live, session.features);
+        let live = session.live;
+        let features = session.features;
         let mut undoing = Undoing {
             intent,
             is_alone,
@@ -107,19 +112,21 @@ impl UndoPlan {
             out,
         };
         undoing.report().await?;
+
         for action in &self.catalog.first {
             action.run(live, features).await?;
         }
         self.writes.carry_out(session, &mut undoing).await?;
+
         for action in &self.catalog.last {
             match action.run(live, features).await {
-                Err(refusal) if refusal.kind == RequestErrorKind::Conflict => {
+                Err(error) if error.kind == RequestErrorKind::Conflict => {
                     undoing.view.definition_conflicts += 1;
                     undoing
                         .view
                         .definitions
                         .retain(|planned| *planned != action.to_string());
-                    let conflict = Conflict::new(ConflictKind::Rejected, refusal.message);
+                    let conflict = Conflict::new(ConflictKind::Rejected, error.message);
                     out.send(PastLine::Conflict(conflict.about(action.namespace(), None)))
                         .await?;
                 }
@@ -153,6 +160,7 @@ impl Action {
             Action::Create(data) | Action::Index(data) => (Kind::Collection, Some(data.clone())),
             Action::View(view) => (Kind::View(view.clone()), None),
         };
+
         let plan = making(&Item::new(name.clone(), kind, data), name, features);
         let command = match self {
             Action::Index(_) => doc! { "createIndexes": &name.coll, "indexes": plan.indexes },

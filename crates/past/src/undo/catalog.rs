@@ -6,6 +6,8 @@
 //! Applications write to names. So a collection that they have written to since its rename keeps its new name. Its old name is
 //! filled again as after a drop, and it continues the history of the collection that it replaced.
 
+mod renames;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -64,10 +66,10 @@ impl fmt::Display for Action {
         match self {
             Action::Rename(_, to) => write!(f, "rename {name} to {to}"),
             Action::Create(_) => write!(f, "create collection {name}"),
-            Action::Index(of) => write!(
+            Action::Index(collection) => write!(
                 f,
                 "create index {} of {name}",
-                String::from_iter(of.indexes.iter().map(name_of))
+                String::from_iter(collection.indexes.iter().map(name_of))
             ),
             Action::View(_) => write!(f, "create view {name}"),
         }
@@ -103,8 +105,9 @@ pub struct CatalogPlan {
     pub followed: Followed,
     /// `None` for a collection whose documents are not examined.
     pub(super) fates: BTreeMap<CollectionUuid, Option<Fate>>,
-    /// The actions before the documents are written, and those afterwards.
+    /// The actions that run before the documents are written.
     pub(super) first: Vec<Action>,
+    /// The actions that run after the documents are written.
     pub(super) last: Vec<Action>,
     pub(super) conflicts: Vec<(Namespace, String)>,
     pub(super) remarks: Vec<String>,
@@ -133,20 +136,21 @@ impl CatalogPlan {
             at_end: end.names_by_uuid(),
             names: end.names_by_uuid(),
         };
-        planner.renames();
-        planner.drops()?;
-        planner.documents(histories)?;
-        planner.others()?;
+
+        planner.plan_renames();
+        planner.plan_drops()?;
+        planner.plan_documents(histories)?;
+        planner.plan_other_definitions()?;
         Ok(planner.plan)
     }
 
     /// The points in time at which a rename replaced the documents of a name. The plan reads the new ones.
     pub fn replacements(&self) -> Vec<(Ts, Namespace)> {
-        let of = |fate: &Fate| {
+        let replacements_of = |fate: &Fate| {
             let drops = fate.drops.iter().filter(|dropped| dropped.is_replaced);
             Vec::from_iter(drops.map(|dropped| (dropped.at, fate.name.clone())))
         };
-        self.fates.values().flatten().flat_map(of).collect()
+        self.fates.values().flatten().flat_map(replacements_of).collect()
     }
 
     /// The existing collections that get documents.
@@ -157,14 +161,16 @@ impl CatalogPlan {
 
 struct Planner<'a> {
     plan: CatalogPlan,
+    /// The changes of definitions in the order of time, each with whether it is selected.
     history: Vec<&'a (Event, bool)>,
     survey: &'a Survey<'a>,
     /// The selected renames whose collections keep their new names.
     staying: BTreeMap<CollectionUuid, &'a Event>,
     start: &'a Dataset,
     end: &'a Dataset,
-    /// The names at the end, and after the renames of this plan.
+    /// The names at the end of the backup.
     at_end: BTreeMap<CollectionUuid, &'a Namespace>,
+    /// The names after the renames that are planned so far.
     names: BTreeMap<CollectionUuid, &'a Namespace>,
 }
 
@@ -190,6 +196,7 @@ impl<'a> Planner<'a> {
             .is_some_and(|(event, _)| event.namespace == *name && event.at > after)
     }
 
+    /// The collection that has a name after the renames that are planned so far.
     fn holder(&self, name: &Namespace) -> Option<CollectionUuid> {
         self.names
             .iter()
@@ -211,7 +218,7 @@ impl<'a> Planner<'a> {
     fn conflict(&mut self, name: &Namespace, detail: String) {
         let conflict = match name.encrypted_owner() {
             // Advice to drop or rename a state collection would damage its owner.
-            Some(owner) => (owner, format!("{ENCRYPTED}; {}", self.restore(name))),
+            Some(owner) => (owner, format!("{ENCRYPTED}; {}", self.restore_advice(name))),
             None => (name.clone(), detail),
         };
         // Every shard logs a change of an index.
@@ -220,7 +227,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn restore(&self, name: &Namespace) -> String {
+    fn restore_advice(&self, name: &Namespace) -> String {
         if name.db == "admin" {
             let at = self.start.at;
             return format!("`headwater restore NAME --at {at} --all-users --to-dir ./dump` gives the users and roles");
@@ -232,126 +239,42 @@ impl<'a> Planner<'a> {
         )
     }
 
-    /// Whether a rename dropped another collection, and that drop is selected.
-    fn replaces(&self, rename: &Event) -> bool {
-        let is_of_it = |drop: &&Event| drop.at == rename.at && Some(&drop.namespace) == rename.renamed_to.as_ref();
-        self.selected(Operation::Drop).iter().any(is_of_it)
-    }
-
-    /// Takes renames back, the last one first.
-    fn renames(&mut self) {
-        let renames = self.selected(Operation::Rename);
-        for event in renames.iter().rev() {
-            let (uuid, old, Some(new)) = (event.collection, &event.namespace, &event.renamed_to) else {
-                continue;
-            };
-            let oldest = renames
-                .iter()
-                .find(|first| first.collection == uuid)
-                .map(|first| &first.namespace);
-            let now = self.names.get(&uuid).copied();
-            let is_gone = self
-                .selected(Operation::Drop)
-                .iter()
-                .any(|drop| drop.collection == uuid);
-            let is_written = self
-                .survey
-                .written_until
-                .get(&uuid)
-                .is_some_and(|last| *last > event.at);
-            let is_taken = self
-                .holder(old)
-                .is_some_and(|holder| self.is_new(holder, old, event.at));
-            let is_only = renames
-                .iter()
-                .all(|other| other.collection != uuid || other.namespace == *old);
-            // A cluster shows a rename only later, so the documents that it brought cannot be read.
-            let (replaces, can_stay) = (self.replaces(event), self.end.members.len() == 1);
-            if event.is_of_temporary() {
-                if replaces && can_stay && (now == Some(new) || is_gone) {
-                    self.staying.insert(uuid, event);
-                    continue;
-                }
-                self.plan.fates.insert(uuid, None);
-                if now.is_some() {
-                    let detail = "it is the result of $out or a similar command; save what was written to it since, drop \
-                                  it, and run the undo again";
-                    self.conflict(new, detail.to_owned());
-                }
-            } else if now == oldest || now == Some(old) {
-            } else if new.owner().is_some() || replaces && before(event).is_ok_and(is_encrypted) {
-                // A compaction or a restore has renamed it, and what it belongs to cannot go back with it.
-                self.plan.fates.insert(uuid, None);
-                let detail = format!("its parts cannot be renamed back one by one; {}", self.restore(new));
-                self.conflict(new, detail);
-            } else if is_only && !is_gone && !replaces && (is_written || is_taken) {
-                self.staying.insert(uuid, event);
-                if now == Some(new) {
-                    let handle = handle(new);
-                    let why = if is_written {
-                        "it has later writes"
-                    } else {
-                        "its old name is in use"
-                    };
-                    let detail = format!("{why}, so its documents are copied to {old}; afterwards run {handle}.drop()");
-                    self.conflict(new, detail);
-                }
-            } else if now == Some(new) && is_only && can_stay && replaces && (is_written || is_taken) {
-                self.staying.insert(uuid, event);
-            } else if now != Some(new) {
-                self.conflict(
-                    new,
-                    format!("it was dropped or renamed again after its rename from {old}"),
-                );
-            } else if is_written {
-                let restore = self.restore(old);
-                self.conflict(new, format!("a rename back would carry later writes away; {restore}"));
-            } else if self.holder(old).is_some() {
-                self.conflict(
-                    new,
-                    format!("its old name {old} is in use; rename that collection, and run the undo again"),
-                );
-            } else {
-                self.plan.first.push(Action::Rename(new.clone(), old.clone()));
-                self.names.insert(uuid, old);
-            }
-        }
-        // A collection that is gone, and whose creation and documents are all selected, needs nothing.
-        for event in self.selected(Operation::Create) {
-            let is_gone = !self.names.contains_key(&event.collection) && !self.staying.contains_key(&event.collection);
-            if is_gone && !self.survey.with_kept_changes.contains(&event.collection) {
-                self.plan.fates.insert(event.collection, None);
-            }
-        }
-    }
-
-    fn drops(&mut self) -> Result<(), RequestError> {
+    /// Plans to refill each name that lost its collection, by a selected drop or by a rename that stays.
+    fn plan_drops(&mut self) -> Result<(), RequestError> {
         let mut by_name: BTreeMap<&Namespace, Vec<&Event>> = BTreeMap::new();
         for event in self.selected(Operation::Drop) {
             if self.plan.fates.insert(event.collection, None).is_none() {
                 by_name.entry(&event.namespace).or_default().push(event);
             }
         }
+
         for (uuid, event) in &self.staying {
             self.plan.fates.insert(*uuid, None);
-            let (of, after) = (None, event.at);
-            self.plan.followed.insert(*uuid, Continuation { of, after });
+            let ignored = Continuation {
+                of: None,
+                after: event.at,
+            };
+            self.plan.followed.insert(*uuid, ignored);
             if !event.is_of_temporary() {
                 by_name.entry(&event.namespace).or_default().push(event);
             }
         }
-        by_name
-            .values_mut()
-            .for_each(|drops| drops.sort_by_key(|event| event.at));
-        by_name
-            .into_iter()
-            .try_for_each(|(name, drops)| self.bring_back(name, &drops))
+
+        for (name, mut drops) in by_name {
+            drops.sort_by_key(|event| event.at);
+            self.bring_back(name, &drops)?;
+        }
+        Ok(())
     }
 
+    /// Plans the return of the collection that the first of `drops` took from a name.
     fn bring_back(&mut self, name: &Namespace, drops: &[&'a Event]) -> Result<(), RequestError> {
-        let (uuid, holder) = (drops[0].collection, self.holder(name));
-        let old = before(drops[0])?;
+        let uuid = drops[0].collection;
+        let holder = self.holder(name);
+        let old = definition_before(drops[0])?;
         let present = holder.map(|uuid| self.present(uuid)).transpose()?.flatten();
+
+        // The successors are the later collections of that name. A successor has an arrival if a rename gave it the name.
         let successors: Vec<_> = drops[1..].iter().map(|event| event.collection).chain(holder).collect();
         let arrival = |uuid: &CollectionUuid| {
             let rename = self
@@ -361,17 +284,13 @@ impl<'a> Planner<'a> {
             rename.map(|event| event.at)
         };
         let arrivals: Vec<_> = successors.iter().map(arrival).collect();
+
         let is_new = |uuid: &CollectionUuid| self.is_new(*uuid, name, drops[0].at) || arrival(uuid).is_some();
+        let name_at_start = self.start.names_by_uuid().get(&uuid).copied();
+        let was_sharded =
+            self.survey.sharded.contains(&uuid) || name_at_start.is_some_and(|name| self.start.chunks(name).is_some());
         let obstacle = match &present {
-            _ if self.survey.sharded.contains(&uuid)
-                || self
-                    .start
-                    .names_by_uuid()
-                    .get(&uuid)
-                    .is_some_and(|name| self.start.chunks(name).is_some()) =>
-            {
-                Some("it was sharded")
-            }
+            _ if was_sharded => Some("it was sharded"),
             _ if !successors.iter().all(is_new) => Some("another collection was renamed to its name"),
             // The tags of its documents fit only the state collections that it had.
             _ if is_encrypted(old) || present.as_ref().is_some_and(is_encrypted) => Some(ENCRYPTED),
@@ -379,36 +298,46 @@ impl<'a> Planner<'a> {
             _ => None,
         };
         if let Some(obstacle) = unwritable(old).or(obstacle) {
-            self.conflict(name, format!("{obstacle}; {}", self.restore(name)));
+            self.conflict(name, format!("{obstacle}; {}", self.restore_advice(name)));
             return Ok(());
         }
+
         for (successor, arrival) in successors.into_iter().zip(&arrivals) {
-            let (of, after) = (Some(uuid), arrival.unwrap_or(Ts::ZERO));
-            self.plan.followed.insert(successor, Continuation { of, after });
+            let continuation = Continuation {
+                of: Some(uuid),
+                after: arrival.unwrap_or(Ts::ZERO),
+            };
+            self.plan.followed.insert(successor, continuation);
             // A collection that came by a rename may have a fate under its old name.
             if arrival.is_none() {
                 self.plan.fates.insert(successor, None);
             }
         }
+
         if let Some(present) = &present {
             self.compare_options(old, present);
             // An application's insert creates no index, but another collection brings its own.
             let is_own = |index: &&Document| old.indexes.iter().any(|own| name_of(own) == name_of(index));
-            let foreign = present.indexes.iter().filter(|index| !is_own(index));
-            for index in foreign.filter(|_| arrivals.iter().any(Option::is_some)) {
-                self.keep_index(name, &name_of(index));
+            if arrivals.iter().any(Option::is_some) {
+                for index in present.indexes.iter().filter(|index| !is_own(index)) {
+                    self.keep_index(name, &name_of(index));
+                }
             }
         }
+
         if !holds_views(name) {
-            self.plan
-                .first
-                .extend(present.is_none().then(|| Action::Create(old.clone())));
+            if present.is_none() {
+                self.plan.first.push(Action::Create(old.clone()));
+            }
             let present = present.unwrap_or_else(|| PointInTimeCollection {
                 indexes: Default::default(),
                 ..old.clone()
             });
-            old.indexes.iter().for_each(|index| self.index(&present, index));
+            for index in old.indexes.iter() {
+                self.plan_index(&present, index);
+            }
         }
+
         let fate = Fate {
             name: name.clone(),
             known_as: holder.map(|holder| self.at_end[&holder].clone()),
@@ -425,13 +354,19 @@ impl<'a> Planner<'a> {
     }
 
     /// Builds an index unless the collection has it.
-    fn index(&mut self, of: &PointInTimeCollection, index: &Document) {
-        let (name, indexes) = (name_of(index), vec![index.clone()]);
-        match of.indexes.iter().find(|other| name_of(other) == name) {
+    fn plan_index(&mut self, collection: &PointInTimeCollection, index: &Document) {
+        let name = name_of(index);
+        let indexes = vec![index.clone()];
+        match collection.indexes.iter().find(|other| name_of(other) == name) {
             _ if name == "_id_" || index.contains_key("clustered") => {}
-            Some(other) if differ((&of.options, std::slice::from_ref(other)), (&of.options, &indexes)) => {
+            Some(other)
+                if differ(
+                    (&collection.options, std::slice::from_ref(other)),
+                    (&collection.options, &indexes),
+                ) =>
+            {
                 self.conflict(
-                    &of.namespace,
+                    &collection.namespace,
                     format!("another index has the name {name}; drop it, and run the undo again"),
                 );
             }
@@ -439,7 +374,7 @@ impl<'a> Planner<'a> {
             None => {
                 let action = Action::Index(PointInTimeCollection {
                     indexes: indexes.into(),
-                    ..of.clone()
+                    ..collection.clone()
                 });
                 if !self.plan.last.contains(&action) {
                     self.plan.last.push(action);
@@ -449,7 +384,8 @@ impl<'a> Planner<'a> {
     }
 
     fn keep_index(&mut self, name: &Namespace, index: &str) {
-        let (handle, index) = (handle(name), serde_json::Value::from(index));
+        let handle = in_mongosh(name);
+        let index = serde_json::Value::from(index);
         self.conflict(
             name,
             format!("an undo does not drop indexes; run {handle}.dropIndex({index})"),
@@ -461,23 +397,31 @@ impl<'a> Planner<'a> {
         if !differ((&old.options, &[]), (&present.options, &[])) {
             return;
         }
-        let (name, options) = (&present.namespace, &old.options);
+
+        let name = &present.namespace;
+        let options = &old.options;
         let mut validation = doc! { "validator": {}, "validationLevel": "strict", "validationAction": "error" };
-        let [was, is] = [old, present].map(|one| {
-            let others = one.options.clone().into_iter();
+        let [old_others, present_others] = [old, present].map(|collection| {
+            let others = collection.options.clone().into_iter();
             Document::from_iter(others.filter(|(option, _)| !validation.contains_key(option)))
         });
-        let detail = if differ((&was, &[]), (&is, &[])) {
+
+        let detail = if differ((&old_others, &[]), (&present_others, &[])) {
             format!(
                 "its options were {options}, and differ now; run collMod manually, or {}",
-                self.restore(name)
+                self.restore_advice(name)
             )
         } else {
             let mut command = doc! { "collMod": &name.coll };
             validation.extend(options.clone());
-            command.extend(validation.into_iter().filter(|(option, _)| !was.contains_key(option)));
+            command.extend(
+                validation
+                    .into_iter()
+                    .filter(|(option, _)| !old_others.contains_key(option)),
+            );
             let text = |value: Bson| value.into_relaxed_extjson();
-            let (db, command) = (text(name.db.as_str().into()), text(command.into()));
+            let db = text(name.db.as_str().into());
+            let command = text(command.into());
             format!(
                 "its validator differs; run collMod: db.getSiblingDB({db}).runCommand(EJSON.deserialize({command}))"
             )
@@ -487,10 +431,13 @@ impl<'a> Planner<'a> {
 
     /// The collections that continue one whose drops are not selected, if earlier runs took back each of these drops.
     fn brought_back(&self, uuid: CollectionUuid) -> Option<Vec<(Ts, CollectionUuid)>> {
-        let (mut chain, mut last) = (Vec::new(), uuid);
+        let mut chain = Vec::new();
+        let mut last = uuid;
         let events = || self.history.iter().map(|(event, _)| event);
         while let Some(drop) = events().find(|event| (event.collection, event.operation) == (last, Operation::Drop)) {
-            self.survey.intent.runs.all().find(|run| run.covers(drop.at))?;
+            if !self.survey.intent.runs.all().any(|run| run.covers(drop.at)) {
+                return None;
+            }
             let is_next = |event: &&Event| event.operation == Operation::Create && event.namespace == drop.namespace;
             last = events().filter(is_next).find(|event| event.at > drop.at)?.collection;
             chain.push((drop.at, last));
@@ -499,7 +446,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Decides about the collections that have no fate yet.
-    fn documents(&mut self, histories: &Histories) -> Result<(), RequestError> {
+    fn plan_documents(&mut self, histories: &Histories) -> Result<(), RequestError> {
         let at_start = self.start.names_by_uuid();
         for (uuid, trail) in &histories.trails {
             let first = &trail.names[0];
@@ -512,11 +459,13 @@ impl<'a> Planner<'a> {
             if self.plan.fates.contains_key(uuid) {
                 continue;
             }
+
             let chain = self.brought_back(*uuid).unwrap_or_default();
             for (_, successor) in &chain {
                 self.plan.followed.insert(*successor, Continuation::always(*uuid));
                 self.plan.fates.insert(*successor, None);
             }
+
             let holder = chain.last().map_or(*uuid, |(_, last)| *last);
             let present = self.present(holder)?;
             let obstacle = match &present {
@@ -533,7 +482,7 @@ impl<'a> Planner<'a> {
                     is_selected: false,
                     is_replaced: false,
                 })),
-                obstacle: obstacle.map(|obstacle| format!("{obstacle}; {}", self.restore(first))),
+                obstacle: obstacle.map(|obstacle| format!("{obstacle}; {}", self.restore_advice(first))),
             };
             self.plan.fates.insert(*uuid, Some(fate));
         }
@@ -541,39 +490,45 @@ impl<'a> Planner<'a> {
     }
 
     /// Builds dropped indexes again. Whatever would remove or change something is left to a person.
-    fn others(&mut self) -> Result<(), RequestError> {
+    fn plan_other_definitions(&mut self) -> Result<(), RequestError> {
         use Operation::{Create, CreateIndex, DropIndex, Modify};
+
         let mut dropped = Vec::new();
-        for event in [DropIndex, CreateIndex, Modify, Create]
-            .map(|operation| self.selected(operation))
-            .concat()
-        {
+        let events = [DropIndex, CreateIndex, Modify, Create].map(|operation| self.selected(operation));
+        for event in events.concat() {
             let Some(Some(fate)) = self.plan.fates.get(&event.collection).cloned() else {
                 continue;
             };
             if event.operation == Create && !self.names.contains_key(&event.collection) {
                 continue;
             }
-            let (name, indexes) = (&fate.name, event.redefined().map_or(&[][..], |it| &it.indexes));
+
+            let name = &fate.name;
+            let indexes = event.redefined().map_or(&[][..], |redefined| &redefined.indexes);
             let present = self.present(event.collection)?;
-            let Some(present) = present.filter(|_| !self.staying.contains_key(&event.collection)) else {
+            let is_staying = self.staying.contains_key(&event.collection);
+            let (Some(present), false) = (present, is_staying) else {
                 self.conflict(
                     name,
-                    format!("its definition was changed before its drop; {}", self.restore(name)),
+                    format!(
+                        "its definition was changed before its drop; {}",
+                        self.restore_advice(name)
+                    ),
                 );
                 continue;
             };
+
             let named = |index: &&Document| indexes.contains(&name_of(index));
             match (event.operation, fate.obstacle) {
                 (Create, _) if holds_views(name) => {}
                 (Create, _) => self.conflict(
                     name,
-                    format!("an undo does not drop collections; run {}.drop()", handle(name)),
+                    format!("an undo does not drop collections; run {}.drop()", in_mongosh(name)),
                 ),
                 (DropIndex, Some(obstacle)) if !present.is_capped() => self.conflict(name, obstacle),
                 (DropIndex, _) => {
-                    for index in before(event)?.indexes.iter().filter(named) {
-                        self.index(&present, index);
+                    for index in definition_before(event)?.indexes.iter().filter(named) {
+                        self.plan_index(&present, index);
                         dropped.push((event.collection, name_of(index)));
                     }
                 }
@@ -584,7 +539,7 @@ impl<'a> Planner<'a> {
                     }
                 }
                 _ => {
-                    let old = before(event)?;
+                    let old = definition_before(event)?;
                     self.compare_options(old, &present);
                     if differ((&old.options, &old.indexes), (&old.options, &present.indexes)) {
                         let changed = old.indexes.iter().filter(|index| !present.indexes.contains(index));
@@ -602,13 +557,13 @@ impl<'a> Planner<'a> {
 }
 
 /// A collection in the syntax of mongosh.
-fn handle(name: &Namespace) -> String {
+fn in_mongosh(name: &Namespace) -> String {
     let [db, collection] = [&name.db, &name.coll].map(|text| serde_json::Value::from(text.as_str()));
     format!("db.getSiblingDB({db}).getCollection({collection})")
 }
 
-fn before(event: &Event) -> Result<&PointInTimeCollection, RequestError> {
-    let before = event.redefined().and_then(|it| it.before.as_ref());
+fn definition_before(event: &Event) -> Result<&PointInTimeCollection, RequestError> {
+    let before = event.redefined().and_then(|redefined| redefined.before.as_ref());
     before.ok_or_else(|| RequestError::internal(format!("the definition of {} cannot be read", event.namespace)))
 }
 
@@ -626,12 +581,12 @@ fn expiry_of(collection: &PointInTimeCollection) -> Expiry {
 }
 
 /// Whether two pairs of options and indexes differ in more than their form.
-fn differ(one: (&Document, &[Document]), other: (&Document, &[Document])) -> bool {
-    let [one, other] = [one, other].map(|(options, indexes)| {
+fn differ(left: (&Document, &[Document]), right: (&Document, &[Document])) -> bool {
+    let [left, right] = [left, right].map(|(options, indexes)| {
         let indexes: Vec<_> = indexes.iter().map(encoded).collect();
         Canonical::of(&encoded(options), indexes.iter().map(Vec::as_slice))
     });
-    !one.differing_parts(&other).is_empty()
+    !left.differing_parts(&right).is_empty()
 }
 
 const ENCRYPTED: &str = "it uses Queryable Encryption";
@@ -642,7 +597,8 @@ fn is_encrypted(collection: &PointInTimeCollection) -> bool {
 
 /// Why single documents of a collection cannot be put back.
 fn unwritable(collection: &PointInTimeCollection) -> Option<&'static str> {
-    let (name, has) = (&collection.namespace, |option| collection.options.contains_key(option));
+    let name = &collection.namespace;
+    let has = |option| collection.options.contains_key(option);
     let reasons = [
         (collection.is_capped(), "it is capped"),
         (has("timeseries"), "it is a time series"),

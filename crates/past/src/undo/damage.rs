@@ -113,7 +113,7 @@ impl Damage {
         }
     }
 
-    /// A time where there was none, as in `deletedAt`, is the damage itself.
+    /// Whether the mistake only renewed a time stamp. A time where there was none, as in `deletedAt`, is damage instead.
     fn is_stamp(&self, name: &[u8], old: Value<'_>, new: Value<'_>) -> bool {
         old.0 == new.0 && !is_set_back(name, old, new) && are_stamps(name, &[(new, self.period)])
     }
@@ -132,7 +132,8 @@ impl Damage {
     /// The last version of a document, without this damage.
     pub fn removed_from(&self, last: &Bytes, counters: &[String]) -> (Option<Bytes>, Option<Conflict>) {
         let (Some(sound), Some(damaged)) = (&self.sound, &self.damaged) else {
-            return (self.sound.is_some().then(|| last.clone()), None);
+            let repaired = if self.sound.is_some() { Some(last.clone()) } else { None };
+            return (repaired, None);
         };
 
         let rules = Rules {

@@ -1,4 +1,7 @@
 //! Follows one document through its changes, and works out what it would be without the selected ones. Pure.
+//!
+//! A [`Course`] carries two versions along. A *selected* change moves only `present`. Any other change is *kept*: it moves
+//! `present`, and is merged into `wanted`. A *run* is an earlier undo or rewind, whose writes are in the oplog too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -88,10 +91,14 @@ impl<'a> Course<'a> {
     /// A drop deletes the document. If another collection took the name at once, the document of that one replaces it.
     pub fn drop_at(&mut self, at: Ts, is_selected: bool, after: Option<Bytes>) {
         self.sample = self.sample.take().or_else(|| after.clone());
-        match is_selected {
-            _ if self.present == after => {}
-            true => self.select(at, after),
-            false => self.keep(at, None, after),
+        if self.present == after {
+            return;
+        }
+
+        if is_selected {
+            self.select(at, after);
+        } else {
+            self.keep(at, None, after);
         }
     }
 
@@ -99,16 +106,19 @@ impl<'a> Course<'a> {
     pub fn commit(&mut self, steps: Vec<Step>) -> Result<(), RequestError> {
         let mut steps = in_order(steps, self.present.is_some()).into_iter().peekable();
         while let Some(step) = steps.next() {
-            let (mut after, mut is_candidate, mut entries) =
-                (self.after(&step, self.present.clone())?, step.is_candidate, 1);
+            let mut after = self.apply(&step, self.present.clone())?;
+            let mut is_candidate = step.is_candidate;
+            let mut entries = 1;
+
             // A delete and an insert are one update, as when a shard key moves. So is all that a run writes to a document.
             let is_of_run = self.intent.run_of(step.origin).is_some();
             while let Some(next) = steps.next_if(|_| is_of_run || after.is_none()) {
-                after = self.after(&next, after)?;
+                after = self.apply(&next, after)?;
                 is_candidate |= next.is_candidate;
                 entries += 1;
             }
-            // A filter cannot be trusted with a document that is not known, so that one is named.
+
+            // A filter cannot judge an ambiguous document, so the change is selected, and will be reported as a conflict.
             if is_candidate && (self.is_ambiguous || self.intent.selector.matches([&self.present, &after])?) {
                 self.changes += 1;
                 let is_batch = is_of_run || !self.intent.selector.written_by.is_empty();
@@ -126,7 +136,7 @@ impl<'a> Course<'a> {
         Ok(())
     }
 
-    fn after(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, RequestError> {
+    fn apply(&mut self, step: &Step, before: Option<Bytes>) -> Result<Option<Bytes>, RequestError> {
         self.is_ambiguous |= before.is_some() == (step.operation == Operation::Insert);
         let after = step.apply(&before)?;
         self.sample = self.sample.take().or_else(|| after.clone());
@@ -167,33 +177,43 @@ impl<'a> Course<'a> {
         self.checkpoints.clear();
     }
 
-    /// Cancels the write of a run against the other mistake that it took back: all changes since before that mistake count as one.
-    /// Returns whether that has settled the write.
+    /// Handles the write of a run that took back another, later mistake. All changes from the run's [`Checkpoint`] up to this write
+    /// are merged as one, so that the mistake and its undo cancel out. Returns `false` if the write needs the usual merge instead.
     fn cancel(&mut self, run: &Run, after: &Option<Bytes>) -> bool {
         let Some(earlier) = self.checkpoints.get(&run.id) else {
             return false;
         };
+
         // A run whose time includes the selection may have taken back either.
-        let is_of_other = run.since >= self.last_selected;
+        let reverts_other_mistake = run.since >= self.last_selected;
         let rules = Rules {
-            is_repair: !is_of_other,
-            counters: if is_of_other { self.rules.counters } else { &[] },
+            is_repair: !reverts_other_mistake,
+            counters: if reverts_other_mistake {
+                self.rules.counters
+            } else {
+                &[]
+            },
             ..self.rules
         };
         let (wanted, conflict) = merge([&earlier.present, after, &earlier.wanted].map(Option::as_ref), rules);
-        let is_settled = is_of_other || conflict.is_none() && *after != self.wanted;
+
+        let is_settled = reverts_other_mistake || conflict.is_none() && *after != self.wanted;
         if is_settled {
             self.conflict = earlier.conflict.clone().or(conflict);
-            (self.wanted, self.present) = (wanted, after.clone());
+            self.wanted = wanted;
+            self.present = after.clone();
         }
         is_settled
     }
 
+    /// Follows a change that is not selected, and merges it into the wanted document.
     fn keep(&mut self, at: Ts, origin: Option<Origin>, after: Option<Bytes>) {
         let Some(selected_at) = self.selected_at else {
-            (self.wanted, self.present) = (after.clone(), after);
+            self.wanted = after.clone();
+            self.present = after;
             return;
         };
+
         let run = self.intent.run_of(origin);
         if let Some(damage) = self.damages.last_mut() {
             damage.has_run |= run.is_some();
@@ -202,6 +222,7 @@ impl<'a> Course<'a> {
         if self.wanted.is_some() {
             self.last_wanted = self.wanted.clone();
         }
+
         // The command that resolves the conflicts of a run must not set back the stamps of all that this run has repaired.
         self.rules.keeps_stamps =
             self.intent.preferred.is_empty() && self.intent.runs.all().any(|run| run.covers(selected_at));
@@ -220,10 +241,12 @@ impl<'a> Course<'a> {
                 Period::at(at)
             },
         });
+
         if run.is_some_and(|run| run.reverts.iter().any(|id| self.repairs.contains(id))) {
             // The undo of an undo makes the mistake again.
             return self.skip(after);
         }
+
         for run in self.intent.runs.all().filter(|run| run.covers(at)) {
             self.checkpoints.entry(run.id).or_insert_with(|| Checkpoint {
                 present: self.present.clone(),
@@ -231,16 +254,24 @@ impl<'a> Course<'a> {
                 conflict: self.conflict.clone(),
             });
         }
+
         self.is_merged = true;
         if run.is_some_and(|run| self.cancel(run, &after)) {
             return;
         }
+        self.merge_kept(selected_at, origin, after);
+    }
+
+    /// Merges a kept change into the wanted document. It is a *repair* if a run made it to take back this same selection.
+    fn merge_kept(&mut self, selected_at: Ts, origin: Option<Origin>, after: Option<Bytes>) {
+        let run = self.intent.run_of(origin);
         let repair =
             run.filter(|run| run.since < selected_at && selected_at <= run.until && self.wanted != self.present);
         let mut rules = Rules {
             is_repair: repair.is_some(),
             ..self.rules
         };
+
         if after != self.wanted && run.is_some_and(|run| run.since < self.last_selected && selected_at <= run.until) {
             // That run may have taken back a part of this selection, which must not count a second time.
             rules.counters = &[];
@@ -250,22 +281,16 @@ impl<'a> Course<'a> {
                 self.repairs.insert(run.id);
                 self.conflict = None;
                 self.checkpoints.clear();
-            } else if run.is_none()
-                && matches!(
-                    origin,
-                    Some(Origin {
-                        is_transaction: true,
-                        ..
-                    })
-                )
-            {
+            } else if run.is_none() && origin.is_some_and(|origin| origin.is_transaction) {
                 // This may be a run that the audit log no longer has. Counting it would correct a counter twice.
                 rules.counters = &[];
             }
         }
+
         let (wanted, conflict) = merge([&self.present, &after, &self.wanted].map(Option::as_ref), rules);
         self.conflict = self.conflict.take().or(conflict);
-        (self.wanted, self.present) = (wanted, after);
+        self.wanted = wanted;
+        self.present = after;
     }
 
     /// Decides about damage that has returned since a run. Call it after the last change.
@@ -298,11 +323,11 @@ impl<'a> Course<'a> {
 
     /// Why the document cannot be written, after its last change.
     pub fn conflict(&self) -> Option<Conflict> {
-        let detail = "the oplog does not explain the document; several shards may have this _id";
-        let ambiguous = self
-            .is_ambiguous
-            .then(|| Conflict::new(ConflictKind::Ambiguous, detail));
-        ambiguous.or_else(|| self.conflict.clone())
+        if self.is_ambiguous {
+            let detail = "the oplog does not explain the document; several shards may have this _id";
+            return Some(Conflict::new(ConflictKind::Ambiguous, detail));
+        }
+        self.conflict.clone()
     }
 }
 
@@ -311,10 +336,13 @@ fn in_order(steps: Vec<Step>, mut exists: bool) -> Vec<Step> {
     if steps.len() == 1 {
         return steps;
     }
-    let (mut shards, mut ordered) = (BTreeMap::<u32, VecDeque<Step>>::new(), Vec::new());
+
+    let mut shards = BTreeMap::<u32, VecDeque<Step>>::new();
+    let mut ordered = Vec::new();
     for step in steps {
         shards.entry(step.member).or_default().push_back(step);
     }
+
     loop {
         let next = shards.values_mut().max_by_key(|steps| {
             let fits = (steps.front()?.operation == Operation::Insert) != exists;

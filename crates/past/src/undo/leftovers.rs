@@ -1,4 +1,4 @@
-//! Notices the damage that a selection leaves. Pure.
+//! Finds changes that an undo does not select although they may be part of the same mistake, so that its plan can warn. Pure.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::replay::Event;
 
 /// Similar changes within this time of a selection get a warning: a statement can stall, and users round times.
 pub const NEARBY_SECONDS: u32 = 60;
-/// Such warnings in one plan; the largest counts come first.
+/// A plan has at most this many warnings of similar changes; the largest counts come first.
 const WARNINGS: usize = 3;
 /// The changes up to this long after a selection show what incident it is part of.
 const HISTORY_SECONDS: u32 = 600;
@@ -43,7 +43,7 @@ struct Repeats {
     earlier: u64,
     just_before: u64,
     just_after: u64,
-    /// After those, within a minute of the incident.
+    /// Later than `just_after`, but within a minute of the incident.
     soon: u64,
     later: u64,
 }
@@ -55,7 +55,7 @@ struct Deletions {
     last: Millis,
     /// Whether a selected one came since the last break.
     has_selected: bool,
-    /// The others since that break, while none did.
+    /// The unselected ones since the last break, until a selected one comes.
     pending: u64,
     adjoining: u64,
 }
@@ -105,7 +105,10 @@ pub(super) struct Leftovers<'a> {
 /// The entry of a kind, unless there are too many.
 fn entry<T: Default>(kinds: &mut BTreeMap<Kind, T>, kind: Kind) -> Option<&mut T> {
     let has_room = kinds.len() < limits::CHANGE_SHAPES_MAX || kinds.contains_key(&kind);
-    has_room.then(|| kinds.entry(kind).or_default())
+    if !has_room {
+        return None;
+    }
+    Some(kinds.entry(kind).or_default())
 }
 
 fn count(counts: &mut BTreeMap<Kind, u64>, kind: Kind) {
@@ -172,15 +175,15 @@ impl<'a> Leftovers<'a> {
         }
     }
 
-    /// Where the left rows begin that only their changes can show to be excluded: an id merges rows that users exclude one by one.
+    /// The earliest start of the left rows that the user has not excluded by their ids; `None` if no row is excluded. The id of an
+    /// incident merges rows that users exclude one by one, so only a replay shows whether such a row is excluded after all.
     pub fn begin_of_undecided_rows(&self) -> Option<Ts> {
         let excluded = &self.intent.selector.except_rows;
-        let id = self
-            .intent
-            .selector
-            .incident
-            .as_ref()
-            .filter(|_| !excluded.is_empty())?;
+        if excluded.is_empty() {
+            return None;
+        }
+
+        let id = self.intent.selector.incident.as_ref()?;
         id.left
             .iter()
             .filter(|row| !excluded.contains(row))
@@ -261,7 +264,7 @@ impl<'a> Leftovers<'a> {
         }
     }
 
-    /// `filtered` changes of the selected time fail only a filter.
+    /// The warnings for the plan. `filtered` is the number of changes that only a filter on documents has left out.
     pub fn findings(&mut self, filtered: u64) -> Findings {
         let mut findings = Findings::default();
         if let Some(id) = &self.intent.selector.incident {
@@ -306,18 +309,14 @@ impl<'a> Leftovers<'a> {
         for (kind, repeats) in self.repeats.iter().filter(|(kind, _)| self.selected.contains_key(kind)) {
             if repeats.is_mixed {
                 let rate = repeats.earlier as f64 / observed as f64;
-                let most = MASS + (EXCESS * rate * PAUSE as f64) as u64;
+                let threshold = MASS + (EXCESS * rate * PAUSE as f64) as u64;
                 findings.uncertain += (rate * duration as f64).ceil() as u64;
-                before += if repeats.just_before >= most {
-                    repeats.just_before
-                } else {
-                    0
-                };
-                after += if repeats.just_after >= most {
-                    repeats.just_after
-                } else {
-                    0
-                };
+                if repeats.just_before >= threshold {
+                    before += repeats.just_before;
+                }
+                if repeats.just_after >= threshold {
+                    after += repeats.just_after;
+                }
                 continue;
             }
 
@@ -366,10 +365,13 @@ impl<'a> Leftovers<'a> {
             let is_own = |kind: &Kind| kind.operation == part.operation && kind.namespace.to_string() == part.namespace;
             let selected = self.selected.iter().filter(|(kind, _)| is_own(kind));
             let count = part.count.saturating_sub(selected.map(|(_, count)| count).sum());
-            (count > 0 && !part.is_database).then(|| described(&IncidentPart { count, ..part.clone() }))
+            if count == 0 || part.is_database {
+                return None;
+            }
+            Some(described(&IncidentPart { count, ..part.clone() }))
         };
 
-        // A minute of history is too little to vouch for an id.
+        // The warning names no id, since a minute of history is too little for a reliable one.
         let mut warnings = Vec::new();
         for incident in Judgement::of(activity, &Selection::default()).incidents() {
             let rest = Vec::from_iter(incident.parts.iter().filter_map(rest_of).take(WARNINGS)).join("; ");
@@ -393,19 +395,22 @@ impl<'a> Leftovers<'a> {
                     is_manual && kind.has_session == own.has_session
                 }
         };
+
         let similar = self
             .nearby
             .iter()
             .filter(|(kind, _)| self.selected.keys().any(|own| resembles(kind, own)));
         let mut similar: Vec<_> = similar.collect();
         similar.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+
         let warning = |(kind, count): (&Kind, &u64)| {
             let what = match kind.operation {
                 Operation::Insert => "inserts".to_owned(),
                 Operation::Delete => "deletions".to_owned(),
                 _ => format!("updates of {}", kind.fields),
             };
-            let (name, with) = (&kind.namespace, if kind.has_session { "with" } else { "without" });
+            let name = &kind.namespace;
+            let with = if kind.has_session { "with" } else { "without" };
             format!("{what} in {name} {with} a session, within a minute of this time, are not selected: {count}")
         };
         similar.into_iter().take(WARNINGS).map(warning).collect()

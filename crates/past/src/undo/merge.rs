@@ -70,7 +70,7 @@ pub(super) fn merge(states: [Option<&Bytes>; 3], rules: Rules<'_>) -> (Option<By
     if let [Some(before), Some(after), Some(wanted)] = states
         && [(before, wanted), (before, after), (after, wanted)]
             .iter()
-            .all(|(one, other)| differ_in_tags(one, other))
+            .all(|(version, other)| differ_in_tags(version, other))
     {
         return (Some(wanted.clone()), Some(Conflict::of_encrypted_fields()));
     }
@@ -88,8 +88,8 @@ pub(super) fn merge(states: [Option<&Bytes>; 3], rules: Rules<'_>) -> (Option<By
 }
 
 /// Whether two versions differ in a field with Queryable Encryption. Queries would miss a mixture of their fields and tags.
-pub(super) fn differ_in_tags(one: &[u8], other: &[u8]) -> bool {
-    raw::find(one, SEARCH_TAGS) != raw::find(other, SEARCH_TAGS)
+pub(super) fn differ_in_tags(version: &[u8], other: &[u8]) -> bool {
+    raw::find(version, SEARCH_TAGS) != raw::find(other, SEARCH_TAGS)
 }
 
 struct Merger<'a> {
@@ -102,13 +102,16 @@ impl<'a> Merger<'a> {
     /// The first rule that fits decides.
     fn value(&mut self, values: [Option<Value<'a>>; 3]) -> Merged<'a> {
         let [before, after, wanted] = values;
-        let same = |value: Option<Value<'a>>| value.map(|(kind, bytes)| (kind, Cow::Borrowed(bytes)));
-        if after == before || after == wanted && (self.rules.is_repair || self.path.is_empty() && after.is_none()) {
-            return same(wanted);
+        let borrowed = |value: Option<Value<'a>>| value.map(|(kind, bytes)| (kind, Cow::Borrowed(bytes)));
+
+        let is_document_deleted = self.path.is_empty() && after.is_none();
+        if after == before || (after == wanted && (self.rules.is_repair || is_document_deleted)) {
+            return borrowed(wanted);
         }
         if wanted == before {
-            return same(after);
+            return borrowed(after);
         }
+
         let path = String::from_utf8_lossy(&self.path.join(&b'.')).into_owned();
         let combined = match values {
             [
@@ -116,19 +119,20 @@ impl<'a> Merger<'a> {
                 Some((kind::DOCUMENT, a)),
                 Some((kind::DOCUMENT, w)),
             ] => self.fields([b, a, w]),
-            [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => appended([b, a, w]),
-            _ if self.rules.counters.contains(&path) => counted(values),
-            [Some(selected), Some(kept), _] if self.is_stamp(wanted, selected, kept) => return same(after),
+            [Some((kind::ARRAY, b)), Some((kind::ARRAY, a)), Some((kind::ARRAY, w))] => merge_append([b, a, w]),
+            _ if self.rules.counters.contains(&path) => merge_counter(values),
+            [Some(selected), Some(kept), _] if self.is_stamp(wanted, selected, kept) => return borrowed(after),
             _ => None,
         };
+
         match (combined, self.rules.prefer) {
             (Some((kind, bytes)), _) => Some((kind, Cow::Owned(bytes))),
-            (None, Some(Preference::Later)) => same(after),
-            (None, Some(Preference::Earlier)) => same(wanted),
+            (None, Some(Preference::Later)) => borrowed(after),
+            (None, Some(Preference::Earlier)) => borrowed(wanted),
             (None, None) => {
                 let path = (!self.path.is_empty()).then_some(path);
                 self.conflict.get_or_insert_with(|| conflict(path, values));
-                same(wanted)
+                borrowed(wanted)
             }
         }
     }
@@ -148,24 +152,24 @@ impl<'a> Merger<'a> {
     /// Merges documents by field; `None` if one of them repeats a name.
     fn fields(&mut self, documents: [&'a [u8]; 3]) -> Option<(u8, Vec<u8>)> {
         let [before, after, wanted] = documents.map(Fields::of);
-        let (before, after, wanted) = (before?, after?, wanted?);
+        let before = before?;
+        let after = after?;
+        let wanted = wanted?;
+
         let is_reordered = !before.names_in(&after).eq(after.names_in(&before));
         let (first, second) = if is_reordered {
             (&after, &wanted)
         } else {
             (&wanted, &after)
         };
-        let (mut seen, mut out) = (BTreeSet::new(), Vec::new());
-        for name in first
-            .names
-            .iter()
-            .chain(&second.names)
-            .chain(&before.names)
-            .filter(|name| seen.insert(**name))
-        {
+
+        let mut seen = BTreeSet::new();
+        let mut out = Vec::new();
+        let names = first.names.iter().chain(&second.names).chain(&before.names);
+        for name in names.filter(|name| seen.insert(**name)) {
             self.path.push(name);
-            if let Some((kind, value)) = self.value([&before, &after, &wanted].map(|one| one.values.get(name).copied()))
-            {
+            let values = [&before, &after, &wanted].map(|fields| fields.values.get(name).copied());
+            if let Some((kind, value)) = self.value(values) {
                 raw::element(
                     &mut out,
                     Element {
@@ -211,13 +215,19 @@ fn enclosed(elements: &[u8]) -> Vec<u8> {
 
 /// Positions do not identify elements, so only an append is merged, and only if it means the same for the wanted array:
 /// `$addToSet` would skip an element that it has, and `$slice` depends on its length.
-fn appended(arrays: [&[u8]; 3]) -> Option<(u8, Vec<u8>)> {
-    let [before, after, wanted] =
-        arrays.map(|array| Vec::from_iter(raw::elements(array).flatten().map(|one| (one.kind, one.value))));
+fn merge_append(arrays: [&[u8]; 3]) -> Option<(u8, Vec<u8>)> {
+    let [before, after, wanted] = arrays.map(|array| {
+        Vec::from_iter(
+            raw::elements(array)
+                .flatten()
+                .map(|element| (element.kind, element.value)),
+        )
+    });
     let new = after.strip_prefix(&before[..])?;
     if wanted.len() != before.len() || !BTreeSet::from_iter(new).is_disjoint(&wanted.iter().collect()) {
         return None;
     }
+
     let mut out = Vec::new();
     for (index, (kind, value)) in wanted.iter().chain(new).enumerate() {
         raw::index(&mut out, *kind, index);
@@ -227,8 +237,8 @@ fn appended(arrays: [&[u8]; 3]) -> Option<(u8, Vec<u8>)> {
 }
 
 /// `wanted + after − before` in the widest of their types; `None` unless that is exact.
-fn counted(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
-    let whole = |value: Option<Value<'_>>| match value {
+fn merge_counter(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
+    let integer = |value: Option<Value<'_>>| match value {
         None => Some(0),
         Some((kind::DOUBLE, bytes)) => {
             let number = f64::from_le_bytes(bytes.try_into().ok()?);
@@ -236,8 +246,9 @@ fn counted(values: [Option<Value<'_>>; 3]) -> Option<(u8, Vec<u8>)> {
         }
         Some((kind, value)) => Element { kind, name: b"", value }.number().map(i128::from),
     };
+
     let [before, after, wanted] = values;
-    let sum = whole(wanted)? + whole(Some(after?))? - whole(before)?;
+    let sum = integer(wanted)? + integer(Some(after?))? - integer(before)?;
     let has = |wanted| values.iter().flatten().any(|(kind, _)| *kind == wanted);
     if has(kind::DOUBLE) {
         (sum.abs() <= EXACT_DOUBLES).then(|| (kind::DOUBLE, (sum as f64).to_le_bytes().into()))
@@ -269,16 +280,20 @@ fn conflict(path: Option<String>, values: [Option<Value<'_>>; 3]) -> Conflict {
 
 /// `wanted` with the value that `source` has at a path. A parent that is no document in `wanted` stays as it is.
 pub(super) fn with_field_of(wanted: &[u8], source: &[u8], path: &str) -> Vec<u8> {
-    let (name, rest) = path
-        .split_once('.')
-        .map_or((path, None), |(name, rest)| (name, Some(rest)));
-    let (mut theirs, mut out) = (raw::find(source, name).ok().flatten(), Vec::new());
+    let (name, rest) = match path.split_once('.') {
+        Some((name, rest)) => (name, Some(rest)),
+        None => (path, None),
+    };
+
+    let mut theirs = raw::find(source, name).ok().flatten();
+    let mut out = Vec::new();
     for field in raw::elements(wanted).flatten() {
         match (field.name == name.as_bytes(), rest, field.document()) {
-            (true, None, _) => theirs
-                .take()
-                .into_iter()
-                .for_each(|theirs| raw::element(&mut out, theirs)),
+            (true, None, _) => {
+                if let Some(theirs) = theirs.take() {
+                    raw::element(&mut out, theirs);
+                }
+            }
             (true, Some(rest), Some(inner)) => {
                 let source = theirs
                     .and_then(|theirs| theirs.document())
@@ -294,6 +309,8 @@ pub(super) fn with_field_of(wanted: &[u8], source: &[u8], path: &str) -> Vec<u8>
             _ => raw::element(&mut out, field),
         }
     }
+
+    // A field that only `source` has is appended.
     match (theirs, rest) {
         (Some(theirs), None) => raw::element(&mut out, theirs),
         (Some(theirs), Some(rest)) if theirs.document().is_some() && raw::find(wanted, name) == Ok(None) => {

@@ -34,9 +34,9 @@ const EXAMPLE_CANDIDATES: u64 = 100;
 
 /// What an undo will do.
 pub struct UndoPlan {
-    /// The selection begins after this position…
+    /// The selection begins after this position.
     pub since: Ts,
-    /// …and ends with this one.
+    /// The selection ends with this position.
     pub until: Ts,
     /// The newest state that the plan knows.
     pub end: Ts,
@@ -88,11 +88,13 @@ impl UndoPlan {
             transactions: BTreeMap::new(),
             tied_conflicts: Vec::new(),
         };
-        let (mut reader, at_start) = (histories.read(), start.names_by_uuid());
+
+        let mut reader = histories.read();
+        let at_start = start.names_by_uuid();
         for (uuid, fate) in draft.catalog.fates.clone() {
             if let Some(fate) = fate {
                 draft
-                    .collection(uuid, &fate, (start, at_start.get(&uuid).copied()), end, &mut reader)
+                    .add_collection(uuid, &fate, start, at_start.get(&uuid).copied(), end, &mut reader)
                     .await?;
             }
         }
@@ -101,6 +103,7 @@ impl UndoPlan {
                 "no change is selected; `headwater changes NAME` takes the same options, and shows what they select";
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let filtered = draft.filtered;
         let mut plan = draft.finish(end, scratch).await?;
         let findings = survey.findings(filtered);
@@ -124,6 +127,7 @@ impl UndoPlan {
         for remark in self.catalog.remarks.iter().chain(&self.writes.remarks) {
             out.warn(remark.clone()).await?;
         }
+
         let mut conflicts = self.conflicts.read();
         while let Some((_, row)) = conflicts.next().await? {
             out.send(PastLine::Conflict(
@@ -135,6 +139,7 @@ impl UndoPlan {
     }
 }
 
+/// An [`UndoPlan`] while it is being made.
 struct Draft<'a> {
     survey: &'a Survey<'a>,
     catalog: CatalogPlan,
@@ -162,37 +167,42 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Follows the documents that have candidates, and after a drop all others too.
-    async fn collection(
+    /// Follows the documents that have candidates, and after a drop all others too. `name` is that of the collection in `start`.
+    async fn add_collection(
         &mut self,
         uuid: CollectionUuid,
         fate: &Fate,
-        (start, name): (&Dataset, Option<&Namespace>),
+        start: &Dataset,
+        name: Option<&Namespace>,
         end: &Dataset,
         reader: &mut Reader<'_>,
     ) -> Result<(), RequestError> {
         let destination = self
             .planner
             .destination(Destination::new(fate.name.clone(), end, fate.known_as.as_ref()));
-        let (is_dropped, mut at_start) = (
-            fate.drops.iter().any(|dropped| dropped.is_selected),
-            start.by_key_of(name)?,
-        );
+        let is_dropped = fate.drops.iter().any(|dropped| dropped.is_selected);
+        let mut at_start = start.by_key_of(name)?;
+
         // Only the chunks show which shard's changes count, so the result is compared with what a router sees at the end.
         let sharded = fate.known_as.as_ref().filter(|name| end.chunks(name).is_some());
         let mut at_end = end.by_key_of(sharded)?;
         let mut prefetch = Prefetch::default();
-        // The documents at the begin, and then those that replaced them at each drop.
-        let mut scans = vec![name.filter(|_| is_dropped).map(|name| (start, name))];
-        scans.extend(fate.drops.iter().map(|dropped| {
-            let replacement = self.replacements.get(&dropped.at).filter(|_| dropped.is_replaced);
-            replacement.map(|dataset| (dataset, &fate.name))
-        }));
-        let scans = scans.into_iter().map(|scan| {
-            scan.map(|(dataset, name)| dataset.in_order(name, KeyRange::ALL, None))
-                .transpose()
-        });
-        let mut scans: Vec<_> = scans.collect::<Result<_, _>>()?;
+
+        // The first scan has the documents at the start, if a selected drop took them. Then there is one for each drop, with the
+        // documents that a rename put in their place.
+        let mut scans = vec![match name {
+            Some(name) if is_dropped => Some(start.in_order(name, KeyRange::ALL, None)?),
+            _ => None,
+        }];
+        let replacements = self.replacements;
+        for dropped in &fate.drops {
+            scans.push(match replacements.get(&dropped.at) {
+                Some(dataset) if dropped.is_replaced => Some(dataset.in_order(&fate.name, KeyRange::ALL, None)?),
+                _ => None,
+            });
+        }
+
+        // The scans and the journal are merged by key. `stored` has the next document of each scan, and `changed` the journal's key.
         let mut stored = vec![None::<(DocumentKey, Bytes)>; scans.len()];
         let mut changed = reader.next_document(uuid).await?;
         loop {
@@ -215,6 +225,7 @@ impl Draft<'_> {
                 .iter_mut()
                 .map(|next| Some(next.take_if(|(next, _)| *next == key)?.1));
             let states: Vec<Option<Bytes>> = states.collect();
+
             let has_changes = changed.as_ref() == Some(&key);
             if is_dropped || reader.may_be_selected().await? {
                 let found = if is_dropped {
@@ -226,6 +237,7 @@ impl Draft<'_> {
                     }
                     at_start.get_from(&mut prefetch, &key).await?
                 };
+
                 let mut course = Course::new(self.survey.intent, &key, &found);
                 follow(
                     &mut course,
@@ -234,6 +246,7 @@ impl Draft<'_> {
                     &states[1..],
                 )
                 .await?;
+
                 self.filtered += course.filtered;
                 if course.selected_at.is_some() {
                     self.view.changes += course.changes;
@@ -241,16 +254,17 @@ impl Draft<'_> {
                         sharded.is_some() && at_end.get_from(&mut prefetch, &key).await? != course.present.as_slice();
                     let returns = course.present.is_none() && course.wanted.is_some();
                     self.revived += u64::from(returns && found.is_empty());
-                    self.document(course, fate, destination).await?;
+                    self.add_document(course, fate, destination).await?;
                 }
             }
+
             if has_changes {
                 changed = reader.next_document(uuid).await?;
             }
         }
     }
 
-    async fn document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), RequestError> {
+    async fn add_document(&mut self, course: Course<'_>, fate: &Fate, destination: usize) -> Result<(), RequestError> {
         if !self.names.contains(&fate.name) {
             self.names.insert(fate.name.clone());
         }
@@ -258,6 +272,7 @@ impl Draft<'_> {
             self.view_definition(&course);
             return Ok(());
         }
+
         self.view.documents += 1;
         let number = self.view.documents;
         for (id, changes) in &course.transactions {
@@ -266,32 +281,39 @@ impl Draft<'_> {
             *selected += changes;
         }
         if self.transactions.len() + self.ties.edges() / 2 > limits::WRITE_DEPENDENCIES_MAX {
-            let most = limits::WRITE_DEPENDENCIES_MAX;
+            let limit = limits::WRITE_DEPENDENCIES_MAX;
             return Err(RequestError::invalid(format!(
-                "the selected transactions changed more than {most} documents; undo shorter time ranges, the latest \
+                "the selected transactions changed more than {limit} documents; undo shorter time ranges, the latest \
                  first"
             )));
         }
+
         let is_tied = !course.transactions.is_empty();
         let obstacle = fate
             .obstacle
             .as_ref()
             .map(|obstacle| Conflict::new(ConflictKind::Definition, obstacle));
         if let Some(conflict) = obstacle.or_else(|| course.conflict()) {
-            self.tied_conflicts.extend(is_tied.then_some(number));
+            if is_tied {
+                self.tied_conflicts.push(number);
+            }
             self.view.conflicts += 1;
-            return self.list(conflict.about(&fate.name, course.sample.as_deref())).await;
+            return self
+                .add_conflict(conflict.about(&fate.name, course.sample.as_deref()))
+                .await;
         }
         if course.present == course.wanted {
             self.view.already_right += 1;
             self.view.superseded += u64::from(!course.is_sound());
             return Ok(());
         }
+
         self.replaced += u64::from(course.is_replaced);
         let due = course.wanted.as_ref().and_then(|wanted| fate.expiry.due(wanted));
         if due.is_some_and(|due| due <= i64::from(self.survey.end.seconds())) {
             *self.expired.entry(fate.name.clone()).or_default() += 1;
         }
+
         let write = Write {
             number,
             destination,
@@ -318,13 +340,9 @@ impl Draft<'_> {
         self.planner.add(write).await
     }
 
-    async fn list(&mut self, conflict: UndoConflict) -> Result<(), RequestError> {
-        self.conflicts
-            .push(
-                Vec::new(),
-                serde_json::to_vec(&conflict).map_err(RequestError::internal)?,
-            )
-            .await
+    async fn add_conflict(&mut self, conflict: UndoConflict) -> Result<(), RequestError> {
+        let row = serde_json::to_vec(&conflict).map_err(RequestError::internal)?;
+        self.conflicts.push(Vec::new(), row).await
     }
 
     fn view_definition(&mut self, course: &Course<'_>) {
@@ -344,6 +362,7 @@ impl Draft<'_> {
     }
 
     async fn finish(mut self, end: &Dataset, scratch: &Arc<dyn Blocks>) -> Result<UndoPlan, RequestError> {
+        // A transaction is undone whole or not at all, so a conflict holds back every document that is tied to it.
         let mut held_back = BTreeSet::new();
         self.ties.reach(self.tied_conflicts.iter().copied(), &mut held_back);
         let tied = std::mem::replace(&mut self.tied, Spool::new(scratch)).finish();
@@ -353,22 +372,25 @@ impl Draft<'_> {
             if held_back.contains(&write.number) {
                 self.view.conflicts += 1;
                 let conflict = Conflict::new(ConflictKind::SameTransaction, "");
-                self.list(conflict.about(self.planner.name(&write), Some(write.document())))
+                self.add_conflict(conflict.about(self.planner.name(&write), Some(write.document())))
                     .await?;
             } else {
                 self.write(&write, is_merged[..] == [1]).await?;
             }
         }
+
         for (name, detail) in std::mem::take(&mut self.catalog.conflicts) {
             self.view.definition_conflicts += 1;
-            self.list(Conflict::new(ConflictKind::Definition, detail).about(&name, None))
+            self.add_conflict(Conflict::new(ConflictKind::Definition, detail).about(&name, None))
                 .await?;
         }
         self.warn();
+
         let mut footprint = self.survey.footprint;
         for action in self.catalog.first.iter().chain(&self.catalog.last) {
             footprint.add_step(action.operation(), action.namespace());
         }
+
         Ok(UndoPlan {
             footprint,
             last_writes: self.survey.last_writes.clone(),
@@ -428,11 +450,12 @@ impl Draft<'_> {
                 "documents return that did not exist at --since; if the mistake inserted them, select those inserts too",
             ),
         ] {
-            self.catalog
-                .remarks
-                .extend((count > 0).then(|| format!("{what}: {count}")));
+            if count > 0 {
+                self.catalog.remarks.push(format!("{what}: {count}"));
+            }
         }
-        // A few would have expired without the incident too.
+
+        // The undo is in vain only if most documents expire again. A few would have expired without the incident too.
         let is_in_vain =
             self.survey.intent.selector.incident.is_some() && 2 * self.expired.values().sum::<u64>() > self.view.write;
         let list = if is_in_vain {
@@ -462,7 +485,10 @@ pub(super) async fn follow(
         }
         course.commit(steps)?;
     }
-    drops.for_each(|(dropped, after)| course.drop_at(dropped.at, dropped.is_selected, after.clone()));
+
+    for (dropped, after) in drops {
+        course.drop_at(dropped.at, dropped.is_selected, after.clone());
+    }
     course.finish();
     Ok(())
 }

@@ -27,21 +27,24 @@ impl UndoPlan {
         let everything = Interest::everything();
         let mut present = backup.deployment_at(end, &Namespaces::Nothing).await?;
         let mut followed = Followed::new();
+
+        // A replay can reveal more collections that the journal must follow. It is then repeated with them.
         loop {
             let mut survey = Survey::new(&intent, since, until, end);
-            // A part of a row must not pass for all of it. The plan then names the row as left, and needs no older image.
+            // If only a part of the left rows can be read, that part is forgotten, and the plan reports those rows as left.
             if !matches!(read_left_rows(backup, window, &mut survey, out).await, Ok(true)) {
                 survey = Survey::new(&intent, since, until, end);
             }
 
             let mut journal = Journal::new(backup.scratch(), followed.clone());
             for (member, stretches) in window.iter().enumerate() {
-                let Some(stretch) = stretches.first().map(|one| one.begun_earlier(NEARBY_SECONDS)) else {
+                let Some(stretch) = stretches.first().map(|stretch| stretch.begun_earlier(NEARBY_SECONDS)) else {
                     continue;
                 };
                 let Some(mut replay) = backup.replay(member, &stretch, &everything, out).await? else {
                     continue;
                 };
+
                 let mut changed = BTreeMap::new();
                 while let Some(event) = replay.next().await? {
                     // The undo of its drop would bring such a collection back empty.
@@ -58,18 +61,21 @@ impl UndoPlan {
                     }
                     survey.add(event, member as u32, &mut journal).await?;
                 }
+
                 if let Some((_, name)) = changed.iter().find(|(uuid, _)| replay.lacks(**uuid)) {
                     return Err(broken(&format!(
                         "{name} entered or left the backup in that time; choose other collections with --ns-include"
                     )));
                 }
             }
+
             let histories = journal.finish();
             // Plans need the whole history of a renamed collection, and the journal then needs the successors of dropped ones.
             if histories.renamed.keys().any(|uuid| !followed.contains_key(uuid)) {
                 followed = histories.renamed;
                 continue;
             }
+
             let start = backup.deployment_at(since, &histories.names()?).await?;
             if let Some(doubt) = start.doubts.first() {
                 return Err(broken(doubt));
@@ -79,6 +85,7 @@ impl UndoPlan {
                 followed = catalog.followed;
                 continue;
             }
+
             if backup.is_cluster() {
                 present = backup.deployment_at(end, &catalog.names()?).await?;
             }
@@ -86,6 +93,7 @@ impl UndoPlan {
             for (position, name) in catalog.replacements() {
                 replacements.insert(position, backup.deployment_at(position, &Namespaces::One(name)).await?);
             }
+
             return UndoPlan::new(
                 &mut survey,
                 &histories,
@@ -120,7 +128,7 @@ async fn read_left_rows(
     for (member, stretches) in window.iter().enumerate() {
         let end = stretches
             .first()
-            .map_or(since, |one| one.begun_earlier(NEARBY_SECONDS).start.until);
+            .map_or(since, |stretch| stretch.begun_earlier(NEARBY_SECONDS).start.until);
         if end <= begin {
             continue;
         }
@@ -141,9 +149,9 @@ async fn read_left_rows(
 }
 
 /// The error for a backup that lacks some of the changes.
-pub fn broken(why: &str) -> RequestError {
+pub fn broken(reason: &str) -> RequestError {
     RequestError::new(
         RequestErrorKind::NotRestorable,
-        format!("an undo needs every change from --since to the present, but {why}"),
+        format!("an undo needs every change from --since to the present, but {reason}"),
     )
 }

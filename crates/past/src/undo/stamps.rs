@@ -16,7 +16,7 @@ const TOLERANCE_SECONDS: i64 = 300;
 const LOCAL_TOLERANCE_SECONDS: i64 = 60;
 /// The offsets of time zones, in quarters of an hour.
 const ZONES: RangeInclusive<i64> = -48..=56;
-/// The seconds of the years 2001 to 2106. No number lies here in two units.
+/// The seconds of the years 2001 to 2106. A number falls into this range in at most one unit, such as milliseconds.
 const PLAUSIBLE_SECONDS: RangeInclusive<i64> = 1_000_000_000..=u32::MAX as i64;
 
 /// The numbers by which frameworks count the updates of a document. A plain `version` is often data.
@@ -101,7 +101,7 @@ fn of_number(number: i64) -> Option<i64> {
 }
 
 fn of_text(text: &str) -> Option<i64> {
-    // A day alone is data.
+    // A date without a time of day is no stamp.
     if !text.contains(':') {
         return None;
     }

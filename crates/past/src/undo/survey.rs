@@ -1,4 +1,4 @@
-//! Takes the changes of a replay for an undo.
+//! Sorts the changes of a replay for an undo: decides which are selected, feeds the journal, and notes what else the plan needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::replay::{Detail, Event};
 use crate::runs::{Footprint, RunId};
 use crate::selector::session_text;
 
-/// A plan names so many sessions.
+/// A plan names at most this many sessions.
 const SESSIONS_NAMED: usize = 8;
 /// Memory of a change of a definition, with the options and indexes before it.
 const DEFINITION_BYTES: usize = 4096;
@@ -83,25 +83,30 @@ impl<'a> Survey<'a> {
         if event.is_migration || event.at > self.end {
             return Ok(());
         }
+
         let is_in_time = self.since < event.at && event.at <= self.until;
         if let Some(origin) = event.origin.filter(|origin| origin.is_transaction && is_in_time)
             && self.transactions.len() < limits::WRITE_DEPENDENCIES_MAX
         {
             *self.transactions.entry(origin.id()).or_default() += 1;
         }
+
         let selector = &self.intent.selector;
-        let (is_chosen, run) = (selector.follows(&event), self.intent.run_of(event.origin));
+        let is_chosen = selector.follows(&event);
+        let run = self.intent.run_of(event.origin);
         if let Some(run) = run {
             let last = self.last_writes.entry(run.id).or_insert(event.at);
             *last = event.at.max(*last);
         }
-        // Otherwise the same command would take back its own first attempt.
+
+        // The writes of runs are selected only on request. Otherwise a repeated command would take back its own first attempt.
         let is_spared = run.is_some() && !selector.names_session() && !selector.is_of_rows(&event);
         let fits = is_chosen && is_in_time && selector.admits(&event);
         let is_candidate = fits && !is_spared;
         if fits && is_spared {
             self.spared.extend(run.map(|run| run.id.to_string()));
         }
+
         let is_followed = is_chosen || journal.follows(event.collection);
         let selected = is_candidate.then(|| Kind::of(&event));
         if let Some(kind) = &selected {
@@ -114,6 +119,7 @@ impl<'a> Survey<'a> {
         if run.is_none() && selector.written_by.is_empty() {
             self.leftovers.add(&event, is_followed, selected);
         }
+
         if event.at <= self.since || !is_followed {
             return Ok(());
         }
@@ -144,7 +150,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// What the selection leaves. `filtered` changes fail only its filters.
+    /// The warnings for the plan. `filtered` is the number of changes that only a filter on documents has left out.
     pub(super) fn findings(&mut self, filtered: u64) -> Findings {
         let mut findings = self.leftovers.findings(filtered);
         findings.warnings.extend(self.spared.iter().map(|id| {

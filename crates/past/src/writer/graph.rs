@@ -14,9 +14,9 @@ impl Graph {
     }
 
     /// Makes two nodes need each other.
-    pub fn tie(&mut self, one: u64, other: u64) {
-        self.add(one, other);
-        self.add(other, one);
+    pub fn tie(&mut self, node: u64, other: u64) {
+        self.add(node, other);
+        self.add(other, node);
     }
 
     pub fn edges(&self) -> usize {
@@ -29,9 +29,12 @@ impl Graph {
 
     /// The roots and all that they need, without the nodes in `seen`. Outside cycles, each comes after those that it needs.
     pub fn reach(&self, roots: impl IntoIterator<Item = u64>, seen: &mut BTreeSet<u64>) -> Vec<u64> {
-        let (mut order, mut path) = (Vec::new(), Vec::new());
+        let mut order = Vec::new();
+        let mut path = Vec::new();
         for root in roots {
-            path.extend(seen.insert(root).then(|| (root, self.needs(root))));
+            if seen.insert(root) {
+                path.push((root, self.needs(root)));
+            }
             while let Some((node, needs)) = path.last_mut() {
                 match needs.find(|needed| seen.insert(*needed)) {
                     Some(needed) => path.push((needed, self.needs(needed))),
@@ -49,7 +52,10 @@ impl Graph {
     pub fn components(&self) -> Vec<(u64, Vec<u64>)> {
         let reversed = Graph(self.0.iter().map(|(node, needed)| (*needed, *node)).collect());
         let order = reversed.reach(reversed.0.iter().map(|(node, _)| *node), &mut BTreeSet::new());
-        let (mut seen, mut levels, mut components) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+
+        let mut seen = BTreeSet::new();
+        let mut levels = BTreeMap::new();
+        let mut components = Vec::new();
         for root in order.into_iter().rev() {
             let members = self.reach([root], &mut seen);
             let needed = members.iter().flat_map(|member| self.needs(*member));
@@ -58,7 +64,9 @@ impl Graph {
                 .max()
                 .map_or(0, |below| below + 1);
             levels.extend(members.iter().map(|member| (*member, level)));
-            components.extend((!members.is_empty()).then_some((level, members)));
+            if !members.is_empty() {
+                components.push((level, members));
+            }
         }
         components
     }

@@ -85,7 +85,8 @@ impl Write {
 
     /// The unique values that it gives up, and those that it takes.
     fn moves(&self, destinations: &[Destination]) -> (Vec<u64>, Vec<u64>) {
-        let (mut gives, mut takes) = (Vec::new(), Vec::new());
+        let mut gives = Vec::new();
+        let mut takes = Vec::new();
         for (number, index) in destinations[self.destination].unique.iter().enumerate() {
             let values = |document| index.values((self.destination, number), document);
             let [old, new] =
@@ -123,7 +124,8 @@ impl Write {
     }
 
     pub fn decode(mut bytes: Bytes) -> Write {
-        let (number, destination) = (bytes.get_u64(), bytes.get_u64() as usize);
+        let number = bytes.get_u64();
+        let destination = bytes.get_u64() as usize;
         let mut state = || Some(take_part(&mut bytes)).filter(|document| !document.is_empty());
         Write {
             number,
@@ -196,20 +198,18 @@ impl Planner {
             units: writes.finish(),
             remarks: Vec::new(),
         };
+
         let mut rows = writes.units.read();
         while !givers.is_empty()
             && let Some((_, row)) = rows.next().await?
         {
             let write = Write::decode(row);
-            for giver in write
-                .moves(&writes.destinations)
-                .1
-                .iter()
-                .filter_map(|value| givers.get(value))
-            {
+            let (_, takes) = write.moves(&writes.destinations);
+            for giver in takes.iter().filter_map(|value| givers.get(value)) {
                 needs.add(write.number, *giver);
             }
         }
+
         if needs.edges() > 0 {
             writes.units = writes.in_units(needs).await?;
             writes.remarks = writes.warnings().await?;
@@ -232,16 +232,20 @@ impl Writes {
         Ok(())
     }
 
+    /// Sorts the writes by their level in `needs`, and gives those of one unit the same key.
     async fn in_units(&self, needs: Graph) -> Result<Sorted, RequestError> {
-        let mut places = BTreeMap::new();
+        let mut levels_and_units = BTreeMap::new();
         for (level, members) in needs.components() {
+            // The number of its second member identifies a unit. A single write has none, and keeps a key of its own.
             let unit = members.get(1).copied();
-            places.extend(members.into_iter().map(|member| (member, (level, unit))));
+            levels_and_units.extend(members.into_iter().map(|member| (member, (level, unit))));
         }
-        let (mut rows, mut units) = (self.units.read(), Spool::new(&self.scratch));
+
+        let mut rows = self.units.read();
+        let mut units = Spool::new(&self.scratch);
         while let Some((_, row)) = rows.next().await? {
             let write = Write::decode(row.clone());
-            let key = match places.get(&write.number).copied().unwrap_or_default() {
+            let key = match levels_and_units.get(&write.number).copied().unwrap_or_default() {
                 (level, None) => write.key(level, &self.destinations),
                 (level, Some(unit)) => [level, u64::MAX, unit].map(u64::to_be_bytes).concat(),
             };
@@ -251,7 +255,9 @@ impl Writes {
     }
 
     async fn warnings(&self) -> Result<Vec<String>, RequestError> {
-        let (mut rows, mut remarks, mut previous) = (self.units.read(), BTreeSet::new(), Bytes::new());
+        let mut rows = self.units.read();
+        let mut remarks = BTreeSet::new();
+        let mut previous = Bytes::new();
         while let Some(Unit { key, writes, .. }) = Unit::read(&mut rows).await? {
             if key == previous {
                 remarks.insert(
@@ -302,7 +308,9 @@ impl Unit {
         let Some(key) = rows.peek().await?.cloned() else {
             return Ok(None);
         };
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+
+        let mut writes = Vec::new();
+        let mut bytes = 0;
         while writes.len() < limits::WRITE_UNIT_DOCUMENTS
             && bytes < limits::WRITE_UNIT_BYTES
             && let Some((_, row)) = rows.next_with(&key).await?
@@ -324,15 +332,19 @@ pub(super) fn sequence(mut writes: Vec<Write>, destinations: &[Destination]) -> 
     let givers = moves
         .iter()
         .flat_map(|(node, (gives, _))| gives.iter().map(|value| (*value, *node)));
-    let (givers, mut needs): (BTreeMap<u64, u64>, _) = (givers.collect(), Graph::default());
+    let givers: BTreeMap<u64, u64> = givers.collect();
+
+    let mut needs = Graph::default();
     for (node, (_, takes)) in &moves {
-        takes
-            .iter()
-            .filter_map(|value| givers.get(value))
-            .for_each(|giver| needs.add(*node, *giver));
+        for giver in takes.iter().filter_map(|value| givers.get(value)) {
+            needs.add(*node, *giver);
+        }
     }
-    let (mut freed, mut ordered) = (BTreeSet::new(), Vec::new());
+
+    let mut freed = BTreeSet::new();
+    let mut ordered = Vec::new();
     for node in needs.reach(0..writes.len() as u64, &mut BTreeSet::new()) {
+        // A giver that is not written yet is part of a cycle. Deleting it frees its values, and makes its own write an insert.
         for giver in needs.needs(node).filter(|giver| freed.insert(*giver)) {
             let giver = &mut writes[giver as usize];
             ordered.push(Write {

@@ -24,9 +24,9 @@ use crate::runs::RunId;
 const WRITE_CONFLICT: i32 = 112;
 const FAILED_VALIDATION: i32 = 121;
 /// Errors of a whole command that its documents caused: a validator, a transaction too large, a duplicate key.
-const OF_DOCUMENTS: [i32; 4] = [FAILED_VALIDATION, 257, 388, code::DUPLICATE_KEY];
+const DOCUMENT_ERRORS: [i32; 4] = [FAILED_VALIDATION, 257, 388, code::DUPLICATE_KEY];
 /// Errors for `bypassDocumentValidation`: the user lacks the right, or the validation level forbids it (`InvalidOptions`).
-const OF_BYPASSING: [i32; 3] = [code::UNAUTHORIZED, code::BAD_VALUE, 72];
+const BYPASS_ERRORS: [i32; 3] = [code::UNAUTHORIZED, code::BAD_VALUE, 72];
 
 /// Why a transaction has not committed.
 pub(super) enum TransactionError {
@@ -34,16 +34,16 @@ pub(super) enum TransactionError {
     Contended,
     /// The server rejected one of its documents, for this reason. Most replies also show the number of its write.
     Rejected(String, Option<u64>),
-    /// A validator rejected a document, or the server rejected bypassing it. The next attempt differs.
-    Validated,
+    /// A validator rejected a document, or the server rejected bypassing it. The next attempt switches the bypass.
+    BypassChanged,
     /// Another attempt may succeed, as after an election.
     Transient(RequestError),
     Fatal(RequestError),
 }
 
 impl From<RequestError> for TransactionError {
-    fn from(refusal: RequestError) -> TransactionError {
-        TransactionError::Fatal(refusal)
+    fn from(error: RequestError) -> TransactionError {
+        TransactionError::Fatal(error)
     }
 }
 
@@ -66,8 +66,10 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     /// Starts a session; nothing is written yet.
     pub async fn start(live: &'a LiveDatabase) -> Result<Session<'a>, RequestError> {
-        let driver = async { live.target.client().await?.start_session().await }.await;
-        let driver = driver.map_err(|error| live.error("a session", &error))?;
+        let session_error = |error: Error| live.error("a session", &error);
+        let client = live.target.client().await.map_err(session_error)?;
+        let driver = client.start_session().await.map_err(session_error)?;
+
         let id = match driver.id().get("id") {
             Some(Bson::Binary(id)) => id.bytes[..].try_into().ok().map(u128::from_be_bytes),
             _ => None,
@@ -75,7 +77,7 @@ impl<'a> Session<'a> {
         Ok(Session {
             live,
             run: RunId::of(id.ok_or_else(|| RequestError::internal("the session has no UUID"))?),
-            features: Features::of(&live.target.about().await.map_err(|fault| live.explained(fault))?),
+            features: Features::of(&live.target.about().await.map_err(|error| live.explained(error))?),
             driver,
             number: 0,
             bypasses: BTreeMap::new(),
@@ -85,27 +87,32 @@ impl<'a> Session<'a> {
     pub(super) async fn begin(&mut self) -> Result<(), TransactionError> {
         let begun = start_transaction(&mut self.driver).await;
         self.number += i64::from(begun.is_ok());
-        begun.map_err(|error| self.setback("a transaction", &error))
+        begun.map_err(|error| self.classify("a transaction", &error))
     }
 
-    /// Inserts documents without a transaction. Returns the places of those that the server rejected; `None` if it is not known
+    /// Inserts documents without a transaction. Returns the indexes of those that the server rejected; `None` if it is not known
     /// what a majority has.
     pub(super) async fn insert(&mut self, to: &Destination, documents: &[Bytes]) -> Option<BTreeSet<usize>> {
         // Only a retryable write has its session in the oplog. An empty transaction takes its number from the driver, and sends
         // nothing.
         self.begin().await.ok()?;
         self.abort().await;
+
         let mut command = batch::insert(&self.collection(to), documents).ok()?;
         command.append(bson::raw::cstr!("txnNumber"), self.number);
         let database = self.driver.client().database(&to.name.db);
         let reply = database.run_raw_command(command).session(&mut self.driver).await.ok()?;
+
         let errors = reply.get_array("writeErrors").into_iter().flatten();
-        let places = errors.map(|error| {
+        let indexes = errors.map(|error| {
             let error = error.as_document()?;
-            let is_final = OF_DOCUMENTS.contains(&error.get_i32("code").ok()?);
-            Some(error.get_i32("index").ok().filter(|_| is_final)? as usize)
+            if !DOCUMENT_ERRORS.contains(&error.get_i32("code").ok()?) {
+                return None;
+            }
+            Some(error.get_i32("index").ok()? as usize)
         });
-        let rejected: BTreeSet<usize> = places.collect::<Option<_>>()?;
+        let rejected: BTreeSet<usize> = indexes.collect::<Option<_>>()?;
+
         let is_known = written(&reply) == Some(documents.len() - rejected.len());
         (is_known && !reply.contains_key("writeConcernError")).then_some(rejected)
     }
@@ -121,7 +128,7 @@ impl<'a> Session<'a> {
     /// The driver repeats a commit once. If its result is still unknown, the run stops, and the next one finds it in the oplog.
     pub(super) async fn commit(&mut self) -> Result<(), TransactionError> {
         let committed = self.driver.commit_transaction().await;
-        committed.map_err(|error| self.setback("a commit", &error))
+        committed.map_err(|error| self.classify("a commit", &error))
     }
 
     pub(super) async fn abort(&mut self) {
@@ -136,15 +143,17 @@ impl<'a> Session<'a> {
         writes: &[&Write],
         destinations: &[Destination],
     ) -> Result<Found, TransactionError> {
-        let (mut wanted, mut found) = (BTreeMap::<usize, Vec<&[u8]>>::new(), Found::new());
+        let mut wanted = BTreeMap::<usize, Vec<&[u8]>>::new();
+        let mut found = Found::new();
         for write in writes {
             wanted.entry(write.destination).or_default().push(write.document());
         }
+
         for (destination, wanted) in wanted {
             let name = &destinations[destination].name;
             let find = batch::find_by_ids(&name.coll, &wanted).map_err(RequestError::internal)?;
             let documents = self.find(&name.db, find).await;
-            for document in documents.map_err(|error| self.setback(&format!("reading {name}"), &error))? {
+            for document in documents.map_err(|error| self.classify(&format!("reading {name}"), &error))? {
                 let key = DocumentKey::of_document(&document).map_err(RequestError::internal)?;
                 found.entry((destination, key)).or_default().push(document);
             }
@@ -176,6 +185,7 @@ impl<'a> Session<'a> {
             let raw = batch::in_transaction(&to, command.verb, &command.statements).map_err(RequestError::internal)?;
             let database = self.driver.client().database(&to.name.db);
             let reply = database.run_raw_command(raw).session(&mut self.driver).await;
+
             let failure = match &reply {
                 Ok(reply) => first_error(reply).and_then(|error| error.get_i32("code").ok()),
                 Err(error) => error_code(error),
@@ -184,13 +194,14 @@ impl<'a> Session<'a> {
             // Documents can be older than their validator. Bypassing it needs a right of its own, so that is tried only now.
             let bypass = match (failure, self.bypasses.get(&to.name)) {
                 (_, None) if needs_bypass => Some(true),
-                (Some(code), Some(true)) if OF_BYPASSING.contains(&code) => Some(false),
+                (Some(code), Some(true)) if BYPASS_ERRORS.contains(&code) => Some(false),
                 _ => None,
             };
             if let Some(bypass) = bypass {
                 self.bypasses.insert(to.name, bypass);
-                return Err(TransactionError::Validated);
+                return Err(TransactionError::BypassChanged);
             }
+
             let reply = reply.map_err(|error| {
                 if is_unreadable(&error) {
                     TransactionError::Rejected(
@@ -198,7 +209,7 @@ impl<'a> Session<'a> {
                         None,
                     )
                 } else {
-                    self.setback(&format!("writing to {}", to.name), &error)
+                    self.classify(&format!("writing to {}", to.name), &error)
                 }
             });
             match reply.and_then(|reply| check(&reply, &command)) {
@@ -212,10 +223,10 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn setback(&self, what: &str, error: &Error) -> TransactionError {
+    fn classify(&self, what: &str, error: &Error) -> TransactionError {
         match error_code(error) {
             Some(WRITE_CONFLICT) => TransactionError::Contended,
-            Some(code) if OF_DOCUMENTS.contains(&code) => {
+            Some(code) if DOCUMENT_ERRORS.contains(&code) => {
                 TransactionError::Rejected(message::plain(&error.to_string()), None)
             }
             _ if error.contains_label(TRANSIENT_TRANSACTION_ERROR) => {
@@ -251,15 +262,14 @@ fn check(reply: &Document, command: &Command) -> Result<(), TransactionError> {
             code if code::PASSING.contains(&code) || code::OF_THE_PLACE.contains(&code) => {
                 TransactionError::Transient(RequestError::new(RequestErrorKind::Unavailable, reason))
             }
-            _ => TransactionError::Rejected(
-                reason,
-                error
-                    .get_i32("index")
-                    .ok()
-                    .and_then(|index| *command.numbers.get(index as usize)?),
-            ),
+            _ => {
+                let index = error.get_i32("index").ok();
+                let number = index.and_then(|index| *command.numbers.get(index as usize)?);
+                TransactionError::Rejected(reason, number)
+            }
         });
     }
+
     if written(reply) == Some(command.documents) {
         Ok(())
     } else {

@@ -21,28 +21,32 @@ impl UniqueIndex {
     /// `None` if the index is not unique.
     pub fn of(spec: &[u8]) -> Option<UniqueIndex> {
         let field = |name| raw::find(spec, name).ok().flatten();
-        let says = |name| field(name).is_some_and(|flag| flag.is_true());
+        let is_set = |name| field(name).is_some_and(|flag| flag.is_true());
         let paths = raw::elements(field("key")?.document()?).flatten();
         let partial = field("partialFilterExpression").and_then(|filter| RawDocument::from_bytes(filter.value).ok());
-        (says("unique") || says("prepareUnique")).then(|| UniqueIndex {
+        if !is_set("unique") && !is_set("prepareUnique") {
+            return None;
+        }
+
+        Some(UniqueIndex {
             paths: paths
                 .map(|path| String::from_utf8_lossy(path.name).into_owned())
                 .collect(),
-            is_sparse: says("sparse"),
+            is_sparse: is_set("sparse"),
             partial: partial.and_then(|filter| Filter::parse(filter, &Collation::simple()).ok()),
         })
     }
 
     /// The values of a document. `index` keeps them apart from those of other indexes.
     pub fn values(&self, index: impl Hash, document: &[u8]) -> BTreeSet<u64> {
-        if self
-            .partial
-            .as_ref()
-            .is_some_and(|filter| !filter.matches(document).unwrap_or(true))
+        if let Some(filter) = &self.partial
+            && !filter.matches(document).unwrap_or(true)
         {
             return BTreeSet::new();
         }
-        let (mut values, mut is_indexed) = (BTreeSet::from([hash(index)]), !self.is_sparse);
+
+        let mut values = BTreeSet::from([hash(index)]);
+        let mut is_indexed = !self.is_sparse;
         for path in &self.paths {
             let mut found = Vec::new();
             collect(crate::whole(document), &path.split('.').collect::<Vec<_>>(), &mut found);
@@ -50,6 +54,8 @@ impl UniqueIndex {
             if found.is_empty() {
                 found.extend(DocumentKey::of_id(kind::NULL, &[]));
             }
+
+            // A compound index has an entry for each combination of the values of its paths.
             let longer = values
                 .iter()
                 .flat_map(|prefix| found.iter().map(move |value| hash((prefix, value))));
@@ -67,9 +73,11 @@ fn hash(value: impl Hash) -> u64 {
 
 fn collect(value: Element<'_>, path: &[&str], found: &mut Vec<DocumentKey>) {
     match (value.kind, path) {
-        (kind::ARRAY, _) => raw::elements(value.value)
-            .flatten()
-            .for_each(|element| collect(element, path, found)),
+        (kind::ARRAY, _) => {
+            for element in raw::elements(value.value).flatten() {
+                collect(element, path, found);
+            }
+        }
         (_, []) => found.extend(DocumentKey::of_id(value.kind, value.value)),
         (kind::DOCUMENT, [name, rest @ ..]) => {
             if let Ok(Some(field)) = raw::find(value.value, name) {
