@@ -45,31 +45,45 @@ impl AddAssign for Audited {
 /// Reads every interior node of a layer, checks that the blockstore has every leaf, and reads those of the sample.
 /// It is an error if the counts of parents and children differ.
 pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sample) -> Result<Audited, HeadError> {
-    let (mut audited, mut batch, mut begun) = (Audited::default(), Vec::new(), VecDeque::new());
+    let mut audited = Audited::default();
+    // The sampled leaves that are not requested yet, and the batches of those that are.
+    let mut batch = Vec::new();
+    let mut requested = VecDeque::new();
     // The nodes still to visit; at most one node's children per level.
-    let mut left = vec![(layer.root.level, layer.root.entry())];
+    let mut to_visit = vec![(layer.root.level, layer.root.entry())];
     // The next parents of leaves, which are read together.
     let mut parents = VecDeque::new();
-    while let Some((level, entry)) = left.pop() {
+
+    while let Some((level, entry)) = to_visit.pop() {
         if level > 0 {
             if parents.is_empty() {
-                let siblings = left.iter().rev().take_while(|(other, _)| (level, *other) == (1, 1));
-                let ids = siblings.take(limits::VALIDATE_LEAVES_AT_ONCE).map(|(_, one)| one.id);
+                let siblings = to_visit.iter().rev().take_while(|(other, _)| (level, *other) == (1, 1));
+                let ids = siblings
+                    .take(limits::VALIDATE_LEAVES_AT_ONCE)
+                    .map(|(_, sibling)| sibling.id);
                 let ids: Vec<_> = std::iter::once(entry.id).chain(ids).collect();
                 parents = try_join_all(ids.into_iter().map(|id| blocks.get(id))).await?.into();
             }
-            let fault = |fault| HeadError::Node { id: entry.id, fault };
-            if let Node::Interior(node) = Node::decode(parents.pop_front().unwrap_or_default(), level).map_err(fault)? {
+
+            let invalid_node = |error| HeadError::Node {
+                id: entry.id,
+                fault: error,
+            };
+            if let Node::Interior(node) =
+                Node::decode(parents.pop_front().unwrap_or_default(), level).map_err(invalid_node)?
+            {
                 let below: u64 = node.children.iter().map(|child| child.records).sum();
-                agree(&entry, below)?;
-                left.extend(node.children.into_iter().map(|child| (level - 1, child)));
+                check_count(&entry, below)?;
+                to_visit.extend(node.children.into_iter().map(|child| (level - 1, child)));
             }
             continue;
         }
+
         if !blocks.contains(entry.id) {
             return Err(StoreError::NotFound(format!("block {}", entry.id)).into());
         }
         audited.records += entry.records;
+
         if (sample.offset + audited.leaves).is_multiple_of(sample.one_in.max(1)) {
             // At most one large leaf is in memory.
             let is_large = entry.bytes > limits::LEAF_MAX_BYTES as u64;
@@ -77,20 +91,21 @@ pub(crate) async fn layer(blocks: &Arc<dyn Blocks>, layer: &Layer, sample: Sampl
             audited.leaves_read += 1;
             if is_large || batch.len() == limits::VALIDATE_LEAVES_AT_ONCE {
                 let reading = blocks.read_ahead(batch.iter().map(|leaf| leaf.id).collect());
-                begun.push_back((std::mem::take(&mut batch), reading));
+                requested.push_back((std::mem::take(&mut batch), reading));
                 let kept = if is_large { 0 } else { limits::VALIDATE_BATCHES_AHEAD };
-                for (leaves, reading) in begun.drain(..begun.len().saturating_sub(kept)) {
+                for (leaves, reading) in requested.drain(..requested.len().saturating_sub(kept)) {
                     verify(blocks, &leaves, reading.await).await?;
                 }
             }
         }
         audited.leaves += 1;
     }
+
     verify(blocks, &batch, Vec::new()).await?;
-    for (leaves, reading) in begun {
+    for (leaves, reading) in requested {
         verify(blocks, &leaves, reading.await).await?;
     }
-    agree(&layer.root.entry(), audited.records)?;
+    check_count(&layer.root.entry(), audited.records)?;
     Ok(audited)
 }
 
@@ -108,14 +123,18 @@ async fn verify_leaf(blocks: &Arc<dyn Blocks>, entry: &Entry, raw: Option<Bytes>
         Some(raw) => raw,
         None => blocks.get(entry.id).await?,
     };
-    let fault = |fault| HeadError::Node { id: entry.id, fault };
-    match Node::decode(raw, 0).map_err(fault)? {
-        Node::Leaf(leaf) => agree(entry, leaf.len() as u64),
+
+    let invalid_node = |error| HeadError::Node {
+        id: entry.id,
+        fault: error,
+    };
+    match Node::decode(raw, 0).map_err(invalid_node)? {
+        Node::Leaf(leaf) => check_count(entry, leaf.len() as u64),
         Node::Interior(_) => Ok(()),
     }
 }
 
-fn agree(entry: &Entry, records: u64) -> Result<(), HeadError> {
+fn check_count(entry: &Entry, records: u64) -> Result<(), HeadError> {
     if entry.records == records {
         return Ok(());
     }

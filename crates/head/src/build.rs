@@ -31,13 +31,18 @@ use crate::yield_budget::YieldBudget;
 /// More overlapping runs than this are taken to interleave. The ends of parts and interrupted scans give two or three.
 const INTERLEAVED_OVER: usize = 8;
 
-/// The keys from the first on, and below the second.
+/// A range of keys. The default has all keys.
 #[derive(Clone, Debug, Default)]
-pub struct KeyRange(Option<Bytes>, Option<Bytes>);
+pub struct KeyRange {
+    /// Inclusive.
+    start: Option<Bytes>,
+    /// Exclusive.
+    end: Option<Bytes>,
+}
 
 impl KeyRange {
     fn ends_after(&self, key: &[u8]) -> bool {
-        self.1.as_ref().is_none_or(|end| key < end)
+        self.end.as_ref().is_none_or(|end| key < end)
     }
 }
 
@@ -87,22 +92,26 @@ impl Builder {
         for slice in slices {
             window
                 .push(slice.payload.clone())
-                .map_err(|fault| HeadError::document(meta.uuid, fault))?;
+                .map_err(|error| HeadError::document(meta.uuid, error))?;
         }
-        let (sorted, capped) = (window.take_all(), is_capped(meta.options.as_bytes()));
+        let sorted = window.take_all();
+        let capped = is_capped(meta.options.as_bytes());
+
         let mut writer = TreeWriter::new(self.blocks.clone());
-        let (mut pace, mut value) = (YieldBudget::default(), Vec::new());
-        for one in sorted.iter() {
-            let slice = &slices[one.piece];
-            let place = first_place(slice.number) + u64::from(one.at);
+        let mut yield_budget = YieldBudget::default();
+        let mut value = Vec::new();
+        for item in sorted.iter() {
+            let slice = &slices[item.piece];
+            let place = first_place(slice.number) + u64::from(item.at);
             value.clear();
-            stack::bottom(slice.payload.slice_ref(one.document), place, capped).encode(&mut value);
-            writer.add(one.key, &value).await?;
-            pace.step().await;
+            stack::bottom(slice.payload.slice_ref(item.document), place, capped).encode(&mut value);
+            writer.add(item.key, &value).await?;
+            yield_budget.step().await;
         }
+
         Ok(SortedRun {
             root: writer.finish().await?,
-            first: Bytes::copy_from_slice(sorted.iter().next().map_or(&[], |one| one.key)),
+            first: Bytes::copy_from_slice(sorted.iter().next().map_or(&[], |item| item.key)),
             next_place: slices.last().map_or(0, end_place),
         })
     }
@@ -117,6 +126,7 @@ impl Builder {
                     "its order in a capped collection was not sent; resync this deployment",
                 ));
             }
+
             let mut writer = TreeWriter::new(self.blocks.clone());
             for ListedLeaf { entry, .. } in run {
                 if !self.blocks.contains(entry.id) {
@@ -151,13 +161,18 @@ impl Builder {
         let interleaved = overlapping(runs.to_vec())
             .into_iter()
             .filter(|group| group.len() > INTERLEAVED_OVER);
-        // Runs of random ids each span all keys, while those of a writer that lags overlap only their neighbours. So many are asked.
+
+        // Runs of random ids each span all keys, but those of a writer that lags overlap only their neighbours. So the distribution
+        // of the keys is sampled from many runs.
         let mut roots = Vec::from_iter(interleaved.flatten());
-        roots.sort_by(|one, other| one.last.cmp(&other.last));
+        roots.sort_by(|a, b| a.last.cmp(&b.last));
         let sample = roots.iter().step_by(roots.len().div_ceil(limits::MERGE_FAN_IN).max(1));
         let mut subtrees = try_join_all(sample.map(|root| self.children(root))).await?.concat();
         subtrees.sort();
-        let (total, mut before) = (subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>(), 0);
+
+        // A range ends with the subtree at which the running sum of bytes passes the next equal share of the total.
+        let total = subtrees.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        let mut before = 0;
         let range_at = |bytes: u64| bytes * limits::MERGED_RANGES as u64 / (total + 1);
         let ends_range = |(_, bytes): &&(Bytes, u64)| {
             before += bytes;
@@ -165,18 +180,24 @@ impl Builder {
         };
         let mut bounds = Vec::from_iter(subtrees.iter().filter(ends_range).map(|(last, _)| last));
         bounds.dedup();
+
         let bound = |n: usize| bounds.get(n).copied().cloned();
         Ok((0..=bounds.len())
-            .map(|n| KeyRange(n.checked_sub(1).and_then(bound), bound(n)))
+            .map(|n| KeyRange {
+                start: n.checked_sub(1).and_then(bound),
+                end: bound(n),
+            })
             .collect())
     }
 
     /// The last key and the bytes of each child of a root.
     async fn children(&self, root: &Root) -> Result<Vec<(Bytes, u64)>, HeadError> {
-        let (mut cursor, mut children) = (Cursor::new(self.blocks.clone(), Some(root), None), Vec::new());
+        let mut cursor = Cursor::new(self.blocks.clone(), Some(root), None);
+        let mut children = Vec::new();
         if root.level > 0 {
             cursor.open().await?;
         }
+
         while let Position::Subtree { entry, .. } = cursor.position() {
             children.push((entry.last.clone(), entry.bytes));
             cursor.skip();
@@ -187,8 +208,9 @@ impl Builder {
     /// Like [`Builder::merge`] for a range of keys. The results for all [`Builder::ranges`] are runs that do not overlap.
     pub async fn merge_range(&self, mut runs: Vec<SortedRun>, range: KeyRange) -> Result<SortedRun, HeadError> {
         let next_place = runs.iter().map(|run| run.next_place).max().unwrap_or_default();
-        let first = range.0.clone().unwrap_or_default();
+        let first = range.start.clone().unwrap_or_default();
         runs.retain(|run| range.ends_after(&run.first) && run.root.as_ref().is_some_and(|root| root.last >= first));
+
         let mut groups = overlapping(runs);
         for roots in &mut groups {
             let mut at = 0;
@@ -198,6 +220,7 @@ impl Builder {
                 roots.splice(adjacent, merged);
             }
         }
+
         let root = self.concatenated(&groups, &range).await?;
         Ok(SortedRun {
             root,
@@ -208,15 +231,16 @@ impl Builder {
 
     /// One tree of these groups of runs; all keys of a group are below those of the next.
     async fn concatenated(&self, groups: &[Vec<Root>], range: &KeyRange) -> Result<Option<Root>, HeadError> {
-        if let ([group], KeyRange(None, None)) = (groups, range)
+        if let ([group], KeyRange { start: None, end: None }) = (groups, range)
             && let [only] = &group[..]
         {
             return Ok(Some(only.clone()));
         }
+
         let mut writer = TreeWriter::new(self.blocks.clone());
-        let mut pace = YieldBudget::default();
+        let mut yield_budget = YieldBudget::default();
         for group in groups {
-            self.merge_into(&mut writer, group, range, &mut pace).await?;
+            self.merge_into(&mut writer, group, range, &mut yield_budget).await?;
         }
         writer.finish().await
     }
@@ -226,21 +250,22 @@ impl Builder {
         writer: &mut TreeWriter,
         runs: &[Root],
         range: &KeyRange,
-        pace: &mut YieldBudget,
+        yield_budget: &mut YieldBudget,
     ) -> Result<(), HeadError> {
         let interleaves = runs.len() > INTERLEAVED_OVER;
         let expected = if interleaves { Expected::All } else { Expected::Some };
-        let mut cursors = tree::cursors(&self.blocks, runs.iter(), range.0.as_ref(), expected);
+        let mut cursors = tree::cursors(&self.blocks, runs.iter(), range.start.as_ref(), expected);
         // The first subtree of a cursor may begin before the range, and must not be taken whole.
-        if interleaves || range.0.is_some() {
+        if interleaves || range.start.is_some() {
             try_join_all(cursors.iter_mut().map(Cursor::descend)).await?;
         }
+
         let mut merge = Merge::<()>::new(cursors.into_iter().map(Run::Tree).collect());
         loop {
-            match merge
+            let step = merge
                 .next(|_, level, entry| range.ends_after(&entry.last) && writer.could_reuse(level, entry))
-                .await?
-            {
+                .await?;
+            match step {
                 Some(Step::Subtree { level, entry, .. }) => {
                     writer.reuse(level, &entry).await?;
                 }
@@ -251,7 +276,7 @@ impl Builder {
                 }
                 None | Some(Step::Record { .. }) => return Ok(()),
             }
-            pace.step().await;
+            yield_budget.step().await;
         }
     }
 }
@@ -259,7 +284,11 @@ impl Builder {
 /// Which of so many runs to merge next, if those before `at` were merged in this pass. It takes no more than it must for the
 /// rest to fit into one merge, since each of them is stored once more.
 fn next_merge(runs: usize, at: usize) -> Option<std::ops::Range<usize>> {
-    let count = (runs.checked_sub(limits::MERGE_FAN_IN + 1)? + 2).min(limits::MERGE_FAN_IN);
+    if runs <= limits::MERGE_FAN_IN {
+        return None;
+    }
+
+    let count = (runs - limits::MERGE_FAN_IN + 1).min(limits::MERGE_FAN_IN);
     let start = if at + 1 < runs { at } else { 0 };
     Some(start..runs.min(start + count))
 }
@@ -272,14 +301,16 @@ fn overlapping(runs: Vec<SortedRun>) -> Vec<Vec<Root>> {
     let mut runs: Vec<(Bytes, usize, Root)> = numbered
         .filter_map(|(number, run)| Some((run.first, number, run.root?)))
         .collect();
-    runs.sort_by(|one, other| one.0.cmp(&other.0));
-    let (mut groups, mut last) = (Vec::<BTreeMap<usize, Root>>::new(), Bytes::new());
+    runs.sort_by(|a, b| a.0.cmp(&b.0));
+
+    let mut groups = Vec::<BTreeMap<usize, Root>>::new();
+    let mut last = Bytes::new();
     for (first, number, root) in runs {
-        let is_apart = first > last;
+        let overlaps = first <= last;
         last = last.max(root.last.clone());
-        match groups.last_mut().filter(|_| !is_apart) {
-            Some(group) => group.extend([(number, root)]),
-            None => groups.push([(number, root)].into()),
+        match groups.last_mut() {
+            Some(group) if overlaps => group.extend([(number, root)]),
+            _ => groups.push([(number, root)].into()),
         }
     }
     groups.into_iter().map(|group| group.into_values().collect()).collect()
@@ -296,9 +327,10 @@ fn end_place(slice: &SlicePayload) -> u64 {
 }
 
 /// Whether a tree would have these two leaves next to each other.
-fn are_neighbours(one: &ListedLeaf, next: &ListedLeaf) -> bool {
+fn are_neighbours(leaf: &ListedLeaf, next: &ListedLeaf) -> bool {
     let len = record_len(next.first.len(), next.entry.bytes as usize);
-    one.entry.last < next.first && (one.entry.sealed || (next.entry.records == 1 && boundary::is_always_boundary(len)))
+    leaf.entry.last < next.first
+        && (leaf.entry.sealed || (next.entry.records == 1 && boundary::is_always_boundary(len)))
 }
 
 #[cfg(test)]

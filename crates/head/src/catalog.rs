@@ -74,22 +74,22 @@ impl TryFrom<StoredRoot> for Root {
     type Error = String;
 
     fn try_from(stored: StoredRoot) -> Result<Self, String> {
-        let whole = |n: i64| u64::try_from(n).map_err(|_| format!("the count {n} is negative"));
+        let unsigned = |n: i64| u64::try_from(n).map_err(|_| format!("the count {n} is negative"));
         Ok(Root {
             id: BlockId::from_slice(&stored.id.bytes).ok_or("a block id does not have 32 bytes")?,
             level: u8::try_from(stored.level)
                 .ok()
                 .filter(|level| (*level as usize) < limits::TREE_MAX_LEVELS)
                 .ok_or_else(|| format!("{} is not a valid level", stored.level))?,
-            records: whole(stored.records)?,
-            bytes: whole(stored.bytes)?,
+            records: unsigned(stored.records)?,
+            bytes: unsigned(stored.bytes)?,
             last: stored.last.bytes.into(),
         })
     }
 }
 
 fn encode(definition: &Definition) -> Result<Vec<u8>, String> {
-    let document = |bytes: &Bytes| bson::RawDocumentBuf::from_bytes(bytes.to_vec()).map_err(|e| e.to_string());
+    let document = |bytes: &Bytes| bson::RawDocumentBuf::from_bytes(bytes.to_vec()).map_err(|error| error.to_string());
     let stored = StoredCollection {
         db: definition.namespace.db.clone(),
         coll: definition.namespace.coll.clone(),
@@ -108,18 +108,19 @@ fn encode(definition: &Definition) -> Result<Vec<u8>, String> {
         amount: definition.amount.map(|amount| (amount.documents, amount.bytes)),
         partial: definition.is_partial,
     };
-    bson::serialize_to_vec(&stored).map_err(|e| e.to_string())
+    bson::serialize_to_vec(&stored).map_err(|error| error.to_string())
 }
 
 fn decode(key: &[u8], value: &[u8]) -> Result<Definition, String> {
     let uuid = CollectionUuid::from_slice(key).ok_or("a collection UUID does not have 16 bytes")?;
-    let stored: StoredCollection = bson::deserialize_from_slice(value).map_err(|e| format!("{uuid}: {e}"))?;
+    let stored: StoredCollection = bson::deserialize_from_slice(value).map_err(|error| format!("{uuid}: {error}"))?;
     let layer = |layer: StoredLayer| {
         Ok::<_, String>(Layer {
             root: layer.root.try_into()?,
             plain: layer.plain,
         })
     };
+
     Ok(Definition {
         uuid,
         namespace: Namespace::new(stored.db, stored.coll),

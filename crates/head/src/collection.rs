@@ -2,6 +2,8 @@
 //!
 //! The stack from bottom to top: layers (trees of records), frozen tables (waiting to be flushed), the active table.
 //! Higher ones are newer.
+//!
+//! A capped collection also keeps the order in which its documents were inserted. A document's *place* is its number in that order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,8 +54,8 @@ pub struct Collection {
     pub(crate) tally: Option<Tally>,
     /// About how many documents it has, counted from the oplog.
     pub(crate) documents: u64,
-    /// What its stack holds, counted from the oplog; `None` after a change whose effect on that is not known. See
-    /// [`Collection::amount`].
+    /// The running count of its documents and bytes, kept from the oplog; `None` after a change whose effect on that is not known.
+    /// See [`Collection::amount`].
     pub(crate) running: Option<Amount>,
     /// Whether it is included in [`crate::live::Live`].
     pub(crate) is_live: bool,
@@ -81,7 +83,7 @@ pub struct Amount {
 }
 
 impl Amount {
-    /// That of the bottom layer, which is all of a settled stack.
+    /// The amount in the bottom layer, which is all of a settled stack.
     pub(crate) fn of_bottom(layers: &[Layer], capped: bool) -> Amount {
         let (documents, bytes) = layers
             .first()
@@ -239,7 +241,7 @@ impl Collection {
     }
 
     /// Whether its source has marked it as a time series whose buckets may have values of different types in one field.
-    /// Servers refuse such buckets unless their collection has this mark too
+    /// Servers reject such buckets unless their collection has this mark too
     /// (`collMod` with `timeseriesBucketsMayHaveMixedSchemaData`).
     pub fn has_mixed_schema(&self) -> bool {
         self.mixed_schema || RawDocument::from_bytes(&self.options).is_ok_and(shows_mixed_schema)
@@ -303,6 +305,7 @@ impl Collection {
         let before = self.active.bytes();
         self.active.put(key, record)?;
         let grown = self.active.bytes() as isize - before as isize;
+
         if self.active.is_oversized() {
             self.freeze();
         }
@@ -333,6 +336,7 @@ impl Collection {
             tally.fell_out = true;
             return;
         }
+
         self.freeze();
         let mut held = Collection::new(self.definition(), self.generation);
         held.frozen.clone_from(&self.frozen);
@@ -348,7 +352,8 @@ impl Collection {
         self.tally = self.tally.map(|_| Tally::default());
         self.documents = 0;
         self.generation = generation;
-        (self.surveyed, self.inherited) = (Surveyed::default(), 0);
+        self.surveyed = Surveyed::default();
+        self.inherited = 0;
     }
 
     /// The place of a new document in natural order.

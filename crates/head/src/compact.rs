@@ -46,19 +46,19 @@ enum Scope {
     Forced,
     /// All if that is cheap, and otherwise a tier. With changes of up to `costly_bytes` it is taken to be too costly.
     ByCost { costly_bytes: u64, stuck_layers: usize },
-    /// Those from this one on.
+    /// The layers from the index `from` up.
     Tier { from: usize },
 }
 
 /// What the last compaction of a collection has found.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Surveyed {
-    /// The number of layers with which nothing more is to be done; 0 if none.
+    /// While the stack has exactly this many layers, another compaction would find nothing to do; 0 if one may.
     pub layers: usize,
     /// Up to so many bytes of change, no further survey is made. A survey reads a part of all changes, so one after every
     /// flush would cost the square of their number.
     pub costly_bytes: u64,
-    /// So many of the lowest layers are in no tier, since the updates of a missing or lost document in them fit no block.
+    /// Tiers leave out this many of the lowest layers. Merged, their updates of a missing or lost document exceed a block.
     pub stuck_layers: usize,
 }
 
@@ -125,23 +125,33 @@ impl CompactionJob {
             costly_bytes,
             stuck_layers,
         } = collection.surveyed;
-        let worth = !stack_is_settled(&collection.layers) && layers != collection.layers.len();
+        if stack_is_settled(&collection.layers) || layers == collection.layers.len() {
+            return None;
+        }
+
         let scope = Scope::ByCost {
             costly_bytes,
             stuck_layers,
         };
-        worth.then(|| CompactionJob::of(collection, scope))
+        Some(CompactionJob::of(collection, scope))
     }
 
     /// A full compaction at any cost; `None` if the stack is settled.
     pub(crate) fn forced(collection: &Collection) -> Option<CompactionJob> {
-        (!stack_is_settled(&collection.layers)).then(|| CompactionJob::of(collection, Scope::Forced))
+        if stack_is_settled(&collection.layers) {
+            return None;
+        }
+        Some(CompactionJob::of(collection, Scope::Forced))
     }
 
     /// The merge of a tier above the `fixed` lowest layers, if one is due.
     pub(crate) fn above(collection: &Collection, fixed: usize) -> Option<CompactionJob> {
+        if collection.surveyed.layers == collection.layers.len() {
+            return None;
+        }
+
         let fixed = fixed.max(collection.surveyed.stuck_layers);
-        let from = tier(&collection.layers, fixed).filter(|_| collection.surveyed.layers != collection.layers.len())?;
+        let from = tier(&collection.layers, fixed)?;
         Some(CompactionJob::of(collection, Scope::Tier { from }))
     }
 
@@ -177,6 +187,7 @@ impl CompactionJob {
         jobs.sort_by_key(|job| std::cmp::Reverse(job.layers.len()));
         let mut jobs = jobs.into_iter().peekable();
         let size = |job: &CompactionJob| job.layers.iter().map(|layer| layer.root.bytes).sum::<u64>();
+
         std::iter::from_fn(move || {
             let mut batch = vec![jobs.next()?];
             let mut bytes = size(&batch[0]);
@@ -193,11 +204,12 @@ impl CompactionJob {
     /// Runs the compaction. After an error the head is unchanged.
     pub fn run(self, blocks: Arc<dyn Blocks>) -> BoxFuture<'static, Result<CompactionResult, HeadError>> {
         Box::pin(async move {
-            let outcome = match self.compacted(&blocks).await {
+            let outcome = match self.compact(&blocks).await {
                 // A lost block must not stop the head. The layers stay until its range was read from the source again.
                 Err(error) if error.is_loss() && self.scope != Scope::Forced => Outcome::Unchanged,
                 outcome => outcome?,
             };
+
             let from = match (&outcome, self.scope) {
                 (Outcome::Merged(Merged { from, .. }) | Outcome::Stuck { from }, _) => *from,
                 (Outcome::Unchanged, Scope::Tier { from }) => from,
@@ -231,11 +243,11 @@ impl CompactionJob {
     }
 
     /// Chooses the layers and merges them.
-    async fn compacted(&self, blocks: &Arc<dyn Blocks>) -> Result<Outcome, HeadError> {
+    async fn compact(&self, blocks: &Arc<dyn Blocks>) -> Result<Outcome, HeadError> {
         if self.may_be_full()
             && let Some(expected) = self.survey(blocks).await?
         {
-            return self.merged(blocks, 0, expected).await.map(Outcome::Merged);
+            return self.merge_from(blocks, 0, expected).await.map(Outcome::Merged);
         }
 
         let from = match self.scope {
@@ -246,7 +258,7 @@ impl CompactionJob {
         let Some(from) = from else {
             return Ok(Outcome::Unchanged);
         };
-        match self.merged(blocks, from, Expected::Some).await {
+        match self.merge_from(blocks, from, Expected::Some).await {
             Err(HeadError::TooLarge(_)) => Ok(Outcome::Stuck { from }),
             merged => merged.map(Outcome::Merged),
         }
@@ -270,7 +282,8 @@ impl CompactionJob {
     fn rewrite_budget(&self) -> Option<u64> {
         match self.scope {
             Scope::ByCost { costly_bytes, .. } if self.bytes_of_change() <= costly_bytes => None,
-            // Only a full compaction drops the updates of a missing document. For a lost one it fails, so it waits like a survey.
+            // Only a full compaction drops the updates of a missing document. If the document is lost instead, that compaction
+            // fails, and the arm above delays the next attempt.
             Scope::ByCost { stuck_layers: 1.., .. } if self.must_shrink() => Some(u64::MAX),
             Scope::Forced => Some(u64::MAX),
             _ => Some(limits::COMPACT_CHEAP_FACTOR * self.bytes_of_change() + limits::MIB as u64),
@@ -279,25 +292,26 @@ impl CompactionJob {
 
     /// The leaves of the bottom layer that the changes touch; `None` if they are not worth rewriting.
     async fn survey(&self, blocks: &Arc<dyn Blocks>) -> Result<Option<Expected>, HeadError> {
-        // Larger changes are worth the whole layer, and touch consecutive leaves or none.
+        // Large changes justify rewriting the whole layer, so they need no survey.
         if !self.changes_are_small() {
             return Ok(Some(Expected::Some));
         }
         let Some(budget) = self.rewrite_budget() else {
             return Ok(None);
         };
+
         let changes = merge(blocks, &self.layers[1..], Expected::Some);
         let touched = touched::survey(blocks, &self.layers[0].root, changes, budget).await?;
         Ok((touched.bytes <= budget).then_some(Expected::Listed(touched.leaves)))
     }
 
     /// The layers from `from` on, merged into one. If that includes the bottom, the result has whole documents only.
-    async fn merged(&self, blocks: &Arc<dyn Blocks>, from: usize, expected: Expected) -> Result<Merged, HeadError> {
+    async fn merge_from(&self, blocks: &Arc<dyn Blocks>, from: usize, expected: Expected) -> Result<Merged, HeadError> {
         let settle = from == 0;
         let layers = &self.layers[from..];
         let mut writer = TreeWriter::new(blocks.clone());
         let mut merge = merge(blocks, layers, expected);
-        let mut pace = YieldBudget::default();
+        let mut yield_budget = YieldBudget::default();
         let mut value = Vec::new();
         let mut missing = Vec::new();
         let mut has_read_below = false;
@@ -339,12 +353,13 @@ impl CompactionJob {
                         record = whole;
                         has_read_below = true;
                     }
+
                     value.clear();
                     record.encode(&mut value);
                     writer.add(key, &value).await?;
                 }
             }
-            pace.step().await;
+            yield_budget.step().await;
         }
 
         let plain = settle || layers.iter().all(|layer| layer.plain);

@@ -71,6 +71,7 @@ impl<'a> Lookup<'a> {
         for newer in self.tables.iter().filter_map(|table| table.get(key)) {
             record = stack::compose(uuid, key, record, newer.clone())?;
         }
+
         Ok(match stack::settled(uuid, key, record)? {
             ResolvedRecord::Document { doc, .. } => Some(doc),
             ResolvedRecord::Absent | ResolvedRecord::Missing(_) => None,
@@ -128,10 +129,12 @@ impl Candidates {
                 pair.key = pair.next(window).await?;
             }
         }
+
         let keys = self.pairs.iter().filter_map(|pair| pair.key.as_ref());
         let Some(least) = keys.chain(self.in_memory.first()).min().cloned() else {
             return Ok(None);
         };
+
         self.in_memory.remove(&least);
         for pair in &mut self.pairs {
             pair.key.take_if(|key| *key == least);

@@ -110,9 +110,13 @@ pub enum HeadError {
 }
 
 impl HeadError {
-    pub(crate) fn change(collection: CollectionUuid, key: &Bytes, fault: DiffError) -> HeadError {
+    pub(crate) fn change(collection: CollectionUuid, key: &Bytes, error: DiffError) -> HeadError {
         let key = DocumentKey(key.clone());
-        HeadError::Change { collection, key, fault }
+        HeadError::Change {
+            collection,
+            key,
+            fault: error,
+        }
     }
 
     pub(crate) fn document(collection: CollectionUuid, detail: impl ToString) -> HeadError {

@@ -41,16 +41,20 @@ impl FlushJob {
     /// After an error nothing is lost: the head hands out the same tables again.
     pub async fn run(self, blocks: Arc<dyn Blocks>) -> Result<FlushResult, HeadError> {
         let mut layers = Vec::with_capacity(self.tables.len());
-        let mut pace = YieldBudget::default();
+        let mut yield_budget = YieldBudget::default();
         for frozen in self.tables {
-            let layer = write(&frozen.table, &blocks, &mut pace).await?;
+            let layer = write(&frozen.table, &blocks, &mut yield_budget).await?;
             layers.push((frozen, layer));
         }
         Ok(FlushResult { layers })
     }
 }
 
-async fn write(table: &Table, blocks: &Arc<dyn Blocks>, pace: &mut YieldBudget) -> Result<Option<Layer>, HeadError> {
+async fn write(
+    table: &Table,
+    blocks: &Arc<dyn Blocks>,
+    yield_budget: &mut YieldBudget,
+) -> Result<Option<Layer>, HeadError> {
     let mut writer = TreeWriter::new(blocks.clone());
     let mut value = Vec::new();
     let mut plain = true;
@@ -59,7 +63,7 @@ async fn write(table: &Table, blocks: &Arc<dyn Blocks>, pace: &mut YieldBudget) 
         value.clear();
         record.encode(&mut value);
         writer.add(key, &value).await?;
-        pace.step().await;
+        yield_budget.step().await;
     }
     Ok(writer.finish().await?.map(|root| Layer { root, plain }))
 }

@@ -145,29 +145,31 @@ impl Head {
 
     /// Opens the head of an image; the next entry to apply is the first after `image.applied`.
     pub async fn open(blocks: Arc<dyn Blocks>, image: Image) -> Result<Head, HeadError> {
-        Head::opened(blocks, image, None).await
+        Head::open_with(blocks, image, None).await
     }
 
     /// Opens a head that keeps the documents of some collections only. Of the others it has the definitions and the
     /// number of documents; their documents cannot be read, and no image can be made of this head.
     pub async fn open_part(blocks: Arc<dyn Blocks>, image: Image, keep: Keep) -> Result<Head, HeadError> {
-        Head::opened(blocks, image, Some(keep)).await
+        Head::open_with(blocks, image, Some(keep)).await
     }
 
-    async fn opened(blocks: Arc<dyn Blocks>, image: Image, kept: Option<Keep>) -> Result<Head, HeadError> {
+    async fn open_with(blocks: Arc<dyn Blocks>, image: Image, keep: Option<Keep>) -> Result<Head, HeadError> {
         let begin = Begin {
             tail_after: image.applied,
             begin_applying: image.begin_applying,
         };
         let mut head = Head::new(blocks, &image.source_version, begin)?;
         head.consistent_from = image.consistent_from;
-        head.keep_documents = kept;
+        head.keep_documents = keep;
         head.filter = image.filter;
+
         for definition in catalog::read(&head.blocks, image.catalog.as_ref()).await? {
             head.insert(definition);
         }
         let open_entries = image::read_entries(&head.blocks, image.open_transactions.as_ref()).await?;
         head.interpreter = Interpreter::resume(head.interpreter.version(), open_entries)?;
+
         let was_unlogged = !head.interpreter.source().logs_capped_overflow();
         head.learn_compatibility().await?;
         if was_unlogged && head.interpreter.source().logs_capped_overflow() {
@@ -189,16 +191,19 @@ impl Head {
     fn insert(&mut self, definition: Definition) {
         let generation = self.new_generation();
         self.drop_collection(definition.uuid);
+
         let mut collection = Collection::new(definition, generation);
         if collection.is_partial || !self.filter.includes(collection.namespace()) {
             // An image keeps the layers of an unfinished copy only for the head that writes them.
             collection.clear(generation);
-            (collection.is_partial, self.had_partial) = (true, true);
+            collection.is_partial = true;
+            self.had_partial = true;
         }
         let is_kept = |keep: &Keep| keep(collection.uuid(), collection.namespace());
         if !self.keep_documents.as_ref().is_none_or(is_kept) {
             collection.tally = Some(Tally::default());
         }
+
         collection.is_live = self.is_live(&collection);
         self.live.add(&collection);
         self.collections.insert(collection.uuid(), collection);
@@ -211,9 +216,9 @@ impl Head {
 
     /// Removes a collection, for example one that was dropped while it was scanned.
     pub fn drop_collection(&mut self, collection: CollectionUuid) {
-        if let Some(gone) = self.collections.remove(&collection) {
-            self.memory -= gone.memory();
-            self.live.remove(&gone);
+        if let Some(removed) = self.collections.remove(&collection) {
+            self.memory -= removed.memory();
+            self.live.remove(&removed);
         }
     }
 
@@ -255,6 +260,7 @@ impl Head {
     pub fn expect_purges(&mut self, purges: Purges) {
         self.purges = Some(purges);
         self.live = Live::default();
+
         let mut collections = std::mem::take(&mut self.collections);
         for collection in collections.values_mut() {
             collection.is_live = self.is_live(collection);
@@ -269,12 +275,14 @@ impl Head {
         if self.broken {
             return Err(ApplyError::Broken);
         }
+
         // One pass reads position and fields. An entry that is skipped needs only its position.
-        let read = Entry::read(&entry).ok().filter(|read| read.position.ts != Ts::ZERO);
-        let at = match &read {
-            Some(read) => read.position,
+        let parsed = Entry::read(&entry).ok().filter(|parsed| parsed.position.ts != Ts::ZERO);
+        let at = match &parsed {
+            Some(parsed) => parsed.position,
             None => entry::position(&entry).map_err(ApplyError::Unreadable)?,
         };
+
         if at.ts <= self.applied.ts {
             let is_same_incarnation = at.ts != self.applied.ts || at.term == self.applied.term;
             return if is_same_incarnation {
@@ -286,16 +294,17 @@ impl Head {
                 })
             };
         }
-        if let Some(read) = &read {
-            self.follow_filter(read)?;
+
+        if let Some(parsed) = &parsed {
+            self.follow_filter(parsed)?;
         }
         if at.ts <= self.begin_applying.ts {
             self.interpreter.remember(&entry)?;
         } else {
             let before = self.interpreter.source();
             let mut effects = std::mem::take(&mut self.effects);
-            let interpreted = match &read {
-                Some(read) => self.interpreter.interpret_read(&entry, read, &mut effects),
+            let interpreted = match &parsed {
+                Some(parsed) => self.interpreter.interpret_read(&entry, parsed, &mut effects),
                 None => self.interpreter.interpret(&entry, &mut effects),
             };
             let applied = interpreted
@@ -306,6 +315,7 @@ impl Head {
             applied?;
             self.follow_source(at, before)?;
         }
+
         self.applied = at;
         Ok(at)
     }
@@ -322,6 +332,7 @@ impl Head {
         if self.broken {
             return Err(ApplyError::Broken);
         }
+
         for entry in commits {
             let mut effects = Vec::new();
             self.interpreter.commit_early(entry, &mut effects)?;
@@ -367,28 +378,30 @@ impl Head {
     }
 
     /// A collection whose documents can be read.
-    fn known(&self, uuid: CollectionUuid) -> Result<&Collection, HeadError> {
+    fn readable(&self, uuid: CollectionUuid) -> Result<&Collection, HeadError> {
         let collection = self.collections.get(&uuid).ok_or(HeadError::UnknownCollection(uuid))?;
-        match collection.has_documents() {
-            _ if collection.is_partial => Err(HeadError::Partial(collection.namespace().clone())),
-            true => Ok(collection),
-            false => Err(HeadError::OnlyCounted(collection.namespace().clone())),
+        if collection.is_partial {
+            return Err(HeadError::Partial(collection.namespace().clone()));
         }
+        if !collection.has_documents() {
+            return Err(HeadError::OnlyCounted(collection.namespace().clone()));
+        }
+        Ok(collection)
     }
 
     /// Reads the present state of a collection, in the order of keys, starting at `from`.
     pub fn scan(&self, uuid: CollectionUuid, from: Option<DocumentKey>) -> Result<Scan, HeadError> {
-        Ok(Scan::new(&self.blocks, self.known(uuid)?, from, Expected::Some))
+        Ok(Scan::new(&self.blocks, self.readable(uuid)?, from, Expected::Some))
     }
 
-    /// The same for a caller that reads to the end, so that many blocks are requested from the start.
+    /// Like [`Head::scan`], for a caller that reads to the end, so that many blocks are requested from the start.
     pub fn scan_to_end(&self, uuid: CollectionUuid, from: Option<DocumentKey>) -> Result<Scan, HeadError> {
-        Ok(Scan::new(&self.blocks, self.known(uuid)?, from, Expected::All))
+        Ok(Scan::new(&self.blocks, self.readable(uuid)?, from, Expected::All))
     }
 
-    /// The same in ranges of about so many bytes, which can be decoded on any thread.
+    /// Like [`Head::scan`], but in ranges of about so many bytes, which can be decoded on any thread.
     pub fn ranges(&self, uuid: CollectionUuid, from: Option<DocumentKey>, bytes: u64) -> Result<Ranges, HeadError> {
-        Ok(Ranges::new(&self.blocks, self.known(uuid)?, from, bytes))
+        Ok(Ranges::new(&self.blocks, self.readable(uuid)?, from, bytes))
     }
 
     /// Counts and hashes a collection.
@@ -400,7 +413,7 @@ impl Head {
     /// every leaf exists, and reads a sample of the leaves. Tables in memory are not checked.
     pub async fn audit(&self, uuid: CollectionUuid, sample: Sample) -> Result<Audited, HeadError> {
         let mut audited = Audited::default();
-        for layer in self.known(uuid)?.layers() {
+        for layer in self.readable(uuid)?.layers() {
             audited += audit::layer(&self.blocks, layer, sample).await?;
         }
         Ok(audited)
@@ -408,7 +421,7 @@ impl Head {
 
     /// One document.
     pub async fn get(&self, uuid: CollectionUuid, key: &DocumentKey) -> Result<Option<Bytes>, HeadError> {
-        scan::document(&self.blocks, self.known(uuid)?, key).await
+        scan::document(&self.blocks, self.readable(uuid)?, key).await
     }
 
     /// Stores a missing or doubtful document that was fetched from the source. Returns whether it was needed.
@@ -422,16 +435,18 @@ impl Head {
         doc: Bytes,
         observed: Optime,
     ) -> Result<bool, HeadError> {
-        let key = DocumentKey::of_document(&doc).map_err(|fault| HeadError::document(uuid, fault))?;
+        let key = DocumentKey::of_document(&doc).map_err(|error| HeadError::document(uuid, error))?;
         let Some(collection) = self.collections.get_mut(&uuid) else {
             return Ok(false);
         };
-        let pending = match scan::known(&self.blocks, collection, &key).await? {
-            Some(Record::Document { .. }) if self.doubts.settle(uuid, &key) => None,
+
+        let pending = match scan::record_of(&self.blocks, collection, &key).await? {
+            Some(Record::Document { .. }) if self.doubts.take_requested(uuid, &key) => None,
             Some(Record::Document { .. } | Record::Deleted) => return Ok(false),
             pending => pending,
         };
         self.doubts.fetched(uuid, key.clone(), observed);
+
         let mut record = Record::Document {
             doc,
             place: collection.take_place(),
@@ -439,8 +454,9 @@ impl Head {
         if let Some(changes) = pending {
             record = stack::compose(uuid, &key.0, record, changes)?;
         }
+
         let put = collection.put(key.0.clone(), record, None);
-        let grown = put.map_err(|fault| HeadError::change(uuid, &key.0, fault))?;
+        let grown = put.map_err(|error| HeadError::change(uuid, &key.0, error))?;
         self.memory = self.memory.saturating_add_signed(grown);
         Ok(true)
     }

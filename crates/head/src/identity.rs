@@ -7,6 +7,26 @@ use bytes::Bytes;
 use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw::{self, Writer, kind};
 
+/// The byte with which `headwater_oplog::key` begins a value. Types that compare with each other share a class.
+mod class {
+    pub const MIN_KEY: u8 = 10;
+    pub const UNDEFINED: u8 = 15;
+    pub const NULL: u8 = 20;
+    pub const NUMBER: u8 = 30;
+    pub const STRING: u8 = 60;
+    pub const DOCUMENT: u8 = 70;
+    pub const ARRAY: u8 = 80;
+    pub const BINARY: u8 = 90;
+    pub const OBJECT_ID: u8 = 100;
+    pub const BOOL: u8 = 110;
+    pub const DATE: u8 = 120;
+    pub const TIMESTAMP: u8 = 130;
+    pub const REGEX: u8 = 140;
+    pub const DB_POINTER: u8 = 150;
+    pub const CODE: u8 = 160;
+    pub const MAX_KEY: u8 = 240;
+}
+
 /// `{_id: …}` with this key. `None` if the key holds a value that no client can query for (code with scope).
 pub(crate) fn of_key(key: &DocumentKey) -> Option<Bytes> {
     let mut reader = Reader { rest: &key.0 };
@@ -15,6 +35,7 @@ pub(crate) fn of_key(key: &DocumentKey) -> Option<Bytes> {
     let class = reader.byte()?;
     member(&mut out, &mut reader, class, b"_id", 0)?;
     document.end(&mut out).ok()?;
+
     let same = DocumentKey::of_document(&out).is_ok_and(|found| found == *key);
     same.then(|| out.into())
 }
@@ -64,32 +85,45 @@ fn member(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], de
     if depth > headwater_model::limits::BSON_MAX_DEPTH {
         return None;
     }
+
     let simple = |out: &mut Vec<u8>, kind, value: &[u8]| {
         raw::name(out, kind, name);
         out.extend_from_slice(value);
     };
     match class {
-        10 => simple(out, kind::MIN_KEY, &[]),
-        15 => simple(out, kind::UNDEFINED, &[]),
-        20 => simple(out, kind::NULL, &[]),
-        30 => {
+        class::MIN_KEY => simple(out, kind::MIN_KEY, &[]),
+        class::UNDEFINED => simple(out, kind::UNDEFINED, &[]),
+        class::NULL => simple(out, kind::NULL, &[]),
+        class::NUMBER => {
             let (kind, value) = number(reader)?;
             simple(out, kind, &value);
         }
-        60 | 160 => {
+        class::STRING | class::CODE => {
             let text = reader.text()?;
             let len = i32::try_from(text.len() + 1).ok()?.to_le_bytes();
-            let kind = if class == 60 { kind::STRING } else { kind::CODE };
+            let kind = if class == class::STRING {
+                kind::STRING
+            } else {
+                kind::CODE
+            };
             simple(out, kind, &[&len[..], &text, &[0]].concat());
         }
-        70 | 80 => {
-            raw::name(out, if class == 70 { kind::DOCUMENT } else { kind::ARRAY }, name);
+        class::DOCUMENT | class::ARRAY => {
+            raw::name(
+                out,
+                if class == class::DOCUMENT {
+                    kind::DOCUMENT
+                } else {
+                    kind::ARRAY
+                },
+                name,
+            );
             let inner = Writer::begin(out);
             let mut index = 0u32;
             loop {
                 match reader.byte()? {
                     0 => break,
-                    member_class if class == 70 => {
+                    member_class if class == class::DOCUMENT => {
                         let name = reader.name()?;
                         member(out, reader, member_class, name, depth + 1)?;
                     }
@@ -101,28 +135,29 @@ fn member(out: &mut Vec<u8>, reader: &mut Reader<'_>, class: u8, name: &[u8], de
             }
             inner.end(out).ok()?;
         }
-        90 => {
+        class::BINARY => {
             let len = u32::from_be_bytes(reader.array()?);
             let bytes = reader.take(usize::try_from(len).ok()?.checked_add(1)?)?;
             simple(out, kind::BINARY, &[&len.to_le_bytes()[..], bytes].concat());
         }
-        100 => simple(out, kind::OBJECT_ID, reader.take(12)?),
-        110 => simple(out, kind::BOOL, reader.take(1)?),
-        120 => {
+        class::OBJECT_ID => simple(out, kind::OBJECT_ID, reader.take(12)?),
+        class::BOOL => simple(out, kind::BOOL, reader.take(1)?),
+        class::DATE => {
             let millis = u64::from_be_bytes(reader.array()?) ^ (1 << 63);
             simple(out, kind::DATE, &millis.to_le_bytes());
         }
-        130 => simple(out, kind::TIMESTAMP, &u64::from_be_bytes(reader.array()?).to_le_bytes()),
-        140 => {
-            let (pattern, flags) = (reader.name()?, reader.name()?);
+        class::TIMESTAMP => simple(out, kind::TIMESTAMP, &u64::from_be_bytes(reader.array()?).to_le_bytes()),
+        class::REGEX => {
+            let pattern = reader.name()?;
+            let flags = reader.name()?;
             simple(out, kind::REGEX, &[pattern, &[0], flags, &[0]].concat());
         }
-        150 => {
+        class::DB_POINTER => {
             let len = u32::from_be_bytes(reader.array()?);
             let bytes = reader.take(usize::try_from(len).ok()?.checked_add(12)?)?;
             simple(out, kind::DB_POINTER, &[&len.to_le_bytes()[..], bytes].concat());
         }
-        240 => simple(out, kind::MAX_KEY, &[]),
+        class::MAX_KEY => simple(out, kind::MAX_KEY, &[]),
         _ => return None,
     }
     Some(())
@@ -138,15 +173,20 @@ fn number(reader: &mut Reader<'_>) -> Option<(u8, Vec<u8>)> {
         3 => false,
         _ => return None,
     };
-    let turn = if negative { 0xFF } else { 0 };
-    let floor = f64::from_bits(u64::from_be_bytes(reader.array::<8>()?.map(|byte| byte ^ turn)));
-    if reader.byte()? ^ turn == 0 {
+
+    // The bytes of a negative number are inverted. First comes a double, and then a flag for whether that is inexact.
+    let mask = if negative { 0xFF } else { 0 };
+    let floor = f64::from_bits(u64::from_be_bytes(reader.array::<8>()?.map(|byte| byte ^ mask)));
+    if reader.byte()? ^ mask == 0 {
         return double(if negative { -floor } else { floor });
     }
-    let first = i32::from(u16::from_be_bytes(reader.array::<2>()?.map(|byte| byte ^ turn))) - 0x8000;
-    let (mut coefficient, mut digits) = (0u128, 0);
+
+    // An inexact one is followed by the exponent of its first decimal digit, and by each digit plus 1.
+    let first_exponent = i32::from(u16::from_be_bytes(reader.array::<2>()?.map(|byte| byte ^ mask))) - 0x8000;
+    let mut coefficient = 0u128;
+    let mut digits = 0;
     loop {
-        match reader.byte()? ^ turn {
+        match reader.byte()? ^ mask {
             0 => break,
             digit @ 1..=10 => {
                 coefficient = coefficient.checked_mul(10)?.checked_add(u128::from(digit) - 1)?;
@@ -155,19 +195,25 @@ fn number(reader: &mut Reader<'_>) -> Option<(u8, Vec<u8>)> {
             _ => return None,
         }
     }
-    whole_or_decimal(negative, coefficient, first + 1 - digits)
+    whole_or_decimal(negative, coefficient, first_exponent + 1 - digits)
 }
 
 /// An int64 if the number fits, else a decimal.
 fn whole_or_decimal(negative: bool, mut coefficient: u128, mut exponent: i32) -> Option<(u8, Vec<u8>)> {
     const BIAS: i32 = 6176;
     const EXPONENT_MAX: i32 = 6111;
-    if let Some(whole) = u32::try_from(exponent).ok().and_then(|e| 10i128.checked_pow(e))
-        && let Some(whole) = i128::try_from(coefficient).ok().and_then(|c| c.checked_mul(whole))
+
+    if let Some(scale) = u32::try_from(exponent)
+        .ok()
+        .and_then(|exponent| 10i128.checked_pow(exponent))
+        && let Some(whole) = i128::try_from(coefficient)
+            .ok()
+            .and_then(|number| number.checked_mul(scale))
         && let Ok(whole) = i64::try_from(if negative { -whole } else { whole })
     {
         return Some((kind::INT64, whole.to_le_bytes().to_vec()));
     }
+
     while exponent > EXPONENT_MAX {
         coefficient = coefficient.checked_mul(10)?;
         exponent -= 1;

@@ -104,13 +104,13 @@ impl Image {
             open_transactions: self.open_transactions.as_ref().map(StoredRoot::from),
             filter: self.filter.clone(),
         };
-        bson::serialize_to_vec(&stored).map_err(|e| HeadError::Image(e.to_string()))
+        bson::serialize_to_vec(&stored).map_err(|error| HeadError::Image(error.to_string()))
     }
 
     /// Reads an image.
     pub fn decode(bytes: &[u8]) -> Result<Image, HeadError> {
-        let fault = |e: bson::error::Error| HeadError::Image(e.to_string());
-        let document = bson::RawDocument::from_bytes(bytes).map_err(fault)?;
+        let invalid = |error: bson::error::Error| HeadError::Image(error.to_string());
+        let document = bson::RawDocument::from_bytes(bytes).map_err(invalid)?;
         match document.get_i32("format") {
             Ok(FORMAT) => {}
             Ok(other) => {
@@ -120,7 +120,8 @@ impl Image {
             }
             Err(_) => return Err(HeadError::Image("it has no format number".to_owned())),
         }
-        let stored: StoredImage = bson::deserialize_from_slice(bytes).map_err(fault)?;
+
+        let stored: StoredImage = bson::deserialize_from_slice(bytes).map_err(invalid)?;
         let root = |stored: Option<StoredRoot>| stored.map(Root::try_from).transpose().map_err(HeadError::Image);
         Ok(Image {
             replica_set: stored.replica_set,
@@ -159,18 +160,19 @@ impl ImageJob {
             open_entries,
             mut image,
         } = self;
+
         let flushed = flush.run(blocks.clone()).await?;
         for (frozen, layer) in &flushed.layers {
             if let Ok(at) = definitions.binary_search_by_key(&frozen.collection, |definition| definition.uuid) {
                 definitions[at].layers.extend(layer.clone());
             }
         }
-        for settled in definitions
-            .iter_mut()
-            .filter(|definition| stack_is_settled(&definition.layers))
-        {
-            settled.amount = None;
+        for definition in &mut definitions {
+            if stack_is_settled(&definition.layers) {
+                definition.amount = None;
+            }
         }
+
         image.totals = totals(&definitions);
         image.catalog = catalog::write(&blocks, &definitions).await?;
         image.open_transactions = write_entries(&blocks, &open_entries).await?;

@@ -26,6 +26,7 @@ pub struct BlockError {
 /// so a second image costs only what differs from the first.
 #[derive(Debug, Default)]
 pub struct Inspection {
+    /// The interior nodes below which no fault was found.
     whole: BTreeSet<BlockId>,
     /// Whether to read all leaves too.
     pub read_leaves: bool,
@@ -62,11 +63,12 @@ impl Inspection {
                 return Ok(());
             }
         }
+
         let definitions = match catalog::read(blocks, image.catalog.as_ref()).await {
             Ok(definitions) => definitions,
             Err(error) => {
                 let root = image.catalog.as_ref().map_or(BlockId([0; 32]), |root| root.id);
-                return self.take(root, error);
+                return self.report_error(root, error);
             }
         };
         let totals = image::totals(&definitions);
@@ -76,6 +78,7 @@ impl Inspection {
             let detail = format!("the catalog counts {totals:?}, but the image says {:?}", image.totals);
             self.report_damage(root.id, detail);
         }
+
         for definition in definitions {
             for layer in &definition.layers {
                 self.tree(blocks, &layer.root).await?;
@@ -85,7 +88,7 @@ impl Inspection {
     }
 
     /// Records an error that concerns this block as a fault; returns any other error.
-    fn take(&mut self, id: BlockId, error: HeadError) -> Result<(), HeadError> {
+    fn report_error(&mut self, id: BlockId, error: HeadError) -> Result<(), HeadError> {
         match error {
             HeadError::Store(StoreError::NotFound(_)) => self.report_damage(id, "no pack has it"),
             HeadError::Store(StoreError::Damaged { key, detail }) => self.report_damage(id, format!("{key}: {detail}")),
@@ -102,8 +105,9 @@ impl Inspection {
             Open(u8, Entry),
             Close(BlockId, usize),
         }
-        let mut left = vec![Visit::Open(root.level, root.entry())];
-        while let Some(visit) = left.pop() {
+
+        let mut to_visit = vec![Visit::Open(root.level, root.entry())];
+        while let Some(visit) = to_visit.pop() {
             let (level, entry) = match visit {
                 Visit::Open(level, entry) => (level, entry),
                 Visit::Close(id, faults) => {
@@ -120,27 +124,30 @@ impl Inspection {
             if self.whole.contains(&entry.id) {
                 continue;
             }
+
             let children = match self.read(blocks, entry.id, level).await {
                 Ok(Node::Interior(node)) => node.children,
                 Ok(Node::Leaf(_)) => Vec::new(),
                 Err(error) => {
-                    self.take(entry.id, error)?;
+                    self.report_error(entry.id, error)?;
                     continue;
                 }
             };
             self.nodes += 1;
-            let (records, bytes) = children
-                .iter()
-                .fold((0, 0), |sum, child| (sum.0 + child.records, sum.1 + child.bytes));
+
+            let records: u64 = children.iter().map(|child| child.records).sum();
+            let bytes: u64 = children.iter().map(|child| child.bytes).sum();
             if (records, bytes) != (entry.records, entry.bytes) {
-                let (counted, size) = (entry.records, entry.bytes);
+                let counted = entry.records;
+                let size = entry.bytes;
                 let detail = format!(
                     "it leads to {records} records of {bytes} bytes, but {counted} of {size} bytes are recorded"
                 );
                 self.report_damage(entry.id, detail);
             }
-            left.push(Visit::Close(entry.id, self.faults.len()));
-            left.extend(children.into_iter().map(|child| Visit::Open(level - 1, child)));
+
+            to_visit.push(Visit::Close(entry.id, self.faults.len()));
+            to_visit.extend(children.into_iter().map(|child| Visit::Open(level - 1, child)));
         }
         Ok(())
     }
@@ -148,7 +155,7 @@ impl Inspection {
     async fn read(&mut self, blocks: &Arc<dyn Blocks>, id: BlockId, level: u8) -> Result<Node, HeadError> {
         let raw = blocks.get(id).await?;
         self.bytes += raw.len() as u64;
-        Node::decode(raw, level).map_err(|fault| HeadError::Node { id, fault })
+        Node::decode(raw, level).map_err(|error| HeadError::Node { id, fault: error })
     }
 
     async fn leaf(&mut self, blocks: &Arc<dyn Blocks>, entry: &Entry) -> Result<(), HeadError> {
@@ -159,6 +166,7 @@ impl Inspection {
             }
             return Ok(());
         }
+
         match self.read(blocks, entry.id, 0).await {
             Ok(Node::Leaf(leaf)) if leaf.len() as u64 == entry.records => {}
             Ok(Node::Leaf(leaf)) => {
@@ -166,7 +174,7 @@ impl Inspection {
                 self.report_damage(entry.id, detail);
             }
             Ok(Node::Interior(_)) => self.report_damage(entry.id, "it is not a leaf"),
-            Err(error) => self.take(entry.id, error)?,
+            Err(error) => self.report_error(entry.id, error)?,
         }
         Ok(())
     }

@@ -64,10 +64,11 @@ impl Live {
         }
         self.documents = self.documents.saturating_sub(documents_of(collection));
         self.collections = self.collections.saturating_sub(1);
+
         let db = &collection.namespace().db;
-        if let Some(others) = self.databases.get_mut(db) {
-            *others -= 1;
-            if *others == 0 {
+        if let Some(collections) = self.databases.get_mut(db) {
+            *collections -= 1;
+            if *collections == 0 {
                 self.databases.remove(db);
             }
         }

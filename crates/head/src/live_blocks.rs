@@ -45,14 +45,15 @@ pub async fn visit(blocks: &Arc<dyn Blocks>, image: &Image, marks: &mut dyn Live
 }
 
 async fn visit_tree(blocks: &Arc<dyn Blocks>, root: &Root, marks: &mut dyn LiveBlockMarker) -> Result<(), HeadError> {
-    let mut left = vec![(root.level, root.id)];
-    while let Some((level, id)) = left.pop() {
+    let mut to_visit = vec![(root.level, root.id)];
+    while let Some((level, id)) = to_visit.pop() {
         if level == 0 {
             marks.leaf(id)?;
         } else if marks.node(id)? {
-            let node = Node::decode(blocks.get(id).await?, level).map_err(|fault| HeadError::Node { id, fault })?;
+            let node =
+                Node::decode(blocks.get(id).await?, level).map_err(|error| HeadError::Node { id, fault: error })?;
             if let Node::Interior(node) = node {
-                left.extend(node.children.into_iter().map(|child| (level - 1, child.id)));
+                to_visit.extend(node.children.into_iter().map(|child| (level - 1, child.id)));
             }
         }
     }

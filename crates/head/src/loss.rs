@@ -83,6 +83,7 @@ pub fn shown_id(key: &DocumentKey) -> String {
         Some(id) => id.into_relaxed_extjson().to_string(),
         None => format!("{key:?}"),
     };
+
     let (text, rest) = text.split_at(text.floor_char_boundary(limits::SHOWN_ID_BYTES));
     format!("{text}{}", if rest.is_empty() { "" } else { "…" })
 }
@@ -139,14 +140,20 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
                 return Ok(ImageLoss::Everything);
             }
         }
+
         let definitions = match catalog::read(&self.blocks, image.catalog.as_ref()).await {
-            Err(error) if is_of_block(&error) => return Ok(ImageLoss::Everything),
+            Err(error) if is_block_error(&error) => return Ok(ImageLoss::Everything),
             read => read?,
         };
+
         let mut ranges = Vec::new();
-        for one in definitions {
-            let holes = self.layers(&one.layers).await?;
-            ranges.extend(holes.iter().map(|hole| LostRange::of(one.uuid, &one.namespace, hole)));
+        for definition in definitions {
+            let holes = self.layers(&definition.layers).await?;
+            ranges.extend(
+                holes
+                    .iter()
+                    .map(|hole| LostRange::of(definition.uuid, &definition.namespace, hole)),
+            );
         }
         Ok(ImageLoss::Ranges(LostRange::joined(ranges)))
     }
@@ -162,13 +169,17 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
 
     async fn tree(&mut self, root: &Root) -> Result<Vec<Hole>, HeadError> {
         let mut cursor = Cursor::new(self.blocks.clone(), Some(root), None);
+        let mut holes = Vec::new();
         // The parent of the present leaves, while all of them are whole.
-        let (mut holes, mut parent) = (Vec::new(), None);
+        let mut parent = None;
+
         while let Position::Subtree { level, entry } = cursor.position() {
             let id = entry.id;
             if level > 0 {
                 self.whole.extend(parent.take());
             }
+
+            // `None` stands for a block that is known to be lost, and so is not read.
             let read = match ((self.known)(id), level) {
                 (Known::Lost, _) => None,
                 (Known::Doubtful, 0) => Some(self.blocks.get(id).await.map(drop).map_err(HeadError::from)),
@@ -181,9 +192,10 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
                     failed => Some(failed),
                 },
             };
+
             match read {
                 Some(Ok(())) => {}
-                Some(Err(error)) if !is_of_block(&error) => return Err(error),
+                Some(Err(error)) if !is_block_error(&error) => return Err(error),
                 _ => {
                     holes.extend(cursor.hole());
                     parent = None;
@@ -191,13 +203,14 @@ impl<F: Fn(BlockId) -> Known + Send> Survey<F> {
             }
             cursor.skip();
         }
+
         self.whole.extend(parent);
         Ok(holes)
     }
 }
 
 /// Whether an error says something about the block that was read, and not about the store.
-fn is_of_block(error: &HeadError) -> bool {
+fn is_block_error(error: &HeadError) -> bool {
     error.is_loss() || !matches!(error, HeadError::Store(_))
 }
 

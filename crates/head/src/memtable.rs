@@ -47,7 +47,7 @@ struct Slot {
 /// A record within a table.
 #[derive(Clone, Copy, Debug)]
 pub enum Held<'a> {
-    /// The BSON of a document that has no place.
+    /// The BSON of a document of a collection that is not capped.
     Document(&'a [u8]),
     /// Any record.
     Record(&'a Record),
@@ -82,6 +82,7 @@ impl Table {
     ///
     /// After an error the document's record is missing, so the table must not be used further.
     pub fn put(&mut self, key: Bytes, newer: Record) -> Result<(), DiffError> {
+        // A small document with the greatest key so far takes the cheap way, outside the search tree.
         if let Record::Document { doc, place } = &newer
             && *place == CappedOrder::None
             && self.appended.takes(&key, doc)
@@ -92,6 +93,7 @@ impl Table {
             self.bytes += memory(&key, newer.weight());
             return Ok(());
         }
+
         let mut newer = newer.detached();
         match self.records.entry(SortKey::new(key)) {
             Entry::Vacant(vacant) => {
@@ -99,6 +101,7 @@ impl Table {
                     newer = Record::compose(Held::Document(older).to_record(), newer)?;
                     self.superseded += 1;
                 }
+
                 let weight = newer.weight();
                 self.bytes += memory(vacant.key().bytes(), weight);
                 self.oversized |= weight >= limits::PENDING_CHANGES_MAX_BYTES && matches!(newer, Record::Changes(_));
@@ -110,6 +113,7 @@ impl Table {
                 let both_changes = matches!((&older, &newer), (Record::Changes(_), Record::Changes(_)));
                 let added = if both_changes { newer.weight() } else { 0 };
                 slot.record = Record::compose(older, newer)?;
+
                 let weight = if both_changes {
                     slot.weight + added
                 } else {
@@ -138,7 +142,10 @@ impl Table {
         let records = records.map(|(key, slot)| (&key.bytes()[..], Held::Record(&slot.record)));
         let appended = self.appended.from(key.map_or(&[], |key| key));
         let appended = appended.map(|(key, doc)| (key, Held::Document(doc)));
-        let (mut records, mut appended) = (records.peekable(), appended.peekable());
+        let mut records = records.peekable();
+        let mut appended = appended.peekable();
+
+        // Both are sorted. For equal keys, the record supersedes the appended document.
         std::iter::from_fn(move || match records.peek().zip(appended.peek()) {
             None => records.next().or_else(|| appended.next()),
             Some(((record, _), (document, _))) => match record.cmp(document) {

@@ -56,8 +56,8 @@ pub enum Step<M> {
 /// The merge. Holds one node per level of each tree in memory.
 pub struct Merge<M> {
     runs: Vec<Run<M>>,
-    /// This run alone has keys below the given one. `None` as key: no other run has any more.
-    alone: Option<(usize, Option<Bytes>)>,
+    /// The run that is being read, and the key below which no other run has any; no key if the others have ended.
+    leading: Option<(usize, Option<Bytes>)>,
     /// The other runs with their next keys, if there are many; else empty.
     others: BinaryHeap<Reverse<(Bytes, usize)>>,
     /// The subtree that could not be opened.
@@ -80,7 +80,7 @@ impl<M> Run<M> {
         }
     }
 
-    /// The greatest key that is known of the next item.
+    /// The key of the next record, or the last key of the next subtree.
     fn bound(&self) -> Option<&[u8]> {
         match self.position() {
             Position::Record(key) => Some(key),
@@ -89,8 +89,8 @@ impl<M> Run<M> {
         }
     }
 
-    /// The same as an owned value.
-    fn bound_to_keep(&self) -> Option<Bytes> {
+    /// [`Run::bound`] as an owned value.
+    fn owned_bound(&self) -> Option<Bytes> {
         match self {
             Run::Tree(cursor) => cursor.bound(),
             Run::Memory(records) => records.as_slice().first().map(|(key, _)| key.clone()),
@@ -112,9 +112,9 @@ impl<M> Run<M> {
 /// What to do next, decided from the positions of all runs.
 enum Choice {
     /// Up to the limit, only this run has keys.
-    Alone(usize, Option<Bytes>),
+    Leading(usize, Option<Bytes>),
     /// Several runs are at the same smallest key.
-    Together,
+    Tie,
     /// Not decidable yet: open this run's subtree first.
     Open(usize),
     End,
@@ -125,7 +125,7 @@ impl<M> Merge<M> {
     pub fn new(runs: Vec<Run<M>>) -> Self {
         Merge {
             runs,
-            alone: None,
+            leading: None,
             others: BinaryHeap::new(),
             hole: None,
         }
@@ -138,7 +138,7 @@ impl<M> Merge<M> {
 
     /// Moves past all keys up to and including this one.
     pub fn skip_through(&mut self, key: &Bytes) {
-        self.alone = None;
+        self.leading = None;
         for run in &mut self.runs {
             match run {
                 Run::Tree(cursor) => cursor.skip_through(key),
@@ -155,7 +155,7 @@ impl<M> Merge<M> {
             return Ok(());
         };
         let opened = cursor.open().await;
-        self.hole = opened.is_err().then(|| cursor.hole()).flatten();
+        self.hole = if opened.is_err() { cursor.hole() } else { None };
         opened
     }
 
@@ -165,7 +165,8 @@ impl<M> Merge<M> {
         take: impl Fn(usize, u8, &Entry) -> bool + Send,
     ) -> Result<Option<Step<M>>, HeadError> {
         loop {
-            if let Some((run, limit)) = &self.alone {
+            // Up to its limit, the leading run is read without a look at the others.
+            if let Some((run, limit)) = &self.leading {
                 let run = *run;
                 let below = |key: &[u8]| limit.as_ref().is_none_or(|limit| key < limit);
                 match self.runs[run].position() {
@@ -188,58 +189,64 @@ impl<M> Merge<M> {
                         continue;
                     }
                     Position::Record(_) if !self.others.is_empty() => {
-                        self.alone = self.successor(run);
+                        self.leading = self.successor(run);
                         continue;
                     }
-                    _ => self.alone = None,
+                    _ => self.leading = None,
                 }
             }
+
             match self.choose(&take) {
                 Choice::End => return Ok(None),
                 Choice::Open(run) => self.open(run).await?,
-                Choice::Alone(run, limit) => {
-                    self.alone = Some((run, limit));
+                Choice::Leading(run, limit) => {
+                    self.leading = Some((run, limit));
                     if self.runs.len() > HEAP_OVER {
                         // None of them is at a subtree, or that would have been opened.
-                        let others = self.runs.iter().enumerate().filter(|(at, _)| *at != run);
+                        let others = self.runs.iter().enumerate().filter(|(index, _)| *index != run);
                         self.others = others
-                            .filter_map(|(at, other)| Some(Reverse((other.bound_to_keep()?, at))))
+                            .filter_map(|(index, other)| Some(Reverse((other.owned_bound()?, index))))
                             .collect();
                     }
                 }
-                Choice::Together => return Ok(self.take_together()),
+                Choice::Tie => return Ok(self.take_tied()),
             }
         }
     }
 
-    /// Which of the others is alone once `run` has reached its limit; `None` if several runs are at the least key.
+    /// Which of the others leads once `run` has reached its limit; `None` if several runs are at the least key.
     fn successor(&mut self, run: usize) -> Option<(usize, Option<Bytes>)> {
-        let waiting = Reverse((self.runs[run].bound_to_keep()?, run));
+        let waiting = Reverse((self.runs[run].owned_bound()?, run));
         let Reverse((key, next)) = std::mem::replace(&mut *self.others.peek_mut()?, waiting);
         let Reverse((limit, _)) = self.others.peek()?;
         (key < *limit).then(|| (next, Some(limit.clone())))
     }
 
     fn choose(&self, take: &impl Fn(usize, u8, &Entry) -> bool) -> Choice {
+        // The runs with the least and the second least bound, each with that bound.
         let mut least: Option<(usize, &[u8])> = None;
         let mut second: Option<(usize, &[u8])> = None;
-        let (mut subtrees, mut smallest) = (0, (u64::MAX, 0));
-        for (at, run) in self.runs.iter().enumerate() {
+        // How many runs are at a subtree; and the bytes and the run of the smallest such subtree.
+        let mut subtrees = 0;
+        let mut smallest = (u64::MAX, 0);
+        for (index, run) in self.runs.iter().enumerate() {
             let bound = match run.position() {
                 Position::Record(key) => key,
                 Position::Subtree { entry, .. } => {
                     subtrees += 1;
-                    smallest = smallest.min((entry.bytes, at));
+                    smallest = smallest.min((entry.bytes, index));
                     &entry.last[..]
                 }
                 Position::End => continue,
             };
             if least.is_none_or(|(_, least)| bound < least) {
-                (least, second) = (Some((at, bound)), least);
+                second = least;
+                least = Some((index, bound));
             } else if second.is_none_or(|(_, second)| bound < second) {
-                second = Some((at, bound));
+                second = Some((index, bound));
             }
         }
+
         let Some((first, bound)) = least else {
             return Choice::End;
         };
@@ -251,11 +258,12 @@ impl<M> Merge<M> {
         if subtrees > usize::from(is_subtree) {
             return Choice::Open(smallest.1);
         }
+
         match second {
             Some((_, second)) if second == bound && is_subtree => Choice::Open(first),
-            Some((_, second)) if second == bound => Choice::Together,
-            Some((second, _)) => Choice::Alone(first, self.runs[second].bound_to_keep()),
-            None => Choice::Alone(first, None),
+            Some((_, second)) if second == bound => Choice::Tie,
+            Some((second, _)) => Choice::Leading(first, self.runs[second].owned_bound()),
+            None => Choice::Leading(first, None),
         }
     }
 
@@ -264,13 +272,14 @@ impl<M> Merge<M> {
             .runs
             .iter()
             .enumerate()
-            .filter_map(|(at, run)| Some((run.bound()?, at)));
-        bounds.min().map(|(_, at)| at)
+            .filter_map(|(index, run)| Some((run.bound()?, index)));
+        bounds.min().map(|(_, index)| index)
     }
 
-    fn take_together(&mut self) -> Option<Step<M>> {
+    fn take_tied(&mut self) -> Option<Step<M>> {
         let least = self.least_bound()?;
         let (key, value) = self.runs[least].take()?;
+
         let mut newer = Vec::new();
         for run in least + 1..self.runs.len() {
             if self.runs[run].bound() == Some(&key[..])

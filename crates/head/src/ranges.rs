@@ -45,13 +45,15 @@ impl Ranges {
         from: Option<DocumentKey>,
         bytes: u64,
     ) -> Ranges {
-        let (mut layers, mut tables) = (Vec::new(), Vec::new());
+        let mut layers = Vec::new();
+        let mut tables = Vec::new();
         for run in scan::runs(blocks, collection, from.clone(), Expected::All) {
             match run {
                 Run::Tree(cursor) => layers.push((cursor, None)),
                 Run::Memory(records) => tables.push(records),
             }
         }
+
         Ranges {
             blocks: blocks.clone(),
             layers,
@@ -68,7 +70,9 @@ impl Ranges {
         if self.has_ended {
             return Ok(None);
         }
-        let (mut leaves, mut bytes) = (vec![Vec::<RawLeaf>::new(); self.layers.len()], 0);
+
+        let mut leaves = vec![Vec::<RawLeaf>::new(); self.layers.len()];
+        let mut bytes = 0;
         let last = loop {
             let Some((layer, leaf)) = self.take_first_leaf().await? else {
                 break None;
@@ -80,6 +84,7 @@ impl Ranges {
                 break Some(last);
             }
         };
+
         let layers = leaves.into_iter().zip(&self.layers).map(|(mut leaves, (_, next))| {
             leaves.extend(next.clone());
             Run::Tree(Cursor::of_leaves(self.blocks.clone(), leaves, self.from.clone()))
@@ -90,8 +95,10 @@ impl Ranges {
             Run::memory(records.take(count).collect())
         });
         let scan = Scan::of_runs(self.source.clone(), layers.chain(tables).collect());
+
         let last = last.map(DocumentKey);
-        (self.from, self.has_ended) = (last.as_ref().map(|last| last.successor().0), last.is_none());
+        self.from = last.as_ref().map(|last| last.successor().0);
+        self.has_ended = last.is_none();
         Ok(Some(Range { scan, last, bytes }))
     }
 
@@ -100,6 +107,7 @@ impl Ranges {
         for (cursor, next) in self.layers.iter_mut().filter(|(_, next)| next.is_none()) {
             *next = cursor.next_leaf().await?;
         }
+
         let ends = self.layers.iter().enumerate();
         let ends = ends.filter_map(|(layer, (_, next))| Some((&next.as_ref()?.0.last, layer)));
         let first = ends.min().map(|(_, layer)| layer);

@@ -38,11 +38,18 @@ pub(crate) struct Corrections {
     pub copies: BTreeMap<CollectionUuid, bool>,
     /// The collection of which a page is being read, with its effects since then.
     pub page: Option<(CollectionUuid, Vec<Effect>)>,
-    /// In a capped collection, the document after which the next page begins, and whether its `_id` was inserted again. That
-    /// moves it to the end, so the page would skip documents.
-    pub bound: Option<(CollectionUuid, DocumentKey, bool)>,
+    pub bound: Option<PageBound>,
     /// Whether an entry could not be applied to a correction, which is then out of date.
     pub is_void: bool,
+}
+
+/// The document after which the next page of a capped collection begins.
+#[derive(Debug)]
+pub(crate) struct PageBound {
+    pub collection: CollectionUuid,
+    pub key: DocumentKey,
+    /// Whether its `_id` was inserted again. That moves it to the end, so the page would skip documents.
+    pub has_moved: bool,
 }
 
 impl Repair {
@@ -59,15 +66,17 @@ impl Repair {
 
     /// Adds the correction of a watched document: what the source had when the watch began, or `None` if it had nothing.
     pub fn correct_document(&self, collection: CollectionUuid, key: DocumentKey, document: Option<&[u8]>) {
-        let (mut all, key) = (self.0.lock(), (collection, key));
-        let then = document.map_or(Record::Deleted, whole);
-        let now = match all.watched.remove(&key) {
-            Some(Some(changes)) => Record::compose(then, changes).ok(),
-            Some(None) => Some(then),
+        let mut corrections = self.0.lock();
+        let key = (collection, key);
+        let at_watch = document.map_or(Record::Deleted, whole);
+        let now = match corrections.watched.remove(&key) {
+            Some(Some(changes)) => Record::compose(at_watch, changes).ok(),
+            Some(None) => Some(at_watch),
             None => None,
         };
-        all.is_void |= now.is_none();
-        all.documents.extend(now.map(|now| (key, now)));
+
+        corrections.is_void |= now.is_none();
+        corrections.documents.extend(now.map(|now| (key, now)));
     }
 
     /// Lets the comparison of this collection take lost subtrees for empty. It then finds their documents missing, and so
@@ -84,9 +93,9 @@ impl Repair {
 
     /// Adds the correction of a definition. A collection that the head lacks is created without documents.
     pub fn correct_definition(&self, collection: CollectionUuid, definition: Option<CollectionMeta>) {
-        let mut all = self.0.lock();
-        all.is_void |= all.redefined.contains(&collection);
-        all.definitions.insert(collection, definition);
+        let mut corrections = self.0.lock();
+        corrections.is_void |= corrections.redefined.contains(&collection);
+        corrections.definitions.insert(collection, definition);
     }
 }
 
@@ -107,9 +116,10 @@ impl Corrections {
     /// Follows an effect on this collection.
     pub fn follow(&mut self, collection: CollectionUuid, effect: &Effect) {
         self.follow_bound(effect);
-        if let Some((_, effects)) = self.page.as_mut().filter(|(of, _)| *of == collection) {
+        if let Some((_, effects)) = self.page.as_mut().filter(|(uuid, _)| *uuid == collection) {
             effects.push(effect.clone());
         }
+
         match effect {
             Effect::Put { key, doc, .. } => self.change(collection, key, || whole(doc)),
             Effect::Change { key, change, .. } => {
@@ -119,7 +129,7 @@ impl Corrections {
             Effect::Clear { .. } => {
                 self.copies.remove(&collection);
                 let mut concerned = self.watched.keys().chain(self.documents.keys());
-                self.is_void |= concerned.any(|(of, _)| *of == collection);
+                self.is_void |= concerned.any(|(uuid, _)| *uuid == collection);
                 self.redefine(collection);
             }
             Effect::Rename {
@@ -133,18 +143,17 @@ impl Corrections {
         }
     }
 
+    /// Notes if an effect inserts the document of the [`PageBound`] again.
     pub fn follow_bound(&mut self, effect: &Effect) {
-        if let (
-            Some((of, bound, has_moved)),
-            Effect::Put {
+        if let Some(bound) = &mut self.bound
+            && let Effect::Put {
                 collection,
                 key,
-                inserted,
+                inserted: true,
                 ..
-            },
-        ) = (&mut self.bound, effect)
+            } = effect
         {
-            *has_moved |= *inserted && of == collection && bound == key;
+            bound.has_moved |= bound.collection == *collection && bound.key == *key;
         }
     }
 
@@ -156,6 +165,7 @@ impl Corrections {
             self.is_void |= composed.is_err();
             composed.unwrap_or(Record::Deleted)
         };
+
         if let Some(changes) = self.watched.get_mut(&key) {
             *changes = Some(changes.take().map_or_else(&newer, &mut composed));
         }

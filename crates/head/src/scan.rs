@@ -24,7 +24,7 @@ use crate::yield_budget::YieldBudget;
 pub struct Scan {
     source: Source,
     merge: Merge<Record>,
-    pace: YieldBudget,
+    yield_budget: YieldBudget,
 }
 
 /// What a scan needs of its collection, apart from the records.
@@ -74,7 +74,7 @@ impl Scan {
         Scan {
             source,
             merge: Merge::new(runs),
-            pace: YieldBudget::default(),
+            yield_budget: YieldBudget::default(),
         }
     }
 
@@ -89,13 +89,13 @@ impl Scan {
                 Ok(None) => break,
                 // The next call meets it again.
                 Err(error) if error.is_loss() && !batch.is_empty() => break,
-                Err(error) => return Err(self.named(error)),
+                Err(error) => return Err(self.with_lost_range(error)),
             };
             if let Some(scanned) = self.document(step)? {
                 bytes += scanned.1.len();
                 batch.push(scanned);
             }
-            self.pace.step().await;
+            self.yield_budget.step().await;
         }
         Ok(batch)
     }
@@ -103,20 +103,21 @@ impl Scan {
     /// The next document up to the key `last`, without gathering a batch. After `None` the scan must not be used.
     pub async fn next_up_to(&mut self, last: Option<&DocumentKey>) -> Result<Option<Scanned>, HeadError> {
         loop {
-            let step = match self
-                .merge
-                .next(|_, _, _| false)
-                .await
-                .map_err(|error| self.named(error))
-            {
+            let next = self.merge.next(|_, _, _| false).await;
+            let step = match next.map_err(|error| self.with_lost_range(error)) {
+                // A loss beyond `last` does not concern this caller.
                 Err(HeadError::Lost { range, .. }) if last.is_some() && range.after.as_ref() >= last => None,
                 step => step?,
             };
-            let is_wanted = |step: &Step<Record>| matches!(step, Step::Record { key, .. } if last.is_none_or(|last| *key <= last.0));
+            let is_wanted = |step: &Step<Record>| match step {
+                Step::Record { key, .. } => last.is_none_or(|last| *key <= last.0),
+                Step::Subtree { .. } => false,
+            };
             let Some(step) = step.filter(is_wanted) else {
                 return Ok(None);
             };
-            self.pace.step().await;
+
+            self.yield_budget.step().await;
             if let Some(scanned) = self.document(step)? {
                 return Ok(Some(scanned));
             }
@@ -128,7 +129,7 @@ impl Scan {
         self.merge.skip_through(&lost.until.0);
     }
 
-    fn named(&self, error: HeadError) -> HeadError {
+    fn with_lost_range(&self, error: HeadError) -> HeadError {
         error.at(self.source.uuid, &self.source.namespace, self.merge.hole())
     }
 
@@ -136,6 +137,7 @@ impl Scan {
         let Step::Record { key, oldest, newer } = step else {
             return Ok(None);
         };
+
         let record = stack::composed(self.source.uuid, &key, oldest.1, newer);
         match record.and_then(|record| stack::settled(self.source.uuid, &key, record)) {
             Ok(ResolvedRecord::Document { doc, place }) => Ok(Some((DocumentKey(key), doc, place))),
@@ -147,7 +149,9 @@ impl Scan {
 
     /// Reads to the end and returns counts and hash.
     pub async fn digest(mut self) -> Result<Digest, HeadError> {
-        let (mut documents, mut bytes, mut hasher) = (0, 0, blake3::Hasher::new());
+        let mut documents = 0;
+        let mut bytes = 0;
+        let mut hasher = blake3::Hasher::new();
         loop {
             let batch = self.next_batch().await?;
             if batch.is_empty() {
@@ -174,15 +178,20 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    pub(crate) fn new(blocks: &Arc<dyn Blocks>, of: &Collection, keys: &[DocumentKey]) -> Result<Lookup, HeadError> {
-        let mut collection = Collection::new(of.definition(), of.generation);
-        collection.omitted.clone_from(&of.omitted);
-        for table in of.tables() {
+    pub(crate) fn new(
+        blocks: &Arc<dyn Blocks>,
+        original: &Collection,
+        keys: &[DocumentKey],
+    ) -> Result<Lookup, HeadError> {
+        let mut collection = Collection::new(original.definition(), original.generation);
+        collection.omitted.clone_from(&original.omitted);
+        for table in original.tables() {
             for (key, record) in keys.iter().filter_map(|key| Some((key, table.get(&key.0)?))) {
                 let put = collection.put(key.0.clone(), record, None);
-                put.map_err(|fault| HeadError::change(of.uuid(), &key.0, fault))?;
+                put.map_err(|error| HeadError::change(original.uuid(), &key.0, error))?;
             }
         }
+
         let blocks = blocks.clone();
         Ok(Lookup { blocks, collection })
     }
@@ -202,7 +211,7 @@ pub(crate) async fn document(
     collection: &Collection,
     key: &DocumentKey,
 ) -> Result<Option<Bytes>, HeadError> {
-    let Some(record) = known(blocks, collection, key).await? else {
+    let Some(record) = record_of(blocks, collection, key).await? else {
         return Ok(None);
     };
     Ok(match stack::settled(collection.uuid(), &key.0, record)? {
@@ -225,6 +234,7 @@ pub(crate) fn runs(
         let records = records.map(|(key, held)| (Bytes::copy_from_slice(key), held.to_record()));
         Run::memory(records.collect())
     });
+
     let cursors = tree::cursors(blocks, roots, from.as_ref(), expected).into_iter();
     let layers = cursors.map(|cursor| Run::Tree(cursor.omitting(collection.omitted.clone())));
     layers.chain(in_memory).collect()
@@ -232,7 +242,7 @@ pub(crate) fn runs(
 
 /// Everything that the stack holds for one document; `None` if nothing. What lies below its newest whole version is ignored,
 /// even if it is lost.
-pub(crate) async fn known(
+pub(crate) async fn record_of(
     blocks: &Arc<dyn Blocks>,
     collection: &Collection,
     key: &DocumentKey,
@@ -240,6 +250,7 @@ pub(crate) async fn known(
     let uuid = collection.uuid();
     let tables = collection.tables().rev();
     let in_memory: Vec<Record> = tables.filter_map(|table| table.get(&key.0)).collect();
+
     let find = |at: usize| async move {
         let cursor = Cursor::new(blocks.clone(), Some(&collection.layers[at].root), Some(key.0.clone()));
         let mut cursor = cursor.omitting(collection.omitted.clone());

@@ -59,19 +59,22 @@ pub(crate) fn compose(
     older: Record,
     newer: Record,
 ) -> Result<Record, HeadError> {
-    Record::compose(older, newer).map_err(|fault| HeadError::change(collection, key, fault))
+    Record::compose(older, newer).map_err(|error| HeadError::change(collection, key, error))
 }
 
 /// [`Record::resolve`]; an error names collection and key.
 pub(crate) fn settled(collection: CollectionUuid, key: &Bytes, record: Record) -> Result<ResolvedRecord, HeadError> {
     record
         .resolve()
-        .map_err(|fault| HeadError::change(collection, key, fault))
+        .map_err(|error| HeadError::change(collection, key, error))
 }
 
 /// Decodes a stored value; its documents are slices of it.
 pub(crate) fn decoded(collection: CollectionUuid, value: &Bytes) -> Result<Record, HeadError> {
-    Record::decode_shared(value).map_err(|fault| HeadError::Record { collection, fault })
+    Record::decode_shared(value).map_err(|error| HeadError::Record {
+        collection,
+        fault: error,
+    })
 }
 
 fn record_of(collection: CollectionUuid, value: Value<Record>) -> Result<Record, HeadError> {

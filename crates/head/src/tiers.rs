@@ -10,7 +10,7 @@ use headwater_model::limits::{STACK_MAX_LAYERS, TIER_LAYERS};
 pub(crate) fn due_from(sizes: &[u64], fixed: usize) -> Option<usize> {
     let starts = fixed.max(1)..(sizes.len() + 1).saturating_sub(TIER_LAYERS);
     let is_outgrown = |at: usize| sizes[at + 1..].iter().sum::<u64>() >= (TIER_LAYERS as u64 - 1) * sizes[at];
-    // Layers that get ever smaller outgrow none.
+    // If each layer is much smaller than the one below, none is ever outgrown, so the height has a limit too.
     let is_too_high = |at: usize| sizes.len() > STACK_MAX_LAYERS && at + TIER_LAYERS >= STACK_MAX_LAYERS;
     starts.into_iter().find(|at| is_outgrown(*at) || is_too_high(*at))
 }

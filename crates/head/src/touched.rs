@@ -21,19 +21,23 @@ pub(crate) struct Touched {
     pub bytes: u64,
 }
 
-/// Compares the keys of `changes` with the interior nodes of `bottom`. Stops once the leaves have more than `most` bytes.
+/// Compares the keys of `changes` with the interior nodes of `bottom`. Stops once the leaves have more than `max_bytes` bytes.
 pub(crate) async fn survey(
     blocks: &Arc<dyn Blocks>,
     bottom: &Root,
     mut changes: Merge<Record>,
-    most: u64,
+    max_bytes: u64,
 ) -> Result<Touched, HeadError> {
     let mut below = Cursor::new(blocks.clone(), Some(bottom), None);
-    let (mut touched, mut reached, mut pace) = (Touched::default(), Bytes::new(), YieldBudget::default());
-    while touched.bytes <= most
+    let mut touched = Touched::default();
+    // The last key of the last touched leaf. Changes up to it touch no further leaf.
+    let mut reached = Bytes::new();
+    let mut yield_budget = YieldBudget::default();
+
+    while touched.bytes <= max_bytes
         && let Some(Step::Record { key, .. }) = changes.next(|_, _, _| false).await?
     {
-        pace.step().await;
+        yield_budget.step().await;
         while key > reached {
             match below.position() {
                 Position::End => return Ok(touched),

@@ -56,7 +56,7 @@ impl Root {
 }
 
 /// Cursors for trees that are merged. They share [`limits::READ_AHEAD_BYTES`] by their sizes, since they advance together.
-/// A list of leaves is that of the first tree.
+/// [`Expected::Listed`] applies only to the first tree.
 pub(crate) fn cursors<'a>(
     blocks: &Arc<dyn Blocks>,
     roots: impl Iterator<Item = &'a Root> + Clone,
@@ -69,6 +69,7 @@ pub(crate) fn cursors<'a>(
     } else {
         Expected::Some
     };
+
     let cursor = |(root, expected): (&Root, Expected)| {
         let share = (limits::READ_AHEAD_BYTES as f64 * root.bytes as f64 / total.max(1) as f64) as u64;
         Cursor::new(blocks.clone(), Some(root), from.cloned())

@@ -31,10 +31,10 @@ fn evict_oldest(options: &[u8], count: &mut Count) {
         0 => count.documents,
         bytes => (u128::from(count.documents) * u128::from(bounds.size) / u128::from(bytes)) as u64,
     };
-    let most = if bounds.max == 0 { fits } else { fits.min(bounds.max) };
-    if count.documents > most {
-        count.bytes = (u128::from(count.bytes) * u128::from(most) / u128::from(count.documents)) as u64;
-        count.documents = most;
+    let capacity = if bounds.max == 0 { fits } else { fits.min(bounds.max) };
+    if count.documents > capacity {
+        count.bytes = (u128::from(count.bytes) * u128::from(capacity) / u128::from(count.documents)) as u64;
+        count.documents = capacity;
         count.is_exact = false;
     }
 }
@@ -42,24 +42,29 @@ fn evict_oldest(options: &[u8], count: &mut Count) {
 impl Head {
     /// Counts a collection's documents, without reading those that did not change since its bottom layer was written.
     ///
-    /// `documents` is exact, unless reading the changes would take too long ([`limits::COUNT_CHANGES_MAX`]) or
-    /// meets a lost block: then it is the running count of inserts and deletions. Of a whole capped collection it always is, and `bytes` too.
-    /// If a head only counts the documents and does not keep them,
-    /// `bytes` is an estimate, and so is `documents` if a capped collection lost some without a log entry.
+    /// `documents` is exact, with these exceptions:
+    ///
+    /// * If reading the changes would take too long ([`limits::COUNT_CHANGES_MAX`]) or meets a lost block, it is the running count of
+    ///   inserts and deletions. The changes of a capped collection are read however many they are.
+    /// * If the head only counts the documents and does not keep them, `bytes` is an estimate. So is `documents` if a capped
+    ///   collection lost some without a log entry.
     pub async fn count(&self, uuid: CollectionUuid) -> Result<Count, HeadError> {
         let collection = self.collections.get(&uuid).ok_or(HeadError::UnknownCollection(uuid))?;
         let mut count = self.count_stack(collection).await?;
         let Some(tally) = collection.tally else {
             return Ok(count);
         };
+
         let documents = count.documents.saturating_add_signed(tally.documents);
-        let (documents_seen, bytes_seen) = (count.documents + tally.writes, count.bytes + tally.written);
+        let documents_seen = count.documents + tally.writes;
+        let bytes_seen = count.bytes + tally.written;
         // The size of deleted and replaced documents is not known without reading them, so the average is used.
         count.bytes = match documents_seen {
             0 => 0,
             seen => (u128::from(bytes_seen) * u128::from(documents) / u128::from(seen)) as u64,
         };
         count.documents = documents;
+
         if collection.is_capped() && (tally.fell_out || !self.interpreter.source().logs_capped_overflow()) {
             evict_oldest(collection.options(), &mut count);
         }
@@ -82,11 +87,13 @@ impl Head {
                 is_exact: true,
             });
         }
+
         let layers = collection.layers();
         let has_bottom = layers.first().is_some_and(|layer| layer.plain);
         let tables = collection.tables().map(|table| table.len()).sum::<usize>();
         let newer = layers.iter().skip(usize::from(has_bottom));
         let changes = newer.map(|layer| layer.root.records).sum::<u64>() + tables as u64;
+
         let estimate = |Amount { documents, bytes }| Count {
             documents,
             bytes,
@@ -122,6 +129,7 @@ impl Head {
                 collection.running = is_exact.then_some(Amount { documents, bytes });
             }
         }
+
         self.stores_amounts = true;
         Ok(())
     }
@@ -131,14 +139,12 @@ impl Head {
         let expected = match collection.layers().first() {
             Some(bottom) if has_bottom && bottom.root.level > 0 && collection.omitted.is_none() => {
                 let changes = Merge::new(runs(Expected::Some).split_off(1));
-                Expected::Listed(
-                    touched::survey(&self.blocks, &bottom.root, changes, u64::MAX)
-                        .await?
-                        .leaves,
-                )
+                let touched = touched::survey(&self.blocks, &bottom.root, changes, u64::MAX).await?;
+                Expected::Listed(touched.leaves)
             }
             _ => Expected::Some,
         };
+
         let mut merge = Merge::new(runs(expected));
         let mut count = Count {
             is_exact: true,

@@ -17,7 +17,7 @@ use super::Head;
 use crate::collection::Collection;
 use crate::error::ApplyError;
 use crate::live::Counts;
-use crate::repair::Repair;
+use crate::repair::{PageBound, Repair};
 
 /// What a copy needs next.
 pub enum NextPage {
@@ -35,7 +35,9 @@ impl Head {
 
     /// Removes the documents that a filter leaves out. The collections that it lets in stay partial until they are copied.
     pub fn set_filter(&mut self, filter: NamespaceFilter) {
-        let excluded = self.collections().filter(|one| !filter.includes(one.namespace()));
+        let excluded = self
+            .collections()
+            .filter(|collection| !filter.includes(collection.namespace()));
         for uuid in Vec::from_iter(excluded.map(Collection::uuid)) {
             self.leave_out(uuid);
         }
@@ -66,7 +68,7 @@ impl Head {
     pub(super) fn drop_replaced(&mut self, target: CollectionUuid, successor: CollectionUuid) {
         let [documents, collections, databases] = self.live.counts();
         self.drop_collection(target);
-        if let Some(successor) = self.collection(successor).filter(|one| one.is_partial) {
+        if let Some(successor) = self.collection(successor).filter(|collection| collection.is_partial) {
             let expected = (self.live.documents + successor.omitted_inserts) as i64;
             self.record_coverage_change([documents.min(expected), collections, databases]);
         }
@@ -77,26 +79,29 @@ impl Head {
         // The buffers of a resharding in `config` are never restored.
         let is_restored = |name: &Namespace| name.is_backed_up() && (name.db != "config" || name.is_optional());
         let candidates = self.had_partial.then(|| self.collections()).into_iter().flatten();
-        let partial = candidates.filter(move |one| one.is_partial && is_restored(one.namespace()));
-        partial.filter(|one| filter.includes(one.namespace()))
+        let partial = candidates.filter(move |collection| collection.is_partial && is_restored(collection.namespace()));
+        partial.filter(|collection| filter.includes(collection.namespace()))
     }
 
     /// Begins to copy a partial collection, in place of what an earlier attempt has left.
     pub fn begin_copy(&mut self, repair: &Repair, uuid: CollectionUuid) {
         if self
             .collection(uuid)
-            .is_some_and(|one| one.is_partial && self.filter.includes(one.namespace()))
+            .is_some_and(|collection| collection.is_partial && self.filter.includes(collection.namespace()))
         {
             self.clear(uuid);
-            let mut all = repair.0.lock();
-            all.copies.insert(uuid, false);
-            all.bound = None;
+            let mut corrections = repair.0.lock();
+            corrections.copies.insert(uuid, false);
+            corrections.bound = None;
         }
     }
 
     /// Prepares for a page that is read at the head's position or later. `None` if the collection has left the backup again.
     pub fn begin_page(&self, repair: &Repair, uuid: CollectionUuid) -> Option<&Collection> {
-        let found = self.collection(uuid).filter(|_| self.is_copied(uuid));
+        let found = match self.collection(uuid) {
+            Some(collection) if self.is_being_copied(uuid) => Some(collection),
+            _ => None,
+        };
         repair.0.lock().page = found.map(|_| (uuid, Vec::new()));
         found
     }
@@ -105,31 +110,34 @@ impl Head {
     /// collection before this call.
     pub fn end_page(&mut self, repair: &Repair, documents: Vec<Bytes>, is_last: bool) -> Result<NextPage, ApplyError> {
         let (page, bound) = {
-            let mut all = repair.0.lock();
-            (all.page.take(), all.bound.take())
+            let mut corrections = repair.0.lock();
+            (corrections.page.take(), corrections.bound.take())
         };
-        let Some((uuid, since)) = page.filter(|(uuid, _)| self.is_copied(*uuid)) else {
+        let Some((uuid, later_effects)) = page.filter(|(uuid, _)| self.is_being_copied(*uuid)) else {
             return Ok(NextPage::None);
         };
-        if bound.is_some_and(|(.., has_moved)| has_moved) {
+        if bound.is_some_and(|bound| bound.has_moved) {
             return Ok(NextPage::After(None));
         }
-        let last = documents.last().filter(|_| !is_last).cloned();
-        let mut effects = replacing(uuid, documents, &since)?;
+
+        let last = if is_last { None } else { documents.last().cloned() };
+        let mut effects = effects_of_page(uuid, documents, &later_effects)?;
         self.apply_effects(self.applied, &mut effects)?;
-        let mut all = repair.0.lock();
-        if let Some(last) = last
-            .as_ref()
-            .filter(|_| self.collection(uuid).is_some_and(Collection::is_capped))
+
+        let mut corrections = repair.0.lock();
+        if let Some(last) = &last
+            && self.collection(uuid).is_some_and(Collection::is_capped)
         {
-            all.bound = Some((
-                uuid,
-                DocumentKey::of_document(last).map_err(ApplyError::Unreadable)?,
-                false,
-            ));
-            since.iter().for_each(|effect| all.follow_bound(effect));
+            corrections.bound = Some(PageBound {
+                collection: uuid,
+                key: DocumentKey::of_document(last).map_err(ApplyError::Unreadable)?,
+                has_moved: false,
+            });
+            for effect in &later_effects {
+                corrections.follow_bound(effect);
+            }
         }
-        all.copies.insert(uuid, is_last);
+        corrections.copies.insert(uuid, is_last);
         Ok(if is_last { NextPage::None } else { NextPage::After(last) })
     }
 
@@ -142,10 +150,10 @@ impl Head {
         };
         self.had_partial
             && self.collection(*collection).is_some_and(Collection::is_partial)
-            && !self.is_copied(*collection)
+            && !self.is_being_copied(*collection)
     }
 
-    fn is_copied(&self, uuid: CollectionUuid) -> bool {
+    fn is_being_copied(&self, uuid: CollectionUuid) -> bool {
         self.repair
             .upgrade()
             .is_some_and(|repair| repair.lock().copies.contains_key(&uuid))
@@ -153,8 +161,12 @@ impl Head {
 
     /// Removes the documents of a collection, which is partial from now on.
     pub fn leave_out(&mut self, collection: CollectionUuid) {
-        let is_whole = self.collection(collection).is_some_and(|one| !one.is_partial);
-        if let Some(repair) = self.repair.upgrade().filter(|_| is_whole || self.is_copied(collection)) {
+        let is_whole = self
+            .collection(collection)
+            .is_some_and(|collection| !collection.is_partial);
+        if let Some(repair) = self.repair.upgrade()
+            && (is_whole || self.is_being_copied(collection))
+        {
             repair.lock().follow(collection, &Effect::Clear { collection });
         }
         if is_whole {
@@ -165,7 +177,10 @@ impl Head {
 
     pub(super) fn set_partial(&mut self, uuid: CollectionUuid, is_partial: bool) {
         let before = self.live.counts();
-        self.reclassify(uuid, |one| (one.is_partial, one.running) = (is_partial, None));
+        self.reclassify(uuid, |collection| {
+            collection.is_partial = is_partial;
+            collection.running = None;
+        });
         self.had_partial = true;
         self.record_coverage_change(before);
     }
@@ -173,8 +188,13 @@ impl Head {
 
 /// The documents of a page, followed by the effects that they overwrite. New documents are inserted again too, which puts them
 /// behind the page in a capped collection.
-fn replacing(collection: CollectionUuid, documents: Vec<Bytes>, since: &[Effect]) -> Result<Vec<Effect>, ApplyError> {
-    let (mut effects, mut replaced) = (Vec::new(), BTreeSet::new());
+fn effects_of_page(
+    collection: CollectionUuid,
+    documents: Vec<Bytes>,
+    later_effects: &[Effect],
+) -> Result<Vec<Effect>, ApplyError> {
+    let mut effects = Vec::new();
+    let mut replaced = BTreeSet::new();
     for doc in documents {
         let key = DocumentKey::of_document(&doc).map_err(ApplyError::Unreadable)?;
         // A frame may have arrived twice.
@@ -189,22 +209,21 @@ fn replacing(collection: CollectionUuid, documents: Vec<Bytes>, since: &[Effect]
             });
         }
     }
-    effects.extend(
-        since
-            .iter()
-            .filter(|effect| match effect {
-                Effect::Put {
-                    key, inserted: true, ..
-                } => {
-                    replaced.insert(key.clone());
-                    true
-                }
-                Effect::Put { key, .. } | Effect::Change { key, .. } | Effect::Delete { key, .. } => {
-                    replaced.contains(key)
-                }
-                _ => false,
-            })
-            .cloned(),
-    );
+
+    for effect in later_effects {
+        let is_applied_again = match effect {
+            Effect::Put {
+                key, inserted: true, ..
+            } => {
+                replaced.insert(key.clone());
+                true
+            }
+            Effect::Put { key, .. } | Effect::Change { key, .. } | Effect::Delete { key, .. } => replaced.contains(key),
+            _ => false,
+        };
+        if is_applied_again {
+            effects.push(effect.clone());
+        }
+    }
     Ok(effects)
 }

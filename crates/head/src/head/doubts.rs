@@ -24,9 +24,10 @@ pub(super) struct UncertainDocuments {
     scanned_until: Option<Optime>,
     /// The documents that were fetched, each with the last entry that it may contain.
     fetched_until: BTreeMap<Document, Optime>,
+    /// The documents that became doubtful since the last [`Head::take_doubtful`].
     found: BTreeSet<Document>,
     /// The documents that a fetched copy replaces.
-    asked: BTreeSet<Document>,
+    requested: BTreeSet<Document>,
     has_overflowed: bool,
 }
 
@@ -39,6 +40,7 @@ impl UncertainDocuments {
         if can_be_repeated(change, source.has_deltas()) {
             return;
         }
+
         let document = (uuid, key.clone());
         if at <= *self.fetched_until.get(&document).unwrap_or(&scanned_until) {
             if self.found.len() < limits::DOUBTFUL_DOCUMENTS_MAX {
@@ -49,9 +51,9 @@ impl UncertainDocuments {
         }
     }
 
-    /// Whether a fetched copy replaces this document. That is true once.
-    pub fn settle(&mut self, uuid: CollectionUuid, key: &DocumentKey) -> bool {
-        self.asked.remove(&(uuid, key.clone()))
+    /// Whether this document was requested as doubtful, so that a fetched copy replaces it. The request is then forgotten.
+    pub fn take_requested(&mut self, uuid: CollectionUuid, key: &DocumentKey) -> bool {
+        self.requested.remove(&(uuid, key.clone()))
     }
 
     /// Records that a document was fetched, and may contain the entries up to `observed`.
@@ -80,10 +82,11 @@ impl Head {
     /// The documents that a replay may have put out of order since the last call. [`Head::put_document`] replaces them.
     pub fn take_doubtful(&mut self) -> Vec<MissingDocument> {
         self.doubts.fetched_until.clear();
-        self.doubts.asked = std::mem::take(&mut self.doubts.found);
+        self.doubts.requested = std::mem::take(&mut self.doubts.found);
+
         let known = self
             .doubts
-            .asked
+            .requested
             .iter()
             .filter(|(uuid, _)| self.collections.contains_key(uuid));
         let doubtful = |(collection, key): &Document| MissingDocument {

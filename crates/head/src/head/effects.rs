@@ -19,10 +19,14 @@ impl Head {
     /// Applies the effects of one entry. After an error the head is broken, because part of the entry may be applied.
     pub(super) fn apply_effects(&mut self, at: Optime, effects: &mut Vec<Effect>) -> Result<(), ApplyError> {
         for effect in effects.drain(..) {
-            let collection = subject(&effect);
-            self.apply_effect(at, effect).map_err(|fault| {
+            let collection = collection_of(&effect);
+            self.apply_effect(at, effect).map_err(|error| {
                 self.broken = true;
-                ApplyError::Effect { at, collection, fault }
+                ApplyError::Effect {
+                    at,
+                    collection,
+                    fault: error,
+                }
             })?;
         }
         Ok(())
@@ -35,20 +39,29 @@ impl Head {
         if source.logs_capped_overflow() && !before.logs_capped_overflow() {
             self.hold_capped();
         }
+
         let Some((uuid, recorded)) = source.pre_images() else {
             return Ok(());
         };
         // The server's own changes of a capped collection need not follow the option.
-        let Some(collection) = self.collections.get_mut(&uuid).filter(|c| !c.is_capped()) else {
+        let Some(collection) = self
+            .collections
+            .get_mut(&uuid)
+            .filter(|collection| !collection.is_capped())
+        else {
             return Ok(());
         };
+
         match definitions::with_pre_images(&collection.options, recorded) {
             Ok(Some(options)) => collection.options = options,
             Ok(None) => {}
-            Err(fault) => {
+            Err(error) => {
                 self.broken = true;
-                let (collection, fault) = (uuid, fault.into());
-                return Err(ApplyError::Effect { at, collection, fault });
+                return Err(ApplyError::Effect {
+                    at,
+                    collection: uuid,
+                    fault: error.into(),
+                });
             }
         }
         Ok(())
@@ -57,20 +70,24 @@ impl Head {
     fn apply_effect(&mut self, at: Optime, effect: Effect) -> Result<(), DiffError> {
         if let Effect::Omitted { collection, inserted } = effect {
             self.leave_out(collection);
-            self.collections
-                .entry(collection)
-                .and_modify(|one| one.omitted_inserts += u64::from(inserted));
+            if let Some(collection) = self.collections.get_mut(&collection) {
+                collection.omitted_inserts += u64::from(inserted);
+            }
             return Ok(());
         }
+
         if let Some(repair) = self.repair.upgrade() {
-            repair.lock().follow(subject(&effect), &effect);
+            repair.lock().follow(collection_of(&effect), &effect);
         }
-        if self.ignores(&effect) || self.lacks(&effect) || self.is_counted(&effect) {
+        if self.ignores(&effect) || self.lacks(&effect) || self.add_to_tally(&effect) {
             return Ok(());
         }
-        // Until the data are consistent, an entry may repeat what the scan has read. A repair has no entry of its own.
+
+        // The running count stays valid only for a new entry of a consistent head. Before that, an entry may repeat what the scan
+        // has read; and the effects of a repair have no entry of their own.
         let is_exact = self.consistent_from.is_some_and(|from| at > from) && at > self.applied;
-        let amount = |collection: &Collection| collection.amount().filter(|_| is_exact);
+        let amount = |collection: &Collection| if is_exact { collection.amount() } else { None };
+
         match effect {
             Effect::Put {
                 collection: uuid,
@@ -91,6 +108,7 @@ impl Head {
                         doc,
                         place: if is_new { place.fresh() } else { place },
                     };
+
                     let grown = collection.put(key.0, record, running)?;
                     self.memory = self.memory.saturating_add_signed(grown);
                     if inserted {
@@ -113,7 +131,12 @@ impl Head {
                     } else {
                         CappedOrder::None
                     };
-                    let running = amount(collection).filter(|_| change.upsert.is_none());
+                    // An upsert may or may not add a document.
+                    let running = if change.upsert.is_some() {
+                        None
+                    } else {
+                        amount(collection)
+                    };
                     let grown = collection.put(key.0, Record::Changes(vec![change]), running)?;
                     self.memory = self.memory.saturating_add_signed(grown);
                 } else {
@@ -163,10 +186,11 @@ impl Head {
     }
 
     /// Counts a change if the documents of its collection are only counted. Returns whether that is so.
-    fn is_counted(&mut self, effect: &Effect) -> bool {
+    fn add_to_tally(&mut self, effect: &Effect) -> bool {
         if self.keep_documents.is_none() {
             return false;
         }
+
         let (documents, written) = match effect {
             Effect::Put { doc, inserted, .. } => (i64::from(*inserted), Some(doc.len() as u64)),
             Effect::Change { .. } => (0, None),
@@ -175,11 +199,12 @@ impl Head {
         };
         let Some(tally) = self
             .collections
-            .get_mut(&subject(effect))
-            .and_then(|c| c.tally.as_mut())
+            .get_mut(&collection_of(effect))
+            .and_then(|collection| collection.tally.as_mut())
         else {
             return false;
         };
+
         tally.documents += documents;
         tally.written += written.unwrap_or(0);
         tally.writes += u64::from(written.is_some());
@@ -189,7 +214,10 @@ impl Head {
     /// Gives a collection another name and other options.
     pub(super) fn redefine(&mut self, uuid: CollectionUuid, namespace: Namespace, options: Bytes) {
         let is_included = self.filter.includes(&namespace);
-        self.reclassify(uuid, |one| (one.namespace, one.options) = (namespace, options));
+        self.reclassify(uuid, |collection| {
+            collection.namespace = namespace;
+            collection.options = options;
+        });
         if !is_included && self.collections.contains_key(&uuid) {
             self.leave_out(uuid);
         }
@@ -213,9 +241,14 @@ impl Head {
         let id = bson::rawdoc! { "_id": view.to_string() };
         let key = DocumentKey::of_document(id.as_bytes())?;
         let views = Namespace::new(&view.db, "system.views");
-        let holders = self.collections.values().filter(|c| *c.namespace() == views);
+
+        let holders = self
+            .collections
+            .values()
+            .filter(|collection| *collection.namespace() == views);
         for collection in holders.map(Collection::uuid).collect::<Vec<_>>() {
-            let (named, key) = (Bytes::new(), key.clone());
+            let named = Bytes::new();
+            let key = key.clone();
             let effect = match definition {
                 Some(definition) => Effect::Put {
                     collection,
@@ -284,7 +317,8 @@ impl Head {
                 let version = self.interpreter.version();
                 if let Some(collection) = self.collections.get_mut(&collection) {
                     let after = definitions::modified(version, &collection.options, &collection.indexes, &body)?;
-                    (collection.options, collection.indexes) = (after.options, after.indexes);
+                    collection.options = after.options;
+                    collection.indexes = after.indexes;
                     collection.mixed_schema |= after.mixed_schema;
                     self.unknown_options.extend(after.unknown);
                 }
@@ -301,7 +335,7 @@ impl Head {
     }
 }
 
-fn subject(effect: &Effect) -> CollectionUuid {
+fn collection_of(effect: &Effect) -> CollectionUuid {
     match effect {
         Effect::Put { collection, .. }
         | Effect::Change { collection, .. }

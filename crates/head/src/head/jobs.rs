@@ -36,11 +36,11 @@ impl Head {
             let Some(collection) = self.collections.get_mut(&flushed.collection) else {
                 continue;
             };
-            let expected = collection
+            let is_oldest = collection
                 .frozen
                 .first()
                 .is_some_and(|oldest| Arc::ptr_eq(oldest, &flushed.table));
-            if expected && collection.generation == flushed.generation {
+            if is_oldest && collection.generation == flushed.generation {
                 collection.frozen.remove(0);
                 self.memory -= flushed.table.bytes();
                 collection.layers.extend(layer);
@@ -55,16 +55,18 @@ impl Head {
 
     /// Compactions that can run beside these. Only one batch at a time may be full, so that the others stay short.
     pub fn plan_compaction_beside<'a>(&self, running: impl Iterator<Item = &'a CompactionJob>) -> Vec<CompactionJob> {
-        let (mut reserved, mut is_one_full) = (BTreeMap::new(), false);
+        let mut reserved = BTreeMap::new();
+        let mut has_full_job = false;
         for job in running {
-            is_one_full |= job.may_be_full();
+            has_full_job |= job.may_be_full();
             if let Some(collection) = self.collections.get(&job.collection) {
                 let layers: &mut usize = reserved.entry(job.collection).or_default();
                 *layers = job.reserved(collection).max(*layers);
             }
         }
+
         let job = |collection: &Collection| match reserved.get(&collection.uuid()) {
-            None if !is_one_full => CompactionJob::by_cost(collection),
+            None if !has_full_job => CompactionJob::by_cost(collection),
             layers => CompactionJob::above(collection, layers.copied().unwrap_or(0)),
         };
         self.collections.values().filter_map(job).collect()
@@ -100,10 +102,12 @@ impl Head {
         let Some(collection) = self
             .collections
             .get_mut(&collection)
-            .filter(|c| c.generation == generation)
+            .filter(|collection| collection.generation == generation)
         else {
             return Vec::new();
         };
+
+        // The result fits only if the layers that it replaces are still in the stack.
         let found = if has_bottom {
             collection.layers.starts_with(&before).then_some(0)
         } else if let Some(below) = rests_on {
@@ -112,7 +116,7 @@ impl Head {
                 .is_some_and(|above| above.starts_with(&before))
                 .then_some(below.len())
         } else {
-            // Another job may have merged layers below these. Where equal layers repeat, either place gives the same documents.
+            // Another job may have merged layers below these. Where equal layers repeat, either match gives the same documents.
             collection
                 .layers
                 .windows(before.len())
@@ -121,6 +125,7 @@ impl Head {
         let Some(at) = found.filter(|at| has_bottom || *at > 0) else {
             return Vec::new();
         };
+
         let surveyed = &mut collection.surveyed;
         surveyed.costly_bytes = costly_bytes.unwrap_or(surveyed.costly_bytes);
         if is_stuck {
@@ -133,9 +138,10 @@ impl Head {
             surveyed.layers = at + before.len();
             return Vec::new();
         };
-        let is_open = costly_bytes.is_none() || has_bottom && stack_is_settled(&after);
-        surveyed.layers = if is_open { 0 } else { at + after.len() };
+        let needs_survey = costly_bytes.is_none() || has_bottom && stack_is_settled(&after);
+        surveyed.layers = if needs_survey { 0 } else { at + after.len() };
         collection.layers.splice(at..at + before.len(), after);
+
         // A copy may not have reached those documents yet.
         if collection.is_partial { Vec::new() } else { missing }
     }
@@ -149,6 +155,7 @@ impl Head {
         if let Some(counted) = self.collections.values().find(|collection| !collection.has_documents()) {
             return Err(HeadError::OnlyCounted(counted.namespace().clone()));
         }
+
         let flush = self.begin_flush().unwrap_or(FlushJob { tables: Vec::new() });
         Ok(ImageJob {
             flush,
@@ -156,7 +163,7 @@ impl Head {
                 .collections
                 .values()
                 .map(|collection| Definition {
-                    amount: collection.amount().filter(|_| self.stores_amounts),
+                    amount: if self.stores_amounts { collection.amount() } else { None },
                     ..collection.definition()
                 })
                 .collect(),

@@ -51,7 +51,7 @@ impl Head {
     /// Records from now on how these documents change, and returns them as they are now.
     pub fn watch(&self, repair: &Repair, uuid: CollectionUuid, keys: &[DocumentKey]) -> Result<Lookup, HeadError> {
         repair.0.lock().watch(keys.iter().map(|key| (uuid, key.clone())));
-        Lookup::new(&self.blocks, self.known(uuid)?, keys)
+        Lookup::new(&self.blocks, self.readable(uuid)?, keys)
     }
 
     /// Runs a read for a repair. The scans and lookups that it makes take the subtrees for empty that the repair omits.
@@ -59,11 +59,13 @@ impl Head {
         let Some((uuid, lost)) = repair.0.lock().omitted.clone() else {
             return read(self);
         };
+
         let omit = |head: &mut Head, lost| {
             if let Some(collection) = head.collections.get_mut(&uuid) {
                 collection.omitted = lost;
             }
         };
+
         omit(self, Some(lost));
         let answer = read(self);
         omit(self, None);
@@ -78,14 +80,19 @@ impl Head {
             let Some(collection) = self.collections.get_mut(uuid) else {
                 continue;
             };
+
             // The same records give the same block, so one may have been written again since, as a part of any layer.
             let mut lost = BTreeSet::new();
             for id in blocks {
                 match self.blocks.get(*id).await.map_err(HeadError::from) {
-                    Err(error) if error.is_loss() => _ = lost.insert(*id),
-                    read => _ = read?,
+                    Ok(_) => {}
+                    Err(error) if error.is_loss() => {
+                        lost.insert(*id);
+                    }
+                    Err(error) => return Err(error),
                 }
             }
+
             let mut layers = Vec::new();
             for layer in &collection.layers {
                 let root = tree::without(&self.blocks, &layer.root, &lost).await?;
@@ -94,7 +101,9 @@ impl Head {
                     plain: layer.plain,
                 }));
             }
-            (collection.layers, collection.surveyed, collection.running) = (layers, Surveyed::default(), None);
+            collection.layers = layers;
+            collection.surveyed = Surveyed::default();
+            collection.running = None;
         }
         Ok(replaced.into_keys().collect())
     }
@@ -104,6 +113,7 @@ impl Head {
     pub fn apply_repair(&mut self, repair: &Repair) -> Result<(), ApplyError> {
         let corrections = std::mem::take(&mut *repair.0.lock());
         repair.0.lock().omitted = corrections.omitted;
+
         for (uuid, _) in corrections.copies.iter().filter(|(_, is_complete)| **is_complete) {
             self.set_partial(*uuid, false);
         }
@@ -113,6 +123,7 @@ impl Head {
                 None => self.drop_collection(uuid),
             }
         }
+
         let effect = |((collection, key), record): ((CollectionUuid, DocumentKey), Record)| {
             let named = Bytes::new();
             match record {

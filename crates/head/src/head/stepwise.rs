@@ -39,6 +39,7 @@ impl Head {
         else {
             return false;
         };
+
         !followed.contains(key)
             && self
                 .collection(*collection)
@@ -59,6 +60,7 @@ impl Head {
         };
         let mut head = Head::new(blocks, &self.source_version, begin).ok()?;
         head.filter = self.filter.clone();
+
         for (uuid, collection) in &self.collections {
             if !collection.frozen.is_empty() || !collection.active.is_empty() {
                 return None;
@@ -72,6 +74,6 @@ impl Head {
 
     /// Reads documents of a collection by ascending keys.
     pub fn lookup(&self, uuid: CollectionUuid) -> Result<Lookup<'_>, HeadError> {
-        Ok(Lookup::new(&self.blocks, self.known(uuid)?))
+        Ok(Lookup::new(&self.blocks, self.readable(uuid)?))
     }
 }

@@ -53,17 +53,18 @@ impl Head {
         if self.interpreter.source().logs_capped_overflow() {
             return Ok(());
         }
+
         let capped: Vec<CollectionUuid> = self
             .collections()
-            .filter(|c| c.is_capped() && c.has_documents() && !c.is_partial())
-            .map(|c| c.uuid())
+            .filter(|collection| collection.is_capped() && collection.has_documents() && !collection.is_partial())
+            .map(|collection| collection.uuid())
             .collect();
         for uuid in capped {
-            if !exceeds(self.known(uuid)?, slack_percent)? {
+            if !exceeds(self.readable(uuid)?, slack_percent)? {
                 continue;
             }
-            let fallen = unless_lost(fallen(&self.blocks, self.known(uuid)?, &Places::new()).await)?;
-            self.delete(uuid, fallen.into_iter().map(|(_, key)| key))?;
+            let evicted = unless_lost(evicted_documents(&self.blocks, self.readable(uuid)?, &Places::new()).await)?;
+            self.delete(uuid, evicted.into_iter().map(|(_, key)| key))?;
         }
         Ok(())
     }
@@ -71,18 +72,23 @@ impl Head {
     /// Reads the feature compatibility version from the data of the initial sync or image.
     pub(super) async fn learn_compatibility(&mut self) -> Result<(), HeadError> {
         let namespace = Namespace::new("admin", "system.version");
-        let Some(versions) = self.collections().find(|c| *c.namespace() == namespace) else {
+        let Some(versions) = self
+            .collections()
+            .find(|collection| *collection.namespace() == namespace)
+        else {
             return Ok(());
         };
+
         let id = bson::rawdoc! { "_id": Compatibility::ID };
         let key =
-            DocumentKey::of_document(id.as_bytes()).map_err(|fault| HeadError::document(versions.uuid(), fault))?;
-        let record = match scan::known(&self.blocks, versions, &key).await {
+            DocumentKey::of_document(id.as_bytes()).map_err(|error| HeadError::document(versions.uuid(), error))?;
+        let record = match scan::record_of(&self.blocks, versions, &key).await {
             Ok(Some(record)) => record,
-            // The version of the image says nearly as much, and this one block must not cost every collection.
+            // The version in the image is nearly as good, and the loss of this one block must not make every collection unreadable.
             Ok(None) | Err(HeadError::Lost { .. }) => return Ok(()),
             Err(error) => return Err(error),
         };
+
         if let ResolvedRecord::Document { doc, .. } = stack::settled(versions.uuid(), &key.0, record)? {
             let source = self.interpreter.source().with_compatibility(Compatibility::of(&doc));
             self.interpreter.set_source(source);
@@ -93,29 +99,37 @@ impl Head {
     /// Keeps the present state of all capped collections, because from now on the source logs what it removes from
     /// them.
     pub(super) fn hold_capped(&mut self) {
-        for collection in self.collections.values_mut().filter(|c| c.is_capped()) {
+        for collection in self
+            .collections
+            .values_mut()
+            .filter(|collection| collection.is_capped())
+        {
             collection.hold();
         }
     }
 
     async fn trim_held(&mut self) -> Result<(), HeadError> {
-        let held = self.collections().filter(|c| !c.held.is_empty() && !c.is_partial());
-        for uuid in held.map(|c| c.uuid()).collect::<Vec<_>>() {
-            let collection = self.known(uuid)?;
+        let held = self
+            .collections()
+            .filter(|collection| !collection.held.is_empty() && !collection.is_partial());
+        for uuid in held.map(|collection| collection.uuid()).collect::<Vec<_>>() {
+            let collection = self.readable(uuid)?;
             let mut gone = Places::new();
             for held in &collection.held {
-                let more = unless_lost(fallen(&self.blocks, held, &gone).await)?;
+                let more = unless_lost(evicted_documents(&self.blocks, held, &gone).await)?;
                 gone.extend(more);
             }
+
             // A document with the same key that was inserted later has another place, and stays.
-            let there = unless_lost(places(&self.blocks, collection).await)?;
-            let keys = there.into_iter().map(|(place, _, key)| (place, key));
+            let present = unless_lost(places(&self.blocks, collection).await)?;
+            let keys = present.into_iter().map(|(place, _, key)| (place, key));
             let keys: Vec<_> = keys.filter(|found| gone.contains(found)).collect();
             self.delete(uuid, keys.into_iter().map(|(_, key)| key))?;
             if let Some(collection) = self.collections.get_mut(&uuid) {
                 collection.held.clear();
             }
         }
+
         // Until its collections are trimmed, an image states the old version although its data show the new one. By
         // that, `open` knows that they still have to be trimmed.
         let release = self.interpreter.source().at_least();
@@ -134,7 +148,7 @@ impl Head {
                 repair.lock().change(uuid, &key, || Record::Deleted);
             }
             let put = collection.put(key.0.clone(), Record::Deleted, None);
-            let grown = put.map_err(|fault| HeadError::change(uuid, &key.0, fault))?;
+            let grown = put.map_err(|error| HeadError::change(uuid, &key.0, error))?;
             self.memory = self.memory.saturating_add_signed(grown);
         }
         Ok(())
@@ -142,7 +156,7 @@ impl Head {
 }
 
 fn bounds(collection: &Collection) -> Result<Option<Capped>, HeadError> {
-    Capped::of(collection.options()).map_err(|fault| HeadError::document(collection.uuid(), fault))
+    Capped::of(collection.options()).map_err(|error| HeadError::document(collection.uuid(), error))
 }
 
 /// Whether the layers may exceed the bounds by more than `slack_percent`.
@@ -151,6 +165,7 @@ fn exceeds(collection: &Collection, slack_percent: u64) -> Result<bool, HeadErro
         return Ok(false);
     };
     let above = |bound: u64| bound.saturating_add(bound.saturating_mul(slack_percent) / 100);
+
     // Several layers may have records of the same document. So these sums are upper limits, which a compaction makes
     // exact.
     let records: u64 = collection.layers().iter().map(|layer| layer.root.records).sum();
@@ -174,21 +189,28 @@ async fn places(blocks: &Arc<dyn Blocks>, collection: &Collection) -> Result<Vec
                 .map(|(key, doc, place)| (place, doc.len() as u64, key)),
         );
     }
+
     oldest_first.sort_by_key(|(place, ..)| *place);
     Ok(oldest_first)
 }
 
 /// The documents that the source has removed, beyond those in `gone`.
-async fn fallen(blocks: &Arc<dyn Blocks>, collection: &Collection, gone: &Places) -> Result<Places, HeadError> {
+async fn evicted_documents(
+    blocks: &Arc<dyn Blocks>,
+    collection: &Collection,
+    gone: &Places,
+) -> Result<Places, HeadError> {
     let Some(bounds) = bounds(collection)? else {
         return Ok(Places::new());
     };
-    let there = places(blocks, collection).await?.into_iter();
-    let there: Vec<_> = there
+
+    let present = places(blocks, collection).await?.into_iter();
+    let present: Vec<_> = present
         .map(|(place, bytes, key)| ((place, key), bytes))
         .filter(|(found, _)| !gone.contains(found))
         .collect();
-    let fallen = bounds.overflow(there.iter().rev().map(|(_, bytes)| *bytes));
-    let fallen = usize::try_from(fallen).unwrap_or(usize::MAX);
-    Ok(there.into_iter().take(fallen).map(|(found, _)| found).collect())
+
+    let count = bounds.overflow(present.iter().rev().map(|(_, bytes)| *bytes));
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    Ok(present.into_iter().take(count).map(|(found, _)| found).collect())
 }

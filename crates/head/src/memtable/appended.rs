@@ -11,7 +11,7 @@ const ENTRY_MAX_BYTES: usize = CHUNK_BYTES / 16;
 /// Documents in the order of their keys.
 #[derive(Debug, Default)]
 pub struct Appended {
-    /// None is empty.
+    /// Each has at least one document.
     chunks: Vec<Chunk>,
     len: usize,
 }
@@ -19,7 +19,7 @@ pub struct Appended {
 #[derive(Debug, Default)]
 struct Chunk {
     bytes: Vec<u8>,
-    /// Where each key begins, its document begins, and that ends.
+    /// For each entry, the offsets of its key, of its document, and of its end.
     spans: Vec<[u32; 3]>,
 }
 
@@ -51,6 +51,7 @@ impl Appended {
             // The first chunk grows, since thousands of collections may have a few documents each.
             None => Chunk::default(),
         });
+
         let at = chunk.bytes.len();
         chunk.spans.push([at, at + key.len(), at + len].map(|at| at as u32));
         chunk.bytes.extend_from_slice(key);

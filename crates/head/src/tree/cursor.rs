@@ -18,6 +18,7 @@ use crate::error::HeadError;
 pub struct Cursor {
     blocks: Arc<dyn Blocks>,
     from: Option<Bytes>,
+    /// The open nodes from the top down, each with the index of its next item. The first is an artificial parent of the root.
     path: Vec<Open>,
     ahead: Option<Box<ReadAhead>>,
     /// Subtrees that count as empty.
@@ -45,7 +46,7 @@ pub enum Position<'a> {
     End,
 }
 
-/// The place of a subtree that cannot be read.
+/// The range of keys of a subtree that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hole {
     /// Its block.
@@ -96,7 +97,7 @@ impl Cursor {
             given,
             ..Cursor::new(blocks, None, from)
         };
-        cursor.leave_ended();
+        cursor.pop_finished();
         cursor
     }
 
@@ -111,12 +112,14 @@ impl Cursor {
         Cursor { omitted, ..self }
     }
 
-    /// The place of the next subtree, for a caller that could not open it.
+    /// The range of keys of the next subtree, for a caller that could not open it.
     pub fn hole(&self) -> Option<Hole> {
         let Position::Subtree { entry, .. } = self.position() else {
             return None;
         };
-        // A node above the last has moved past the child that is open.
+
+        // The key before the hole ends the nearest left sibling on the path. In the deepest node that is child `at - 1`. The nodes
+        // above have already moved past their open child, so there it is `at - 2`.
         let before = |(above, open): (usize, &Open)| match open {
             Open::Interior { node, at } => Some(node.children[at.checked_sub(1 + above.min(1))?].last.clone()),
             Open::Leaf { .. } => None,
@@ -171,7 +174,7 @@ impl Cursor {
         if let Some(Open::Leaf { at, .. } | Open::Interior { at, .. }) = self.path.last_mut() {
             *at += 1;
         }
-        self.leave_ended();
+        self.pop_finished();
     }
 
     /// Reads the block of the next subtree, and stays before it. `None` if there is none, or if it is omitted and was skipped.
@@ -179,15 +182,19 @@ impl Cursor {
         let Some(Open::Interior { node, at }) = self.path.last() else {
             return Ok(None);
         };
-        let (level, id) = (node.level - 1, node.children[*at].id);
+        let level = node.level - 1;
+        let id = node.children[*at].id;
         if self.omitted.as_ref().is_some_and(|omitted| omitted.contains(&id)) {
             self.skip();
             return Ok(None);
         }
         if self.path.len() > limits::TREE_MAX_LEVELS {
-            let fault = NodeError::TooDeep;
-            return Err(HeadError::Node { id, fault });
+            return Err(HeadError::Node {
+                id,
+                fault: NodeError::TooDeep,
+            });
         }
+
         let parents = match self.path.iter().nth_back(1) {
             Some(Open::Interior { node, at }) => Some(&node.children[*at..]),
             _ => None,
@@ -244,10 +251,11 @@ impl Cursor {
     }
 
     fn enter(&mut self, level: u8, id: BlockId, raw: Bytes) -> Result<(), HeadError> {
-        let decoded = Node::decode(raw, level).map_err(|fault| HeadError::Node { id, fault })?;
+        let decoded = Node::decode(raw, level).map_err(|error| HeadError::Node { id, fault: error })?;
         if let Some(Open::Interior { at, .. }) = self.path.last_mut() {
             *at += 1;
         }
+
         let from = self.from.as_deref();
         self.path.push(match decoded {
             Node::Leaf(leaf) => Open::Leaf {
@@ -259,7 +267,7 @@ impl Cursor {
                 node,
             },
         });
-        self.leave_ended();
+        self.pop_finished();
         Ok(())
     }
 
@@ -304,7 +312,7 @@ impl Cursor {
         }
     }
 
-    fn leave_ended(&mut self) {
+    fn pop_finished(&mut self) {
         while self.path.last().is_some_and(|open| match open {
             Open::Leaf { leaf, at } => *at >= leaf.len(),
             Open::Interior { node, at } => *at >= node.children.len(),

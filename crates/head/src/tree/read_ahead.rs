@@ -11,7 +11,7 @@ use super::{Entry, Node};
 
 /// The window is requested in so many batches, so that most of it is on its way while one is consumed.
 const BATCHES: u64 = 8;
-/// A reader that may stop has consumed so many times its window, once that exceeds [`limits::SCAN_BATCH_BYTES`].
+/// Beyond [`limits::SCAN_BATCH_BYTES`], the window grows by one byte for every so many that the reader has consumed.
 const CONSUMED_PER_WINDOW: u64 = 3;
 
 /// Leaves in the order of their keys, each with the bytes of its values.
@@ -32,7 +32,7 @@ pub enum Expected {
 #[derive(Default)]
 pub(super) struct ReadAhead {
     /// The largest window: the bytes that are requested and not consumed.
-    most: u64,
+    max_window: u64,
     /// The bytes that were consumed since the cursor went elsewhere than expected.
     consumed: u64,
     /// Whether `known` is what is left of [`Expected::Listed`].
@@ -48,21 +48,29 @@ pub(super) struct ReadAhead {
 }
 
 /// The window grows with what was consumed, so that a reader that stops early has read little in vain.
-fn window(consumed: u64, most: u64) -> u64 {
+fn window(consumed: u64, max_window: u64) -> u64 {
     let earned = (consumed / CONSUMED_PER_WINDOW).max(limits::SCAN_BATCH_BYTES as u64);
-    earned.min(consumed).min(most)
+    earned.min(consumed).min(max_window)
 }
 
 /// How many leaves the next batch has, if the first `requested` are requested; `None` while the window has no room for one.
 fn next_batch(known: &Leaves, requested: usize, window: u64) -> Option<usize> {
     let size = (window / BATCHES).max(limits::LEAF_MAX_BYTES as u64);
     let ahead: u64 = known.range(..requested).skip(1).map(|(_, bytes)| bytes).sum();
+    if ahead + size > window {
+        return None;
+    }
+
     let mut bytes = 0;
-    let batch = known.range(requested..).take_while(|(_, more)| {
-        bytes += more;
-        bytes - more < size
-    });
-    (ahead + size <= window).then(|| batch.count())
+    let mut count = 0;
+    for (_, leaf_bytes) in known.range(requested..) {
+        if bytes >= size {
+            break;
+        }
+        bytes += leaf_bytes;
+        count += 1;
+    }
+    Some(count)
 }
 
 fn listed(leaves: &[Entry]) -> impl Iterator<Item = (BlockId, u64)> {
@@ -75,14 +83,14 @@ pub(crate) fn memory_of(leaf: &Entry) -> u64 {
 }
 
 impl ReadAhead {
-    pub(super) fn new(expected: Expected, most: u64) -> ReadAhead {
+    pub(super) fn new(expected: Expected, max_window: u64) -> ReadAhead {
         let (consumed, known) = match expected {
-            Expected::All => (CONSUMED_PER_WINDOW * most, Leaves::new()),
-            Expected::Listed(leaves) if !leaves.is_empty() => (CONSUMED_PER_WINDOW * most, leaves),
+            Expected::All => (CONSUMED_PER_WINDOW * max_window, Leaves::new()),
+            Expected::Listed(leaves) if !leaves.is_empty() => (CONSUMED_PER_WINDOW * max_window, leaves),
             Expected::Some | Expected::Listed(_) => (0, Leaves::new()),
         };
         ReadAhead {
-            most,
+            max_window,
             consumed,
             is_listed: !known.is_empty(),
             known,
@@ -103,8 +111,9 @@ impl ReadAhead {
             Some(skipped) => skipped,
             None if self.is_listed => return blocks.get(id).await,
             None => {
+                // The cursor is not where it was expected, so reading ahead starts again from here.
                 *self = ReadAhead {
-                    most: self.most,
+                    max_window: self.max_window,
                     consumed: if self.known.is_empty() { self.consumed } else { 0 },
                     known: listed(leaves).collect(),
                     ..ReadAhead::default()
@@ -115,6 +124,7 @@ impl ReadAhead {
         for _ in 0..skipped {
             self.take().await;
         }
+
         self.request(blocks, parents).await;
         self.consumed += leaves[0].bytes;
         match self.take().await {
@@ -133,7 +143,7 @@ impl ReadAhead {
 
     /// Fills the window.
     async fn request(&mut self, blocks: &dyn Blocks, parents: &[Entry]) {
-        while let Some(count) = next_batch(&self.known, self.requested, window(self.consumed, self.most)) {
+        while let Some(count) = next_batch(&self.known, self.requested, window(self.consumed, self.max_window)) {
             if count > 0 {
                 let ids = self.known.range(self.requested..).take(count).map(|(id, _)| *id);
                 self.batches.push_back((count, blocks.read_ahead(ids.collect())));
@@ -155,8 +165,9 @@ impl ReadAhead {
             parents
                 .iter()
                 .take(limits::READ_AHEAD_REQUESTS_AT_ONCE)
-                .map(|one| one.id),
+                .map(|parent| parent.id),
         );
+
         let mut raws = blocks.read_ahead(ids.clone()).await.into_iter();
         for id in ids {
             let raw = raws.next().flatten();
@@ -177,10 +188,12 @@ impl ReadAhead {
             self.arrived.resize(*count, None);
             self.batches.pop_front();
         }
+
         self.known.pop_front();
         self.requested = self.requested.saturating_sub(1);
         if self.is_listed && self.known.is_empty() {
-            (self.is_listed, self.consumed) = (false, 0);
+            self.is_listed = false;
+            self.consumed = 0;
         }
         self.arrived.pop_front().flatten()
     }

@@ -61,14 +61,17 @@ impl TreeWriter {
         if len > limits::BLOCK_MAX_BYTES {
             return Err(HeadError::TooLarge(len));
         }
+
         if boundary::is_always_boundary(len) && !self.levels[0].node.is_empty() {
             self.finish_node(0, false).await?;
         }
-        self.ascend(key)?;
+
+        self.advance_to(key)?;
         let leaf = &mut self.levels[0];
         leaf.node.record(key, value);
         leaf.records += 1;
         leaf.bytes += value.len() as u64;
+
         let ends = boundary::leaf_ends(leaf.node.size(), key, len);
         if ends { self.finish_node(0, true).await } else { Ok(()) }
     }
@@ -85,7 +88,7 @@ impl TreeWriter {
 
     /// Takes over a subtree, sealed or not. The caller knows that a tree has boundaries at both its ends.
     pub(crate) async fn append(&mut self, level: u8, entry: Entry) -> Result<(), HeadError> {
-        self.ascend(&entry.last)?;
+        self.advance_to(&entry.last)?;
         if self.push_child(level as usize, entry) {
             self.finish_node(level as usize + 1, true).await?;
         }
@@ -94,28 +97,33 @@ impl TreeWriter {
 
     /// Whether [`TreeWriter::reuse`] would take this subtree now.
     pub fn could_reuse(&self, level: u8, entry: &Entry) -> bool {
-        entry.sealed && self.levels.iter().take(level as usize + 1).all(|l| l.node.is_empty())
+        entry.sealed
+            && self
+                .levels
+                .iter()
+                .take(level as usize + 1)
+                .all(|unfinished| unfinished.node.is_empty())
     }
 
     /// Ends the tree. `None` if it has no records.
     pub async fn finish(mut self) -> Result<Option<Root>, HeadError> {
         let mut level = 0;
         loop {
-            let top = level + 1 == self.levels.len();
+            let is_top = level + 1 == self.levels.len();
             let unfinished = &self.levels[level];
-            if top && level > 0 && unfinished.node.count() <= 1 {
+            if is_top && level > 0 && unfinished.node.count() <= 1 {
                 break;
             }
             if !unfinished.node.is_empty() {
                 self.finish_node(level, false).await?;
-            } else if top {
+            } else if is_top {
                 return Ok(None);
             }
             level += 1;
         }
+
         // The topmost level has exactly one child: the root. Its id is only in the encoded node, so decode that.
         let top = self.levels.swap_remove(level);
-        let (records, bytes, last) = (top.records, top.bytes, top.last);
         let only = match super::Node::decode(top.node.finish(), level as u8) {
             Ok(super::Node::Interior(node)) => node.children.into_iter().next(),
             _ => None,
@@ -124,13 +132,14 @@ impl TreeWriter {
         Ok(Some(Root {
             id,
             level: level as u8 - 1,
-            records,
-            bytes,
-            last,
+            records: top.records,
+            bytes: top.bytes,
+            last: top.last,
         }))
     }
 
-    fn ascend(&mut self, key: &[u8]) -> Result<(), HeadError> {
+    /// Records the greatest key so far, and fails unless it is above the previous one.
+    fn advance_to(&mut self, key: &[u8]) -> Result<(), HeadError> {
         if self.last.as_deref().is_some_and(|last| last >= key) {
             return Err(HeadError::Order);
         }
@@ -156,10 +165,12 @@ impl TreeWriter {
                 bytes: done.bytes,
                 sealed,
             };
+
             if !self.push_child(level, entry) {
                 return Ok(());
             }
-            (level, sealed) = (level + 1, true);
+            level += 1;
+            sealed = true;
         }
     }
 
@@ -169,6 +180,7 @@ impl TreeWriter {
         while self.levels.len() <= above {
             self.levels.push(Unfinished::new(self.levels.len()));
         }
+
         let parent = &mut self.levels[above];
         parent.node.child(&entry);
         parent.records += entry.records;
