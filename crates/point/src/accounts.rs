@@ -58,30 +58,37 @@ fn needed_roles<'a>(accounts: impl Iterator<Item = &'a Bytes>, roles: &[&Bytes])
 /// out, and about rights that still refer to the old name of a renamed database.
 pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceError> {
     let mut stored = Vec::new();
-    for (at, item) in chosen.items.iter().enumerate().filter(|(_, item)| item.is_account()) {
+    for (item_index, item) in chosen.items.iter().enumerate().filter(|(_, item)| item.is_account()) {
         let Some(uuid) = item.uuid() else { continue };
         stored.extend(
             all_documents(source, uuid)
                 .await?
                 .into_iter()
-                .map(|account| (at, account)),
+                .map(|account| (item_index, account)),
         );
     }
-    let of = |wanted: &dyn Fn(&Item, &Bytes) -> bool| -> Vec<&Bytes> {
+
+    let accounts_where = |wanted: &dyn Fn(&Item, &Bytes) -> bool| -> Vec<&Bytes> {
         let found = stored
             .iter()
-            .filter(|(at, account)| wanted(&chosen.items[*at], account));
+            .filter(|(item_index, account)| wanted(&chosen.items[*item_index], account));
         found.map(|(_, account)| account).collect()
     };
-    let given = of(&|item, account| should_restore(item, account));
-    let needed = needed_roles(given.into_iter(), &of(&|item, _| item.kind == Kind::Roles));
+    let selected = accounts_where(&|item, account| should_restore(item, account));
+    let needed = needed_roles(
+        selected.into_iter(),
+        &accounts_where(&|item, _| item.kind == Kind::Roles),
+    );
     for scope in chosen.items.iter_mut().filter_map(|item| item.scope.as_mut()) {
         scope.roles.clone_from(&needed);
     }
-    let (mut accounts, mut remarks) = (Vec::new(), Vec::new());
-    let (mut left_out, mut databases) = (0, BTreeSet::new());
-    for (at, account) in &stored {
-        let item = &chosen.items[*at];
+
+    let mut accounts = Vec::new();
+    let mut remarks = Vec::new();
+    let mut left_out = 0;
+    let mut databases = BTreeSet::new();
+    for (item_index, account) in &stored {
+        let item = &chosen.items[*item_index];
         if should_restore(item, account) {
             let kind = if item.kind == Kind::Users { "user" } else { "role" };
             accounts.push(format!("{kind} {}", text(account, "_id")));
@@ -90,6 +97,7 @@ pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sou
             left_out += 1;
         }
     }
+
     if left_out > 0 {
         remarks.push(format!(
             "accounts of other databases are left out ({left_out}); --all-users restores them too"
@@ -102,6 +110,7 @@ pub async fn resolve(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sou
         );
         remarks.push(remark);
     }
+
     chosen.accounts = accounts;
     chosen.remarks.extend(remarks);
     Ok(())

@@ -19,7 +19,7 @@ const SEALED: BinarySubtype = BinarySubtype::UserDefined(0xF7);
 /// Reads a definition. Values that a `Document` cannot hold are sealed.
 pub fn decode(definition: &[u8]) -> Result<Document, String> {
     read(definition).ok_or_else(|| match raw::elements(definition).find_map(Result::err) {
-        Some(fault) => fault.to_string(),
+        Some(error) => error.to_string(),
         None => "a name in it is not UTF-8, or occurs twice".to_owned(),
     })
 }
@@ -27,8 +27,8 @@ pub fn decode(definition: &[u8]) -> Result<Document, String> {
 /// Returns the bytes that [`decode`] read. Also accepts a document that was built here.
 pub fn encode(document: &Document) -> Result<RawDocumentBuf, String> {
     let mut out = Vec::new();
-    write(&mut out, document).map_err(|e| e.to_string())?;
-    RawDocumentBuf::from_bytes(out).map_err(|e| e.to_string())
+    write(&mut out, document).map_err(|error| error.to_string())?;
+    RawDocumentBuf::from_bytes(out).map_err(|error| error.to_string())
 }
 
 /// The type byte and the bytes of a sealed value.
@@ -76,25 +76,25 @@ pub fn has_other_text(value: &Bson) -> bool {
 
 /// `None` if a field name is not UTF-8 or occurs twice, which a `Document` cannot express.
 fn read(document: &[u8]) -> Option<Document> {
-    let mut read = Document::new();
+    let mut decoded = Document::new();
     for element in raw::elements(document) {
         let element = element.ok()?;
         let name = std::str::from_utf8(element.name).ok()?;
-        if read.insert(name, value(element)).is_some() {
+        if decoded.insert(name, value(element)).is_some() {
             return None;
         }
     }
-    Some(read)
+    Some(decoded)
 }
 
 /// Converts a value, and seals it if a `Document` cannot hold it.
 pub fn value(element: Element<'_>) -> Bson {
-    let read = match element.kind {
+    let decoded = match element.kind {
         kind::DOCUMENT => read(element.value).map(Bson::Document),
         kind::ARRAY => array(element.value),
         _ => scalar(element),
     };
-    read.unwrap_or_else(|| {
+    decoded.unwrap_or_else(|| {
         let bytes = [&[element.kind], element.value].concat();
         Bson::Binary(Binary { subtype: SEALED, bytes })
     })
@@ -102,10 +102,12 @@ pub fn value(element: Element<'_>) -> Bson {
 
 fn array(array: &[u8]) -> Option<Bson> {
     let mut values = Vec::new();
-    for (n, element) in raw::elements(array).enumerate() {
+    for (index, element) in raw::elements(array).enumerate() {
         let element = element.ok()?;
         // Some old drivers numbered the elements differently; a `Document` would lose that.
-        (element.name == n.to_string().as_bytes()).then_some(())?;
+        if element.name != index.to_string().as_bytes() {
+            return None;
+        }
         values.push(value(element));
     }
     Some(Bson::Array(values))
@@ -113,13 +115,15 @@ fn array(array: &[u8]) -> Option<Bson> {
 
 /// `None` if the value would not be written as the same bytes again.
 fn scalar(element: Element<'_>) -> Option<Bson> {
-    let mut alone = Vec::new();
-    let writer = Writer::begin(&mut alone);
-    raw::element(&mut alone, Element { name: b"v", ..element });
-    writer.end(&mut alone).ok()?;
-    let read = Document::try_from(RawDocument::from_bytes(&alone).ok()?).ok()?;
-    let is_same = bson::serialize_to_vec(&read).is_ok_and(|again| again == alone);
-    let value = read.get("v").filter(|value| is_same && sealed(value).is_none());
+    // The BSON library converts only documents, so the value is wrapped in one.
+    let mut wrapper = Vec::new();
+    let writer = Writer::begin(&mut wrapper);
+    raw::element(&mut wrapper, Element { name: b"v", ..element });
+    writer.end(&mut wrapper).ok()?;
+
+    let decoded = Document::try_from(RawDocument::from_bytes(&wrapper).ok()?).ok()?;
+    let is_same = bson::serialize_to_vec(&decoded).is_ok_and(|again| again == wrapper);
+    let value = decoded.get("v").filter(|value| is_same && sealed(value).is_none());
     value.cloned()
 }
 
@@ -140,8 +144,8 @@ fn write_value(out: &mut Vec<u8>, name: &[u8], value: &Bson) -> Result<(), Encod
         Bson::Array(values) => {
             raw::name(out, kind::ARRAY, name);
             let writer = Writer::begin(out);
-            for (n, value) in values.iter().enumerate() {
-                write_value(out, n.to_string().as_bytes(), value)?;
+            for (index, value) in values.iter().enumerate() {
+                write_value(out, index.to_string().as_bytes(), value)?;
             }
             Ok(writer.end(out)?)
         }
@@ -150,11 +154,11 @@ fn write_value(out: &mut Vec<u8>, name: &[u8], value: &Bson) -> Result<(), Encod
                 raw::element(out, Element { kind, name, value });
                 return Ok(());
             }
-            let alone = bson::serialize_to_vec(&bson::doc! { "v": value })?;
-            let element = raw::elements(&alone).next().transpose()?;
-            element
-                .into_iter()
-                .for_each(|element| raw::element(out, Element { name, ..element }));
+
+            let wrapper = bson::serialize_to_vec(&bson::doc! { "v": value })?;
+            if let Some(element) = raw::elements(&wrapper).next().transpose()? {
+                raw::element(out, Element { name, ..element });
+            }
             Ok(())
         }
     }

@@ -93,8 +93,8 @@ impl Expiry {
         self.0.iter().filter_map(|rule| rule.due(document)).min()
     }
 
-    /// The earliest such time that the body of an update can give a document. Updates have several formats, so any field with the
-    /// name of an expiring one counts. One of a partial filter can make it due at once.
+    /// The earliest expiry that the body of an update can give a document. Updates have several formats, so any field counts that
+    /// has the name of a TTL field. A change to a field of a partial filter can make the document expire at once.
     pub fn due_after_update(&self, body: &[u8]) -> Option<i64> {
         let mut times = Vec::new();
         let mut unread = vec![body];
@@ -152,7 +152,7 @@ fn earliest_in(value: Element<'_>, rest: Option<&str>) -> Option<i64> {
     match (value.kind, rest) {
         (kind::ARRAY, _) => raw::elements(value.value)
             .map_while(Result::ok)
-            .filter_map(|one| earliest_in(one, rest))
+            .filter_map(|element| earliest_in(element, rest))
             .min(),
         (kind::DOCUMENT, Some(rest)) => earliest(value.value, rest),
         (kind::DATE, None) => Some(i64::from_le_bytes(value.value.try_into().ok()?).div_euclid(1000)),

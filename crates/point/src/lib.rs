@@ -1,6 +1,8 @@
 //! Reads a point in time of a backup. Backing up, restoring and reading the past all build on this crate, which connects to no
 //! server and writes to no target. Begin with [`source::Source`].
 //!
+//! *Instant* is short for point in time. A *pure* module does no input or output.
+//!
 //! * [`plan`]: which image and which part of the oplog give the requested instant (pure).
 //! * [`source`]: the interface through which everything below reads collections at that instant.
 //! * [`materialize`]: builds such a source from an image and the oplog after it.
@@ -13,6 +15,16 @@
 //! * [`routing`]: which shard of a cluster owns what, and a whole cluster as one source.
 //! * [`skipping`]: a source that goes on behind lost ranges.
 //! * [`definitions`]: options and indexes, also with text that is not UTF-8 (pure).
+//!
+//! ```
+//! use headwater_model::Namespace;
+//! use headwater_point::naming::Selection;
+//!
+//! let selection = Selection::new(&["shop.*".to_owned()], &[], false)?;
+//! assert!(selection.includes(&Namespace::new("shop", "orders")));
+//! assert!(!selection.includes(&Namespace::new("crm", "people")));
+//! # Ok::<(), headwater_point::naming::NamingError>(())
+//! ```
 
 pub mod accounts;
 pub mod definitions;

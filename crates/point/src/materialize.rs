@@ -29,7 +29,7 @@ use headwater_store::oplog_store::{OplogReader, OplogStore, Selection, Skips};
 use crate::definitions;
 use crate::naming::Namespaces;
 use crate::source::{PointInTimeCollection, Rows, Source, SourceError};
-use rows::{CappedRows, KeyedRows, backup};
+use rows::{CappedRows, KeyedRows, source_error};
 
 pub use detached::{Detached, Recorder};
 pub use stand_in::{Rebuilt, StandIn};
@@ -105,19 +105,22 @@ impl Blocks for Overlay {
     }
 
     fn read_ahead(&self, ids: Vec<BlockId>) -> Reading {
-        let places: Vec<bool> = ids.iter().map(|id| self.scratch.contains(*id)).collect();
-        let of = |wanted: bool| {
+        let is_in_scratch: Vec<bool> = ids.iter().map(|id| self.scratch.contains(*id)).collect();
+        let ids_where = |wanted: bool| {
             Vec::from_iter(
                 ids.iter()
-                    .zip(&places)
+                    .zip(&is_in_scratch)
                     .filter(|(_, is_new)| **is_new == wanted)
                     .map(|(id, _)| *id),
             )
         };
-        let (new, old) = (self.scratch.read_ahead(of(true)), self.repository.read_ahead(of(false)));
+
+        let new = self.scratch.read_ahead(ids_where(true));
+        let old = self.repository.read_ahead(ids_where(false));
         Box::pin(async move {
-            let (mut new, mut old) = (new.await.into_iter(), old.await.into_iter());
-            places
+            let mut new = new.await.into_iter();
+            let mut old = old.await.into_iter();
+            is_in_scratch
                 .into_iter()
                 .map(|is_new| if is_new { new.next()? } else { old.next()? })
                 .collect()
@@ -165,9 +168,9 @@ pub struct Undecided {
 }
 
 impl Undecided {
-    fn of(outlook: &Lookahead) -> Option<Undecided> {
-        let count = outlook.undecided();
-        outlook.undecided_from().map(|from| Undecided { count, from })
+    fn of(lookahead: &Lookahead) -> Option<Undecided> {
+        let count = lookahead.undecided();
+        lookahead.undecided_from().map(|from| Undecided { count, from })
     }
 }
 
@@ -260,10 +263,12 @@ async fn materialize_unboxed(
             until,
         });
     }
+
     let source_version = image.source_version.clone();
     let at = image.applied;
     let blocks: Arc<dyn Blocks> = Arc::new(Overlay { repository, scratch });
     let is_counted = matches!(extent, Extent::Everything | Extent::Only(_));
+
     let mut skips = Skips::default();
     let mut head = match extent {
         Extent::Everything | Extent::Uncounted => Head::open(blocks.clone(), image).await?,
@@ -274,7 +279,9 @@ async fn materialize_unboxed(
             head
         }
         Extent::Definitions => {
-            if let Some(oplog) = oplog.filter(|_| at.ts < until) {
+            if let Some(oplog) = oplog
+                && at.ts < until
+            {
                 skips = select(oplog, at, until, &BTreeSet::new()).await?.skips;
             }
             let mut head = Head::open(blocks.clone(), image).await?;
@@ -293,6 +300,7 @@ async fn materialize_unboxed(
             Head::open_part(blocks.clone(), image, keep).await?
         }
     };
+
     if at.ts < until {
         let oplog = oplog.ok_or(MaterializeError::OplogEnds { tip: at.ts, until })?;
         let tip = oplog.range().map_or(at.ts, |(_, tip)| tip.ts);
@@ -301,11 +309,13 @@ async fn materialize_unboxed(
         }
         apply(&mut head, oplog.read(at).skipping(skips), until).await?;
     }
+
     let undecided = match (prepared, oplog) {
         (Prepared::AtCommitTime, Some(oplog)) => decide(&mut head, oplog, until).await?,
         (Prepared::AtCommitTime, None) => Undecided::of(&head.lookahead(until)),
         (Prepared::AtEntry, _) => None,
     };
+
     head.trim_capped(0).await?;
     // A scan refers to the changes in memory until it ends. Flush them first, so that long scans hold little.
     flush_memtable(&mut head, &blocks).await?;
@@ -321,18 +331,19 @@ async fn materialize_unboxed(
 }
 
 async fn describe_all(head: &Head, is_counted: bool) -> Result<Vec<PointInTimeCollection>, MaterializeError> {
-    let (mut collections, mut known_indexes) = (Vec::new(), BTreeMap::new());
+    let mut collections = Vec::new();
+    let mut known_indexes = BTreeMap::new();
     for collection in head.collections() {
         let count = if is_counted {
             head.count(collection.uuid()).await?
         } else {
             Count::default()
         };
-        let mut one = described(collection, count)?;
+        let mut description = described(collection, count)?;
         // Where there are thousands of collections, most have the same indexes.
-        let key = (one.is_clustered(), collection.indexes());
-        one.indexes = Arc::clone(known_indexes.entry(key).or_insert(one.indexes));
-        collections.push(one);
+        let key = (description.is_clustered(), collection.indexes());
+        description.indexes = Arc::clone(known_indexes.entry(key).or_insert(description.indexes));
+        collections.push(description);
     }
     Ok(collections)
 }
@@ -352,15 +363,17 @@ async fn apply(head: &mut Head, reader: OplogReader, until: Ts) -> Result<(), Ma
 }
 
 /// Reads on after `until`, until every transaction that was prepared by then is decided, or the stored oplog ends.
-pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts) -> Result<(), MaterializeError> {
+pub async fn look_ahead(lookahead: &mut Lookahead, reader: OplogReader, until: Ts) -> Result<(), MaterializeError> {
     let after = reader.position();
     let mut entries = reader.entries(until, Ts::MAX);
-    while outlook.undecided() > 0
+    while lookahead.undecided() > 0
         && let Some(slice) = entries.next().await?
     {
         for entry in slice {
-            let detail = outlook.observe(&entry).map_err(|e| e.to_string());
-            detail.map_err(|detail| MaterializeError::Entry { after, detail })?;
+            lookahead.observe(&entry).map_err(|error| MaterializeError::Entry {
+                after,
+                detail: error.to_string(),
+            })?;
         }
     }
     Ok(())
@@ -369,14 +382,15 @@ pub async fn look_ahead(outlook: &mut Lookahead, reader: OplogReader, until: Ts)
 /// Applies the transactions that were prepared at or before `until` and have a commit timestamp up to there, wherever their
 /// commit entries are in the oplog. Returns those whose outcome is not in the stored oplog; they count as not committed.
 async fn decide(head: &mut Head, oplog: &Arc<OplogStore>, until: Ts) -> Result<Option<Undecided>, MaterializeError> {
-    let mut outlook = head.lookahead(until);
-    match look_ahead(&mut outlook, oplog.read(head.applied()), until).await {
+    let mut lookahead = head.lookahead(until);
+    match look_ahead(&mut lookahead, oplog.read(head.applied()), until).await {
         // A damaged or removed slice says as little about the outcome as a missing one.
         Err(MaterializeError::Oplog(StoreError::Damaged { .. } | StoreError::Refused { .. })) => {}
         outcome => outcome?,
     }
-    let undecided = Undecided::of(&outlook);
-    head.commit_early(&outlook.into_commits())?;
+
+    let undecided = Undecided::of(&lookahead);
+    head.commit_early(&lookahead.into_commits())?;
     Ok(undecided)
 }
 
@@ -391,6 +405,7 @@ pub async fn limit_memtable(head: &mut Head) -> Result<(), HeadError> {
 async fn flush_and_compact(head: &mut Head) -> Result<(), HeadError> {
     let blocks = head.blocks();
     flush_memtable(head, &blocks).await?;
+
     // The head is read once, which merges its layers anyway.
     for job in head
         .plan_compaction_of_new_layers()
@@ -435,6 +450,7 @@ pub fn described(
             detail,
         })
     };
+
     let options = document(collection.options())?;
     let mut indexes = collection
         .indexes()
@@ -444,6 +460,7 @@ pub fn described(
     if options.contains_key("clusteredIndex") {
         indexes.iter_mut().for_each(mark_clustered);
     }
+
     Ok(PointInTimeCollection {
         uuid: collection.uuid(),
         options,
@@ -486,10 +503,10 @@ impl PointInTimeData {
 
     /// The collections with these names whose documents were not built.
     pub fn without_documents(&self, names: &Namespaces) -> BTreeSet<CollectionUuid> {
-        let unbuilt = self.head.collections().filter(|found| !found.has_documents());
+        let unbuilt = self.head.collections().filter(|collection| !collection.has_documents());
         unbuilt
-            .filter(|found| names.contains(found.namespace()))
-            .map(|found| found.uuid())
+            .filter(|collection| names.contains(collection.namespace()))
+            .map(|collection| collection.uuid())
             .collect()
     }
 
@@ -523,7 +540,7 @@ impl Source for PointInTimeData {
         let rows: Box<dyn Rows + 'a> = if capped {
             Box::new(CappedRows::new(&self.head, uuid, after.clone()))
         } else {
-            Box::new(KeyedRows::new(&self.head, uuid, after.clone(), self.spawn.as_deref()).map_err(backup)?)
+            Box::new(KeyedRows::new(&self.head, uuid, after.clone(), self.spawn.as_deref()).map_err(source_error)?)
         };
 
         Ok(match &self.stand_in {

@@ -126,7 +126,7 @@ pub struct Selection {
     skips_collections: bool,
     /// See [`Selection::allowing_unmatched`].
     pub(crate) allows_unmatched: bool,
-    /// What the backup has.
+    /// The filter of the backup.
     backed_up: NamespaceFilter,
 }
 
@@ -249,7 +249,7 @@ impl Selection {
 
         self.renames
             .iter()
-            .find_map(|r| r.apply(namespace))
+            .find_map(|rename| rename.apply(namespace))
             .unwrap_or_else(|| Ok(namespace.clone()))
     }
 }

@@ -154,30 +154,35 @@ pub enum Reason {
 
 /// The ranges of instants that can be restored, those of the oldest incarnation first.
 pub fn restorable(bases: &[Base], ranges: &[ContiguousRange]) -> Vec<Restorable> {
-    let mut out: Vec<Restorable> = Vec::new();
+    let mut merged: Vec<Restorable> = Vec::new();
     for base in bases {
         let to = reach(base, ranges);
-        match out
+        match merged
             .iter_mut()
-            .find(|r| r.incarnation == base.incarnation && touches(r, base.at.ts, to))
+            .find(|range| range.incarnation == base.incarnation && touches(range, base.at.ts, to))
         {
-            Some(r) => (r.from, r.to) = (r.from.min(base.at.ts), r.to.max(to)),
-            None => out.push(Restorable {
+            Some(range) => {
+                range.from = range.from.min(base.at.ts);
+                range.to = range.to.max(to);
+            }
+            None => merged.push(Restorable {
                 incarnation: base.incarnation,
                 from: base.at.ts,
                 to,
             }),
         }
     }
-    out.sort_by_key(|r| (r.incarnation, r.from));
-    out.dedup_by(|next, kept| {
+
+    // A range that has grown may now touch another one.
+    merged.sort_by_key(|range| (range.incarnation, range.from));
+    merged.dedup_by(|next, kept| {
         let joined = next.incarnation == kept.incarnation && touches(kept, next.from, next.to);
         if joined {
             kept.to = kept.to.max(next.to);
         }
         joined
     });
-    out
+    merged
 }
 
 /// Whether no position lies between two ranges, as before and after a repair.
@@ -190,8 +195,8 @@ fn touches(range: &Restorable, from: Ts, to: Ts) -> bool {
 fn reach(base: &Base, ranges: &[ContiguousRange]) -> Ts {
     ranges
         .iter()
-        .filter(|r| r.incarnation == base.incarnation && r.start <= base.at && base.at <= r.tip)
-        .map(|r| r.tip.ts)
+        .filter(|range| range.incarnation == base.incarnation && range.start <= base.at && base.at <= range.tip)
+        .map(|range| range.tip.ts)
         .max()
         .unwrap_or(base.at.ts)
 }
@@ -206,8 +211,8 @@ pub fn plan(
 ) -> Result<Plan, NotRestorable> {
     match wanted {
         Wanted::Snapshot(id) => {
-            let base = bases.iter().find(|b| b.snapshot.as_ref() == Some(id));
-            let base = base.ok_or_else(|| refusal(Reason::NoSnapshot(id.clone()), Ts::MAX, bases, ranges))?;
+            let base = bases.iter().find(|base| base.snapshot.as_ref() == Some(id));
+            let base = base.ok_or_else(|| not_restorable(Reason::NoSnapshot(id.clone()), Ts::MAX, bases, ranges))?;
             Ok(Plan {
                 base: base.clone(),
                 until: base.at.ts,
@@ -217,13 +222,14 @@ pub fn plan(
         Wanted::Latest => {
             let newest = bases
                 .iter()
-                .filter(|b| b.incarnation == current)
-                .map(|b| (reach(b, ranges), b))
+                .filter(|base| base.incarnation == current)
+                .map(|base| (reach(base, ranges), base))
                 .max_by_key(
                     // Of the images from which the tip can be reached, the newest needs the least oplog.
-                    |(to, b)| (*to, Reverse(b.damaged_objects), b.at),
+                    |(to, base)| (*to, Reverse(base.damaged_objects), base.at),
                 );
-            let (until, base) = newest.ok_or_else(|| refusal(Reason::NotSynced(current), Ts::MAX, bases, ranges))?;
+            let (until, base) =
+                newest.ok_or_else(|| not_restorable(Reason::NotSynced(current), Ts::MAX, bases, ranges))?;
             Ok(Plan {
                 base: base.clone(),
                 until,
@@ -231,17 +237,25 @@ pub fn plan(
             })
         }
         Wanted::Position(ts) => {
-            reaching(bases, ranges, *ts).ok_or_else(|| refusal(Reason::Outside(*ts), *ts, bases, ranges))
+            reaching(bases, ranges, *ts).ok_or_else(|| not_restorable(Reason::Outside(*ts), *ts, bases, ranges))
         }
         Wanted::WallClock { ms, found } => at_wall_clock(bases, ranges, *ms, found),
     }
 }
 
+/// The plan for a position, from the best image that reaches it.
 fn reaching(bases: &[Base], ranges: &[ContiguousRange], ts: Ts) -> Option<Plan> {
     let base = bases
         .iter()
-        .filter(|b| b.at.ts <= ts && ts <= reach(b, ranges))
-        .max_by_key(|b| (b.incarnation, Reverse(b.damaged_objects), b.at, b.snapshot.is_some()))?;
+        .filter(|base| base.at.ts <= ts && ts <= reach(base, ranges))
+        .max_by_key(|base| {
+            (
+                base.incarnation,
+                Reverse(base.damaged_objects),
+                base.at,
+                base.snapshot.is_some(),
+            )
+        })?;
     Some(Plan {
         base: base.clone(),
         until: ts,
@@ -257,40 +271,44 @@ fn at_wall_clock(
 ) -> Result<Plan, NotRestorable> {
     let Some(second) = Wanted::second(ms) else {
         let edge = if ms < 0 { Ts::ZERO } else { Ts::MAX };
-        return Err(refusal(Reason::OutsideClock(ms), edge, bases, ranges));
+        return Err(not_restorable(Reason::OutsideClock(ms), edge, bases, ranges));
     };
 
     // The same request must always give the same instant, so the second counts as over only once a later entry is stored.
     let over = found.iter().filter(|(_, boundary)| boundary.next.is_some());
     for (incarnation, boundary) in over.rev() {
-        let of_it: Vec<_> = bases
+        let of_incarnation: Vec<_> = bases
             .iter()
-            .filter(|b| b.incarnation == *incarnation)
+            .filter(|base| base.incarnation == *incarnation)
             .cloned()
             .collect();
-        if let Some(plan) = reaching(&of_it, ranges, boundary.last) {
+        if let Some(plan) = reaching(&of_incarnation, ranges, boundary.last) {
             return Ok(plan);
         }
     }
 
     let ends = found.iter().map(|(_, boundary)| boundary.last);
     let end = ends.fold(Ts::end_of_second(second), Ts::max);
-    let begun = restorable(bases, ranges).iter().any(|r| r.from <= end);
-    let later_stored = ranges.iter().any(|r| end < r.tip.ts);
+    let begun = restorable(bases, ranges).iter().any(|range| range.from <= end);
+    let later_stored = ranges.iter().any(|range| end < range.tip.ts);
     let reason = if begun && !later_stored {
         Reason::SecondNotOver(ms)
     } else {
         Reason::OutsideClock(ms)
     };
-    Err(refusal(reason, end, bases, ranges))
+    Err(not_restorable(reason, end, bases, ranges))
 }
 
-fn refusal(reason: Reason, at: Ts, bases: &[Base], ranges: &[ContiguousRange]) -> NotRestorable {
+fn not_restorable(reason: Reason, at: Ts, bases: &[Base], ranges: &[ContiguousRange]) -> NotRestorable {
     let restorable = restorable(bases, ranges);
     NotRestorable {
         reason,
-        before: restorable.iter().map(|r| r.to).filter(|to| *to <= at).max(),
-        after: restorable.iter().map(|r| r.from).filter(|from| *from > at).min(),
+        before: restorable.iter().map(|range| range.to).filter(|to| *to <= at).max(),
+        after: restorable
+            .iter()
+            .map(|range| range.from)
+            .filter(|from| *from > at)
+            .min(),
     }
 }
 

@@ -60,9 +60,9 @@ pub enum RoutingError {
 }
 
 impl From<RoutingError> for RequestError {
-    fn from(fault: RoutingError) -> RequestError {
-        match fault {
-            RoutingError::Source(fault) => fault.into(),
+    fn from(error: RoutingError) -> RequestError {
+        match error {
+            RoutingError::Source(error) => error.into(),
             other => RequestError::internal(other),
         }
     }
@@ -166,6 +166,7 @@ impl Routing {
             let primary = text(&database, "primary", "config.databases")?;
             routing.databases.insert(name, primary);
         }
+
         let mut chunks = chunks(config).await?;
         for collection in documents(config, "collections").await? {
             if collection.get_bool("dropped").unwrap_or(false) {
@@ -174,18 +175,21 @@ impl Routing {
             let name = text(&collection, "_id", "config.collections")?;
             let key = collection.get_document("key").ok().and_then(ShardKey::read);
             let (Some(namespace), Some(key), Some(uuid)) = (Namespace::parse(&name), key, uuid_in(&collection)) else {
-                return Err(misunderstood("config.collections", &collection));
+                return Err(malformed("config.collections", &collection));
             };
             if is_of_each_member(&namespace.db) || is_copy_of_resharding(&namespace) {
                 continue;
             }
-            let own = collection.get("uuid").and_then(|uuid| chunks.remove(&identity(uuid)));
-            let own = own.or_else(|| chunks.remove(&name)).unwrap_or_default();
-            let own: Result<BTreeMap<_, _>, _> = own
+
+            // Chunks name their collection by its UUID, and before 5.0 by its namespace.
+            let bounds = collection.get("uuid").and_then(|uuid| chunks.remove(&identity(uuid)));
+            let bounds = bounds.or_else(|| chunks.remove(&name)).unwrap_or_default();
+            let bounds: Result<BTreeMap<_, _>, _> = bounds
                 .into_iter()
                 .map(|(min, shard)| key.of_bound(&min).map(|min| (min, shard)))
                 .collect();
-            let chunks = own.map_err(|_| misunderstood("config.chunks", &collection))?;
+            let chunks = bounds.map_err(|_| malformed("config.chunks", &collection))?;
+
             let is_unsplittable = collection.get_bool("unsplittable").unwrap_or(false);
             routing.tables.insert(
                 namespace,
@@ -237,7 +241,7 @@ pub fn uuid_in(document: &Document) -> Option<CollectionUuid> {
     bytes.try_into().ok().map(CollectionUuid)
 }
 
-fn misunderstood(collection: &'static str, document: &Document) -> RoutingError {
+fn malformed(collection: &'static str, document: &Document) -> RoutingError {
     RoutingError::Document {
         collection,
         document: document.to_string(),
@@ -246,7 +250,7 @@ fn misunderstood(collection: &'static str, document: &Document) -> RoutingError 
 
 fn text(document: &Document, field: &str, collection: &'static str) -> Result<String, RoutingError> {
     let text = document.get_str(field).map(str::to_owned);
-    text.map_err(|_| misunderstood(collection, document))
+    text.map_err(|_| malformed(collection, document))
 }
 
 /// The value by which chunks refer to their collection: its UUID, or its name.
@@ -261,21 +265,25 @@ type Chunks = BTreeMap<String, Vec<(Vec<u8>, Arc<str>)>>;
 
 /// The lower bounds and owners of all chunks, by collection.
 async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingError> {
-    let (mut chunks, mut shards) = (Chunks::new(), BTreeSet::<Arc<str>>::new());
+    let mut chunks = Chunks::new();
+    let mut shards = BTreeSet::<Arc<str>>::new();
     let mut count = 0;
-    each(config, "chunks", |chunk| {
+    for_each_document(config, "chunks", |chunk| {
         count += 1;
         if count > limits::CHUNKS_MAX {
             return Err(RoutingError::TooMany);
         }
-        let of = chunk.get("uuid").or_else(|| chunk.get("ns")).map(identity);
+
+        let collection = chunk.get("uuid").or_else(|| chunk.get("ns")).map(identity);
         let min = chunk.get_document("min").ok();
         let min = min
             .and_then(|min| definitions::encode(min).ok())
             .map(bson::RawDocumentBuf::into_bytes);
-        let (Some(of), Some(min), Ok(shard)) = (of, min, chunk.get_str("shard")) else {
-            return Err(misunderstood("config.chunks", &chunk));
+        let (Some(collection), Some(min), Ok(shard)) = (collection, min, chunk.get_str("shard")) else {
+            return Err(malformed("config.chunks", &chunk));
         };
+
+        // All chunks of a shard share one copy of its name.
         let shard = match shards.get(shard) {
             Some(known) => known.clone(),
             None => {
@@ -284,7 +292,7 @@ async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingError>
                 new
             }
         };
-        chunks.entry(of).or_default().push((min, shard));
+        chunks.entry(collection).or_default().push((min, shard));
         Ok(())
     })
     .await?;
@@ -294,7 +302,7 @@ async fn chunks(config: &(impl Source + ?Sized)) -> Result<Chunks, RoutingError>
 /// All documents of a collection in `config`; none if it does not exist.
 async fn documents(config: &(impl Source + ?Sized), collection: &'static str) -> Result<Vec<Document>, RoutingError> {
     let mut documents = Vec::new();
-    each(config, collection, |document| {
+    for_each_document(config, collection, |document| {
         documents.push(document);
         Ok(())
     })
@@ -303,7 +311,7 @@ async fn documents(config: &(impl Source + ?Sized), collection: &'static str) ->
 }
 
 /// Calls `take` for each document of a collection in `config`.
-async fn each(
+async fn for_each_document(
     config: &(impl Source + ?Sized),
     collection: &'static str,
     mut take: impl FnMut(Document) -> Result<(), RoutingError> + Send,
@@ -314,7 +322,7 @@ async fn each(
     };
     while let batch @ [_, ..] = &rows.next_batch().await?[..] {
         for row in batch {
-            take(definitions::decode(&row.doc).map_err(|e| SourceError::malformed(&namespace, e))?)?;
+            take(definitions::decode(&row.doc).map_err(|error| SourceError::malformed(&namespace, error))?)?;
         }
     }
     Ok(())

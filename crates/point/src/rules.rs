@@ -52,9 +52,9 @@ pub fn check(request: &RestoreRequest) -> Result<(), String> {
         return Err("this release knows the versions 1 and 2 of rules; write `version: 2`".to_owned());
     }
     if rules.encoded().len() > limits::RULES_MAX_BYTES {
-        let most = readable::bytes(limits::RULES_MAX_BYTES as u64);
+        let limit = readable::bytes(limits::RULES_MAX_BYTES as u64);
         return Err(format!(
-            "the rules have more than {most} with their lists; remove the ids that no snapshot has any more"
+            "the rules have more than {limit} with their lists; remove the ids that no snapshot has any more"
         ));
     }
 
@@ -79,9 +79,9 @@ pub fn check(request: &RestoreRequest) -> Result<(), String> {
 
     let mut compiler = Compiler::new(rules, None);
     for rule in &rules.rules {
-        Pattern::new(&rule.ns).map_err(|e| e.to_string())?;
+        Pattern::new(&rule.ns).map_err(|error| error.to_string())?;
         Rewrite::new(rule, rules, &RawDocumentBuf::new(), &mut compiler)
-            .map_err(|why| format!("the rule for {}: {why}", rule.ns))?;
+            .map_err(|error| format!("the rule for {}: {error}", rule.ns))?;
     }
     match compiler.unused_list() {
         Some(name) => Err(format!(
@@ -110,7 +110,7 @@ pub fn may_harm_source(request: &RestoreRequest) -> bool {
     request.rules.is_some() && request.drop && !request.replace_in_source
 }
 
-/// Rejects such a request if its target is a source. `doubt` names a deployment of which that is not known.
+/// Rejects a request that [`may_harm_source`] if its target is a source. `doubt` names a deployment whose source it may be.
 pub fn protect_source(
     request: &RestoreRequest,
     plan: &RestorePlanView,
@@ -118,12 +118,16 @@ pub fn protect_source(
 ) -> Result<(), RequestError> {
     let known = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
     let replaces = may_harm_source(request) && (plan.unreachable.is_some() || !plan.dropped.is_empty());
-    let Some(name) = known.or(doubt).filter(|_| replaces) else {
+    if !replaces {
+        return Ok(());
+    }
+    let Some(name) = known.or(doubt) else {
         return Ok(());
     };
-    let is = if known.is_some() { "is" } else { "may be" };
+
+    let verb = if known.is_some() { "is" } else { "may be" };
     let message = format!(
-        "the target {is} the source of {name}, and --drop would replace whole collections there with what the filter or the rules \
+        "the target {verb} the source of {name}, and --drop would replace whole collections there with what the filter or the rules \
          keep. `headwater undo {name} --filter FILTER --since TIME --to-uri URI` rolls some documents back and spares the \
          others; --replace-in-source replaces anyway"
     );

@@ -58,18 +58,20 @@ impl fmt::Display for SearchIndex {
 impl SearchIndex {
     fn new(on: Namespace, name: &str, kind: Option<&str>, definition: &Document) -> SearchIndex {
         let is_of_user = |(field, _): &(&String, &Bson)| !ADDED_BY_MONGOT.contains(&field.as_str());
-        let own = definition.iter().filter(is_of_user);
-        let usual = if definition.contains_key("fields") {
+        let user_fields = definition.iter().filter(is_of_user);
+        let default_kind = if definition.contains_key("fields") {
             "vectorSearch"
         } else {
             "search"
         };
+
         SearchIndex {
             on,
             name: name.to_owned(),
-            kind: kind.unwrap_or(usual).to_owned(),
+            kind: kind.unwrap_or(default_kind).to_owned(),
             definition: Value::Object(
-                own.map(|(field, value)| (field.clone(), value.clone().into_relaxed_extjson()))
+                user_fields
+                    .map(|(field, value)| (field.clone(), value.clone().into_relaxed_extjson()))
                     .collect(),
             ),
         }
@@ -77,7 +79,8 @@ impl SearchIndex {
 
     /// Reads a result of `$listSearchIndexes`.
     pub fn listed(on: &Namespace, row: &Document) -> Option<SearchIndex> {
-        let (name, definition) = (row.get_str("name").ok()?, row.get_document("latestDefinition").ok()?);
+        let name = row.get_str("name").ok()?;
+        let definition = row.get_document("latestDefinition").ok()?;
         Some(SearchIndex::new(on.clone(), name, row.get_str("type").ok(), definition))
     }
 
@@ -111,8 +114,9 @@ impl SearchIndex {
 
 /// Adds the search indexes of the chosen collections and views.
 pub async fn choose(source: &dyn Source, chosen: &mut Chosen) -> Result<(), SourceError> {
-    let (mut catalogs, mut rows) = (source.collections(), Vec::new());
-    catalogs.retain(|one| one.namespace.is_search_catalog());
+    let mut catalogs = source.collections();
+    let mut rows = Vec::new();
+    catalogs.retain(|collection| collection.namespace.is_search_catalog());
     for catalog in &catalogs {
         if catalog.is_partial {
             chosen
@@ -121,21 +125,24 @@ pub async fn choose(source: &dyn Source, chosen: &mut Chosen) -> Result<(), Sour
             continue;
         }
         for row in all_documents(source, catalog.uuid).await? {
-            rows.push(definitions::decode(&row).map_err(|e| SourceError::malformed(&catalog.namespace, e))?);
+            rows.push(definitions::decode(&row).map_err(|error| SourceError::malformed(&catalog.namespace, error))?);
         }
     }
+
     if !rows.is_empty() {
         let collections = source.collections().into_iter();
         add(
             chosen,
             &rows,
-            &collections.map(|one| (one.uuid, one.namespace)).collect(),
+            &collections
+                .map(|collection| (collection.uuid, collection.namespace))
+                .collect(),
         );
     }
     Ok(())
 }
 
-/// `names` has every collection of the backup. Rows of other UUIDs are left over from dropped collections. Pure.
+/// Adds the indexes in `rows`. `names` has every collection of the backup; rows of other UUIDs are of dropped collections.
 fn add(chosen: &mut Chosen, rows: &[Document], names: &BTreeMap<CollectionUuid, Namespace>) {
     let by_name: BTreeMap<&Namespace, &Item> = chosen.items.iter().map(|item| (&item.from, item)).collect();
     let mut found = BTreeMap::new();
@@ -147,6 +154,7 @@ fn add(chosen: &mut Chosen, rows: &[Document], names: &BTreeMap<CollectionUuid, 
                 .push(format!("{SEARCH_INDEX}{id}: this release cannot read its definition"));
             continue;
         };
+
         let on = names.get(&entry.collection);
         let on = on.map(|name| Namespace::new(&name.db, entry.view.unwrap_or(&name.coll)));
         if let Some(item) = on.and_then(|on| by_name.get(&on).copied()) {
@@ -170,11 +178,13 @@ struct Entry<'a> {
 
 impl Entry<'_> {
     fn read(row: &Document) -> Option<Entry<'_>> {
-        let (key, internal) = (row.get_document("_id").ok()?, row.get_document("definition").ok());
+        let key = row.get_document("_id").ok()?;
+        let internal = row.get_document("definition").ok();
         let collection = match key.get("collectionUuid")? {
             Bson::Binary(binary) => CollectionUuid::from_slice(&binary.bytes)?,
             text => CollectionUuid(bson::Uuid::parse_str(text.as_str()?).ok()?.bytes()),
         };
+
         Some(Entry {
             collection,
             view: internal.and_then(|internal| internal.get_document("view").ok()?.get_str("name").ok()),

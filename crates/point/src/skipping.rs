@@ -29,7 +29,7 @@ struct Found {
 }
 
 impl Skipped {
-    /// For a request.
+    /// An empty list for a request; see [`Skipped::follow`].
     pub fn of(request: &RestoreRequest) -> Skipped {
         let skipped = Skipped::default();
         skipped.follow(request);
@@ -57,12 +57,18 @@ impl Skipped {
     /// The source of one replica set, without the ranges that it has lost. The views of every database are read, so a loss
     /// among those that the selection cannot include is passed on and not listed.
     pub fn skipping(&self, shard: &str, source: Arc<dyn Source>, selection: &Selection) -> Arc<dyn Source> {
-        let all = source.collections();
-        let names: Vec<_> = all.iter().map(|one| one.namespace.clone()).collect();
-        let views = all.iter().filter(|one| one.namespace.coll == "system.views");
-        let unneeded = views.filter(|one| !selection.may_include_views_of(&one.namespace.db, &names));
+        let collections = source.collections();
+        let names: Vec<_> = collections
+            .iter()
+            .map(|collection| collection.namespace.clone())
+            .collect();
+        let views = collections
+            .iter()
+            .filter(|collection| collection.namespace.coll == "system.views");
+        let unneeded = views.filter(|collection| !selection.may_include_views_of(&collection.namespace.db, &names));
+
         Arc::new(Skipping {
-            unneeded: unneeded.map(|one| one.uuid).collect(),
+            unneeded: unneeded.map(|collection| collection.uuid).collect(),
             source,
             shard: shard.to_owned(),
             skipped: self.clone(),
@@ -71,8 +77,8 @@ impl Skipped {
 
     /// Adds a range.
     pub fn add(&self, shard: &str, range: LostRange) {
-        let mut all = self.0.lock();
-        let ranges = all.ranges.entry(shard.to_owned()).or_default();
+        let mut found = self.0.lock();
+        let ranges = found.ranges.entry(shard.to_owned()).or_default();
         ranges.push(range);
         *ranges = LostRange::joined(std::mem::take(ranges));
     }
@@ -94,9 +100,9 @@ impl Skipped {
 
     /// What is left out, for people.
     pub fn lines(&self) -> Vec<String> {
-        let all = self.0.lock();
+        let found = self.0.lock();
         let line = |shard: &str, range: &LostRange| {
-            let what = if all.hides_ids {
+            let what = if found.hides_ids {
                 format!("{}: some documents", range.namespace)
             } else {
                 range.to_string()
@@ -106,11 +112,12 @@ impl Skipped {
                 shard => format!("{what} on shard {shard} are lost"),
             }
         };
-        let lines = all
+
+        let lines = found
             .ranges
             .iter()
             .flat_map(|(shard, ranges)| ranges.iter().map(|range| line(shard, range)));
-        lines.chain(all.left_out.values().cloned()).collect()
+        lines.chain(found.left_out.values().cloned()).collect()
     }
 }
 
@@ -136,14 +143,14 @@ impl Source for Skipping {
         Ok(if self.unneeded.contains(&uuid) {
             rows
         } else {
-            Box::new(SkippingRows { rows, of: self })
+            Box::new(SkippingRows { rows, source: self })
         })
     }
 }
 
 struct SkippingRows<'a> {
     rows: Box<dyn Rows + 'a>,
-    of: &'a Skipping,
+    source: &'a Skipping,
 }
 
 #[async_trait]
@@ -151,7 +158,7 @@ impl Rows for SkippingRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
             match self.rows.next_batch().await {
-                Err(SourceError::Lost { range, .. }) => self.of.skipped.add(&self.of.shard, *range),
+                Err(SourceError::Lost { range, .. }) => self.source.skipped.add(&self.source.shard, *range),
                 batch => return batch,
             }
         }

@@ -191,14 +191,14 @@ impl SourceError {
 }
 
 impl From<SourceError> for RequestError {
-    fn from(fault: SourceError) -> RequestError {
-        let kind = match fault {
+    fn from(error: SourceError) -> RequestError {
+        let kind = match error {
             SourceError::Away(_) => RequestErrorKind::Unavailable,
             SourceError::Lost { .. } => RequestErrorKind::NotRestorable,
             SourceError::Rule(_) => RequestErrorKind::Invalid,
             _ => RequestErrorKind::Internal,
         };
-        RequestError::new(kind, fault.to_string())
+        RequestError::new(kind, error.to_string())
     }
 }
 
@@ -233,7 +233,11 @@ pub async fn rows_by_name<'a>(
     source: &'a (impl Source + ?Sized),
     name: &Namespace,
 ) -> Result<Option<Box<dyn Rows + 'a>>, SourceError> {
-    match source.collections().into_iter().find(|one| one.namespace == *name) {
+    match source
+        .collections()
+        .into_iter()
+        .find(|collection| collection.namespace == *name)
+    {
         Some(found) => source.rows(found.uuid, None).await.map(Some),
         None => Ok(None),
     }
@@ -241,7 +245,8 @@ pub async fn rows_by_name<'a>(
 
 /// All documents of a collection that is known to be small, such as accounts or settings.
 pub async fn all_documents(source: &dyn Source, uuid: CollectionUuid) -> Result<Vec<Bytes>, SourceError> {
-    let (mut rows, mut all) = (source.rows(uuid, None).await?, Vec::new());
+    let mut rows = source.rows(uuid, None).await?;
+    let mut all = Vec::new();
     loop {
         let batch = rows.next_batch().await?;
         if batch.is_empty() {
@@ -271,7 +276,7 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceError> {
     for collection in source
         .collections()
         .iter()
-        .filter(|c| c.namespace.coll == "system.views")
+        .filter(|collection| collection.namespace.coll == "system.views")
     {
         let damaged = |detail: String| SourceError::malformed(&collection.namespace, detail);
         let mut rows = source.rows(collection.uuid, None).await?;
@@ -286,6 +291,7 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceError> {
             if batch.is_empty() {
                 break;
             }
+
             for row in batch {
                 let document = definitions::decode(&row.doc).map_err(damaged)?;
                 match PointInTimeView::read(&document) {
@@ -298,6 +304,7 @@ pub async fn views(source: &dyn Source) -> Result<Views, SourceError> {
                     }
                 }
             }
+
             if found.views.len() > VIEWS_MAX {
                 return Err(damaged(format!("there are more than {VIEWS_MAX} views")));
             }
@@ -317,8 +324,9 @@ impl InMemoryCollections {
 
     /// Adds a collection with its documents in their order.
     pub fn with(mut self, mut collection: PointInTimeCollection, documents: Vec<Bytes>) -> Self {
-        (collection.documents, collection.is_partial) = (documents.len() as u64, false);
-        collection.bytes = documents.iter().map(|d| d.len() as u64).sum();
+        collection.documents = documents.len() as u64;
+        collection.is_partial = false;
+        collection.bytes = documents.iter().map(|document| document.len() as u64).sum();
         self.collections.push((collection, documents));
         self
     }
@@ -347,16 +355,19 @@ impl Rows for InMemoryRows<'_> {
 #[async_trait]
 impl Source for InMemoryCollections {
     fn collections(&self) -> Vec<PointInTimeCollection> {
-        self.collections.iter().map(|(c, _)| c.clone()).collect()
+        self.collections
+            .iter()
+            .map(|(collection, _)| collection.clone())
+            .collect()
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let (_, documents) = self
             .collections
             .iter()
-            .find(|(c, _)| c.uuid == uuid)
+            .find(|(collection, _)| collection.uuid == uuid)
             .ok_or(SourceError::Unknown(uuid))?;
-        let next = match after.as_deref().and_then(|k| k.first_chunk::<8>()) {
+        let next = match after.as_deref().and_then(|key| key.first_chunk::<8>()) {
             Some(key) => u64::from_be_bytes(*key) as usize + 1,
             None => 0,
         };

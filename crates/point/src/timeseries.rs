@@ -1,6 +1,6 @@
 //! Shows a time-series collection as its user defined it, from the collection of buckets that stores it. Pure.
 
-use bson::{Bson, Document, doc};
+use bson::{Document, doc};
 
 /// Whether a collection with these options stores a time series. Its name does not decide that: from 9.0 on it is the
 /// one that its user gave it.
@@ -35,6 +35,7 @@ pub fn seen_index(buckets: &Document, index: &Document) -> Option<Document> {
         }
         return Some(seen);
     }
+
     let meta_field = buckets.get_document("timeseries").ok()?.get_str("metaField").ok();
     let key = seen_key(meta_field, index.get_document("key").ok()?)?;
     let mut seen = index.clone();
@@ -45,14 +46,14 @@ pub fn seen_index(buckets: &Document, index: &Document) -> Option<Document> {
 /// The index on the buckets that servers from 6.3 on create together with a series; `None` if it has no meta field.
 pub fn automatic_index(buckets: &Document) -> Option<Document> {
     let series = buckets.get_document("timeseries").ok()?;
-    let (meta, time) = (series.get_str("metaField").ok()?, series.get_str("timeField").ok()?);
+    let meta = series.get_str("metaField").ok()?;
+    let time = series.get_str("timeField").ok()?;
+
     let key = doc! { "meta": 1, format!("control.min.{time}"): 1, format!("control.max.{time}"): 1 };
     let mut index = doc! { "v": 2, "key": key, "name": format!("{meta}_1_{time}_1") };
-    index.extend(
-        buckets
-            .get("collation")
-            .map(|collation| ("collation".to_owned(), collation.clone())),
-    );
+    if let Some(collation) = buckets.get("collation") {
+        index.insert("collation", collation.clone());
+    }
     Some(index)
 }
 
@@ -66,7 +67,9 @@ fn seen_key(meta_field: Option<&str>, key: &Document) -> Option<Document> {
         if name == "meta" || name.starts_with("meta.") {
             seen.insert(format!("{}{}", meta_field?, &name["meta".len()..]), value.clone());
         } else if let Some(field) = name.strip_prefix("data.") {
-            (*value == Bson::String("2dsphere_bucket".to_owned())).then_some(())?;
+            if value.as_str() != Some("2dsphere_bucket") {
+                return None;
+            }
             seen.insert(field, "2dsphere");
         } else {
             let (field, partner) = match (name.strip_prefix("control.min."), name.strip_prefix("control.max.")) {
@@ -74,7 +77,9 @@ fn seen_key(meta_field: Option<&str>, key: &Document) -> Option<Document> {
                 (_, Some(field)) => (field, format!("control.min.{field}")),
                 _ => return None,
             };
-            (*parts.next()?.0 == partner).then_some(())?;
+            if *parts.next()?.0 != partner {
+                return None;
+            }
             seen.insert(field, value.clone());
         }
     }

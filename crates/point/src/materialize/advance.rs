@@ -50,18 +50,19 @@ impl PointInTimeData {
     }
 }
 
+/// Applies the oplog up to `until`, or until the changes in memory have grown by `budget`. Returns the position reached.
 async fn apply_within(
     head: &mut Head,
     oplog: &Arc<OplogStore>,
     until: Ts,
     budget: usize,
 ) -> Result<Ts, MaterializeError> {
-    let most = head.memtable_bytes().saturating_add(budget);
+    let limit = head.memtable_bytes().saturating_add(budget);
     let mut entries = oplog.read(head.applied()).entries(head.applied().ts, until);
     while let Some(slice) = entries.next().await? {
         for entry in slice {
             let at = head.apply(entry)?;
-            if head.memtable_bytes() >= most {
+            if head.memtable_bytes() >= limit {
                 return Ok(at.ts);
             }
         }

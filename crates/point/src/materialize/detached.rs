@@ -41,7 +41,7 @@ impl Recorder {
         if bytes > limits::PAST_INSTANT_MAX_BYTES {
             return None;
         }
-        over(data, Arc::new(copies)).map(|data| Detached(data, bytes))
+        copy_with_blocks(data, Arc::new(copies)).map(|data| Detached { data, bytes })
     }
 }
 
@@ -68,7 +68,8 @@ impl Blocks for Recorder {
     }
 }
 
-/// Blocks under the ids that scratch storage gave them. Those of an encrypted deployment depend on a key that is gone.
+/// Blocks under the ids that scratch storage gave them. The ids cannot be computed again: in an encrypted deployment they
+/// depend on a key that is gone by then.
 struct Copies(BTreeMap<BlockId, Bytes>);
 
 #[async_trait]
@@ -97,22 +98,25 @@ impl Blocks for Copies {
 }
 
 /// An instant without a store.
-pub struct Detached(PointInTimeData, usize);
+pub struct Detached {
+    data: PointInTimeData,
+    bytes: usize,
+}
 
 impl Detached {
     /// About how much memory it holds.
     pub fn bytes(&self) -> usize {
-        self.1
+        self.bytes
     }
 
     /// The instant, with the blocks of its image from `repository`. No more oplog may be applied to it.
     pub fn attach(&self, repository: Arc<dyn Blocks>) -> Option<PointInTimeData> {
-        let scratch = self.0.head.blocks();
-        over(&self.0, Arc::new(Overlay { repository, scratch }))
+        let scratch = self.data.head.blocks();
+        copy_with_blocks(&self.data, Arc::new(Overlay { repository, scratch }))
     }
 }
 
-fn over(data: &PointInTimeData, blocks: Arc<dyn Blocks>) -> Option<PointInTimeData> {
+fn copy_with_blocks(data: &PointInTimeData, blocks: Arc<dyn Blocks>) -> Option<PointInTimeData> {
     Some(PointInTimeData {
         head: data.head.copy_to_read(blocks)?,
         collections: data.collections.clone(),

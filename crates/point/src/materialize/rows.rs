@@ -17,10 +17,10 @@ use crate::source::{Row, Rows, SourceError};
 /// How many bytes of a capped collection are sorted in memory at once.
 const CAPPED_BYTES: usize = 64 * limits::MIB;
 
-pub(super) fn backup(e: HeadError) -> SourceError {
-    match e {
-        HeadError::Store(e @ (StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_))) => {
-            SourceError::Away(e.to_string())
+pub(super) fn source_error(error: HeadError) -> SourceError {
+    match error {
+        HeadError::Store(error @ (StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_))) => {
+            SourceError::Away(error.to_string())
         }
         HeadError::Lost { range, cause } => SourceError::Lost { range, cause },
         other => SourceError::Backup(other.to_string()),
@@ -33,7 +33,7 @@ async fn next_batch(scan: &mut Scan) -> Result<Vec<Scanned>, SourceError> {
     if let Err(HeadError::Lost { range, .. }) = &batch {
         scan.skip(range);
     }
-    batch.map_err(backup)
+    batch.map_err(source_error)
 }
 
 /// A range that is being decoded: its last key, its size, and its documents.
@@ -52,7 +52,9 @@ impl ParallelRanges<'_> {
         while self.decoding.iter().map(|(_, bytes, _)| bytes).sum::<u64>() < limits::DECODED_AHEAD_BYTES
             && let Some(range) = self.ranges.next().await.ok()?
         {
-            let (last, bytes, documents) = (range.last.clone(), range.bytes, range.decode().map(Result::ok));
+            let last = range.last.clone();
+            let bytes = range.bytes;
+            let documents = range.decode().map(Result::ok);
             // Most collections have one range, which is not worth a task.
             let documents = if last.is_none() {
                 documents.boxed()
@@ -61,6 +63,7 @@ impl ParallelRanges<'_> {
             };
             self.decoding.push_back((last, bytes, documents));
         }
+
         let (last, _, documents) = self.decoding.pop_front()?;
         Some((documents.await?, last))
     }
@@ -68,7 +71,7 @@ impl ParallelRanges<'_> {
 
 enum Reader<'a> {
     Parallel(ParallelRanges<'a>),
-    /// It also takes over after an error, since it names what is lost and goes on behind that.
+    /// Also replaces the parallel reader after an error, since only a scan names a lost range and continues after it.
     Serial(Scan),
     Ended,
 }
@@ -115,9 +118,14 @@ impl<'a> KeyedRows<'a> {
                 Reader::Ended => return Ok(Vec::new()),
             };
             let Some((documents, last)) = ranges.next().await else {
-                self.reader = Reader::Serial(self.head.scan_to_end(self.uuid, self.from.clone()).map_err(backup)?);
+                self.reader = Reader::Serial(
+                    self.head
+                        .scan_to_end(self.uuid, self.from.clone())
+                        .map_err(source_error)?,
+                );
                 continue;
             };
+
             match last {
                 Some(last) => self.from = Some(last.successor()),
                 None => self.reader = Reader::Ended,
@@ -137,6 +145,7 @@ impl Rows for KeyedRows<'_> {
     }
 }
 
+/// A document's number in the order of insertion, and its key.
 type InsertionKey = (u64, Bytes);
 
 /// Reads documents in the order of insertion, while the head stores them by key. Each scan of the collection picks the next
@@ -155,7 +164,7 @@ pub(super) struct CappedRows<'a> {
 impl<'a> CappedRows<'a> {
     /// Documents after the one with the row key `after`, or all.
     pub fn new(head: &'a Head, uuid: CollectionUuid, after: Option<Bytes>) -> Self {
-        let last = after.as_deref().and_then(place_and_key);
+        let last = after.as_deref().and_then(insertion_key);
         CappedRows {
             head,
             uuid,
@@ -172,10 +181,12 @@ impl<'a> CappedRows<'a> {
         CappedRows { budget, ..self }
     }
 
+    /// Fills `waiting` with the oldest documents after `last` that fit into the budget.
     async fn scan_once(&mut self) -> Result<(), SourceError> {
-        let mut scan = self.head.scan(self.uuid, None).map_err(backup)?;
+        let mut scan = self.head.scan(self.uuid, None).map_err(source_error)?;
         let mut bytes = 0;
         self.ended = true;
+
         loop {
             let batch = match next_batch(&mut scan).await {
                 Err(lost @ SourceError::Lost { .. }) => {
@@ -187,8 +198,9 @@ impl<'a> CappedRows<'a> {
             if batch.is_empty() {
                 return Ok(());
             }
-            for (key, doc, place) in batch {
-                let at = (place, key.0);
+
+            for (key, doc, sequence) in batch {
+                let at = (sequence, key.0);
                 if self.last.as_ref().is_some_and(|last| at <= *last) {
                     continue;
                 }
@@ -214,6 +226,7 @@ impl Rows for CappedRows<'_> {
         if let Some(lost) = self.lost.pop_front() {
             return Err(lost);
         }
+
         let mut rows = Vec::new();
         let mut bytes = 0;
         while bytes < limits::MIB
@@ -230,7 +243,7 @@ impl Rows for CappedRows<'_> {
     }
 }
 
-fn place_and_key(row_key: &[u8]) -> Option<InsertionKey> {
-    let (place, key) = row_key.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*place), Bytes::copy_from_slice(key)))
+fn insertion_key(row_key: &[u8]) -> Option<InsertionKey> {
+    let (sequence, key) = row_key.split_first_chunk::<8>()?;
+    Some((u64::from_be_bytes(*sequence), Bytes::copy_from_slice(key)))
 }

@@ -61,9 +61,9 @@ struct ContinuedRows<'a> {
     uuid: CollectionUuid,
     /// The key of the last row that was returned.
     after: Option<Bytes>,
-    /// `None` once it has taken over.
+    /// `None` once the stand-in has taken over.
     stand_in: Option<&'a StandIn>,
-    /// What `rows` have passed over. It outlasts a failure to build the stand-in, so that a repeated call skips nothing.
+    /// The lost range that `rows` has skipped. It is kept if the stand-in cannot be built, so that a repeated call skips nothing.
     loss: Option<SourceError>,
 }
 

@@ -27,7 +27,7 @@ const UNREAD: &str = "the backup lacks them at this point in time, since the age
 /// How the remark about the filter of a backup begins; the filter follows.
 pub const FILTERED: &str = "the filter of the backup kept";
 /// How many existing names an error message lists.
-const CITED: usize = 5;
+const NAMES_LISTED: usize = 5;
 
 /// The kind of an item.
 #[derive(Clone, Debug, PartialEq)]
@@ -87,7 +87,7 @@ impl Item {
         }
     }
 
-    /// The collection that gets the documents in a dump, and at a target that stores buckets apart.
+    /// The collection that gets the documents in a dump, and at a target that stores buckets in `system.buckets.*`.
     pub fn to_data(&self) -> Namespace {
         self.data_of(&self.to)
     }
@@ -138,7 +138,7 @@ impl Item {
 
     /// The UUID of the collection with its documents in the backup.
     pub fn uuid(&self) -> Option<CollectionUuid> {
-        self.data.as_ref().map(|c| c.uuid)
+        self.data.as_ref().map(|data| data.uuid)
     }
 }
 
@@ -175,14 +175,18 @@ impl Chosen {
     pub fn documents(&self) -> u64 {
         self.items
             .iter()
-            .filter_map(|i| i.data.as_ref())
-            .map(|c| c.documents)
+            .filter_map(|item| item.data.as_ref())
+            .map(|data| data.documents)
             .sum()
     }
 
     /// Estimated size in bytes of BSON.
     pub fn bytes(&self) -> u64 {
-        self.items.iter().filter_map(|i| i.data.as_ref()).map(|c| c.bytes).sum()
+        self.items
+            .iter()
+            .filter_map(|item| item.data.as_ref())
+            .map(|data| data.bytes)
+            .sum()
     }
 }
 
@@ -193,53 +197,27 @@ pub fn choose(
     selection: &Selection,
 ) -> Result<Chosen, NamingError> {
     let (mut offered, mut left_out) = offered(collections, views, selection);
+
+    // Accounts and settings have rules of their own, so they are taken out first.
     let is_of_accounts = |item: &Item| item.is_account() || item.kind == Kind::AuthSchema;
     let mut accounts: Vec<Item> = offered
         .extract_if(.., |_, item| is_of_accounts(item))
         .map(|(_, item)| item)
         .collect();
     if !selection.allows_unmatched {
-        must_match(selection, &offered.keys().collect::<Vec<_>>())?;
+        require_matches(selection, &offered.keys().collect::<Vec<_>>())?;
     }
     let mut settings: Vec<_> = offered.extract_if(.., |_, item| item.kind == Kind::Settings).collect();
 
     let unfinished = offered.extract_if(.., |name, _| name.coll.starts_with(ASIDE));
     let unfinished = unfinished.filter(|(name, _)| selection.includes(name)).count();
 
-    state::mark_owners(&mut offered);
-    state::check_patterns(selection, &offered)?;
-
-    let mut items = BTreeMap::new();
-    for (from, item) in offered
-        .iter()
-        .filter(|(from, item)| item.owner.is_none() && selection.includes(from))
-    {
-        if item.is_partial() {
-            left_out.push(format!("{from}: {UNCOPIED}"));
-            continue;
-        }
-        let to = selection.renamed(from)?;
-        let kind = match &item.kind {
-            Kind::View(view) => Kind::View(view::renamed(view, &to, selection)?),
-            kind => kind.clone(),
-        };
-        items.insert(
-            from.clone(),
-            Item {
-                to,
-                kind,
-                ..item.clone()
-            },
-        );
-    }
-    left_out.extend(state::bring_along(&mut items, &offered));
-    for item in items.values() {
-        check_target(&item.from, &item.to)?;
-    }
+    let mut items = choose_collections(&mut offered, selection, &mut left_out)?;
     let mut remarks = Vec::from_iter(needs::unmet(&items, &offered));
     if !selection.backed_up.is_empty() {
         remarks.insert(0, format!("{FILTERED} {}", selection.backed_up));
     }
+
     if selection.accounts == Accounts::OfDatabases && !selection.include.is_empty() {
         let scope = AccountScope {
             databases: items.keys().map(|from| from.db.clone()).collect(),
@@ -249,6 +227,7 @@ pub fn choose(
             item.scope = Some(scope.clone());
         }
     }
+
     if unfinished > 0 {
         remarks.push(format!(
             "the temporary collections of a restore into the source are left out: {ASIDE}* ({unfinished})"
@@ -312,6 +291,48 @@ pub fn choose(
     })
 }
 
+/// The selected collections and views with their new names, by their names in the backup.
+fn choose_collections(
+    offered: &mut BTreeMap<Namespace, Item>,
+    selection: &Selection,
+    left_out: &mut Vec<String>,
+) -> Result<BTreeMap<Namespace, Item>, NamingError> {
+    state::mark_owners(offered);
+    state::check_patterns(selection, offered)?;
+
+    let mut items = BTreeMap::new();
+    for (from, item) in offered.iter() {
+        // A state collection follows its owner, below.
+        if item.owner.is_some() || !selection.includes(from) {
+            continue;
+        }
+        if item.is_partial() {
+            left_out.push(format!("{from}: {UNCOPIED}"));
+            continue;
+        }
+
+        let to = selection.renamed(from)?;
+        let kind = match &item.kind {
+            Kind::View(view) => Kind::View(view::renamed(view, &to, selection)?),
+            kind => kind.clone(),
+        };
+        items.insert(
+            from.clone(),
+            Item {
+                to,
+                kind,
+                ..item.clone()
+            },
+        );
+    }
+    left_out.extend(state::bring_along(&mut items, offered));
+
+    for item in items.values() {
+        check_target(&item.from, &item.to)?;
+    }
+    Ok(items)
+}
+
 /// The remark for a restore without accounts; `None` if the backup has none.
 fn unrequested_accounts(accounts: &[Item], selection: &Selection) -> Option<String> {
     let counted = |kind: Kind, noun: &str| {
@@ -343,8 +364,15 @@ fn offered(
     selection: &Selection,
 ) -> (BTreeMap<Namespace, Item>, Vec<String>) {
     let entry = |name: Namespace, kind, data| (name.clone(), Item::new(name, kind, data));
-    let stored = |collection| Some(entry(seen_name(&collection), role(&collection)?, Some(collection)));
+    let stored = |collection| {
+        Some(entry(
+            user_visible_name(&collection),
+            kind_of(&collection)?,
+            Some(collection),
+        ))
+    };
     let mut offered: BTreeMap<_, _> = collections.into_iter().filter_map(stored).collect();
+
     let mut left_out = Vec::new();
     for view in views {
         let name = view.namespace.clone();
@@ -358,7 +386,7 @@ fn offered(
 }
 
 /// The kind of a stored collection; `None` if it is not restored.
-fn role(collection: &PointInTimeCollection) -> Option<Kind> {
+fn kind_of(collection: &PointInTimeCollection) -> Option<Kind> {
     let Namespace { db, coll } = &collection.namespace;
     if !collection.namespace.is_backed_up() || collection.namespace.is_internal() || collection.is_temporary() {
         return None;
@@ -366,6 +394,7 @@ fn role(collection: &PointInTimeCollection) -> Option<Kind> {
     if is_time_series(&collection.options) {
         return Some(Kind::TimeSeries);
     }
+
     match (db.as_str(), coll.as_str()) {
         (Namespace::FOLLOWER_DATABASE, _) => None,
         ("admin", "system.users") => Some(Kind::Users),
@@ -386,17 +415,17 @@ pub fn is_setting(name: &str) -> bool {
     matches!(name, "settings" | "clusterParameters" | QUERY_SHAPES)
 }
 
-fn seen_name(collection: &PointInTimeCollection) -> Namespace {
+fn user_visible_name(collection: &PointInTimeCollection) -> Namespace {
     match collection.namespace.owner() {
         Some((series, Role::Buckets)) if is_time_series(&collection.options) => series,
         _ => collection.namespace.clone(),
     }
 }
 
-/// Refuses a pattern without a match. It is probably a typing error, and would silently restore too little or too much.
-fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingError> {
-    let fault = |pattern: &str| {
-        let cited: Vec<_> = names.iter().take(CITED).map(|n| n.to_string()).collect();
+/// Rejects a pattern without a match. It is probably a typing error, and would silently restore too little or too much.
+fn require_matches(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingError> {
+    let nothing_matches = |pattern: &str| {
+        let cited: Vec<_> = names.iter().take(NAMES_LISTED).map(|name| name.to_string()).collect();
         let known = if cited.is_empty() {
             "nothing".to_owned()
         } else {
@@ -407,11 +436,13 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingE
             known,
         }
     };
+
     for pattern in selection.include.iter().chain(&selection.exclude) {
         if !names.iter().any(|name| pattern.selects(name)) {
-            return Err(fault(pattern.text()));
+            return Err(nothing_matches(pattern.text()));
         }
     }
+
     for pattern in &selection.include {
         if !names
             .iter()
@@ -423,19 +454,20 @@ fn must_match(selection: &Selection, names: &[&Namespace]) -> Result<(), NamingE
             });
         }
     }
+
     for rename in &selection.renames {
         if !names
             .iter()
             .any(|name| selection.includes(name) && rename.from().selects(name))
         {
-            return Err(fault(rename.from().text()));
+            return Err(nothing_matches(rename.from().text()));
         }
     }
     Ok(())
 }
 
 fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingError> {
-    let refuse = |why| {
+    let reject = |why| {
         Err(NamingError::Target {
             to: to.to_string(),
             why,
@@ -444,33 +476,36 @@ fn check_target(from: &Namespace, to: &Namespace) -> Result<(), NamingError> {
     if from == to {
         return Ok(());
     }
+
     if to.db.len() > DB_MAX || to.to_string().len() > NAMESPACE_MAX {
-        return refuse("it is too long: 63 bytes for the database, 255 with the collection");
+        return reject("it is too long: 63 bytes for the database, 255 with the collection");
     }
     if to
         .db
         .contains(['/', '\\', ' ', '"', '$', '*', '<', '>', ':', '|', '?', '\0'])
     {
-        return refuse("a database name must not contain / \\ \" $ * < > : | ? or a space");
+        return reject("a database name must not contain / \\ \" $ * < > : | ? or a space");
     }
+
     if to.coll.contains(['$', '\0']) || to.coll.starts_with('.') {
-        return refuse("a collection name must not contain $ or begin with a dot");
+        return reject("a collection name must not contain $ or begin with a dot");
     }
     if to.coll.starts_with("system.") && from.coll != to.coll {
-        return refuse("names that begin with system. are reserved by the server");
+        return reject("names that begin with system. are reserved by the server");
     }
     if to.coll.contains(".system.") && from.coll != to.coll {
-        return refuse("a collection name must not contain .system.");
+        return reject("a collection name must not contain .system.");
     }
+
     // A data directory has these databases without any item, so no clash between items shows this.
     let differs_by_case = |own: &str| to.db != own && to.db.eq_ignore_ascii_case(own);
     if ["admin", "config", "local"].into_iter().any(differs_by_case) {
-        return refuse(
+        return reject(
             "every server has the databases admin, config and local, and allows none that differs from them by case only",
         );
     }
     if matches!(to.db.as_str(), "local" | "config") && from.db != to.db {
-        return refuse("databases local and config are reserved by the server");
+        return reject("databases local and config are reserved by the server");
     }
     Ok(())
 }
@@ -480,13 +515,15 @@ fn check_clashes(items: &[Item]) -> Result<(), NamingError> {
     let mut databases: BTreeMap<String, &str> = BTreeMap::new();
     for item in items {
         if let Some(first) = names.insert(&item.to, &item.from) {
-            let (first, second) = (first.to_string(), item.from.to_string());
+            let first = first.to_string();
+            let second = item.from.to_string();
             return Err(NamingError::TwoToOne {
                 first,
                 second,
                 to: item.to.to_string(),
             });
         }
+
         match databases.insert(item.to.db.to_lowercase(), &item.to.db) {
             Some(first) if first != item.to.db => {
                 return Err(NamingError::CaseOnly {

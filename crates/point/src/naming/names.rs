@@ -34,7 +34,7 @@ impl Namespaces {
     pub fn contains(&self, namespace: &Namespace) -> bool {
         let is_named = match self {
             Namespaces::Nothing => false,
-            Namespaces::One(one) => one == namespace,
+            Namespaces::One(name) => name == namespace,
             Namespaces::Matching(patterns) => patterns.iter().any(|pattern| pattern.selects(namespace)),
             Namespaces::OfUsers => is_users(namespace),
             Namespaces::All => true,

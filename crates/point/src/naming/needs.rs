@@ -8,7 +8,7 @@ use super::{Item, Kind, state, view};
 
 /// Why one object needs another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tie {
+enum Dependency {
     /// A view reads it.
     Read,
     /// It is a state collection of an encrypted collection.
@@ -18,15 +18,19 @@ enum Tie {
 }
 
 /// What an item needs, by the names that it has at the target. The order does not depend on those names.
-fn needs(item: &Item) -> Vec<(Tie, Namespace)> {
-    let named = |tie, coll| (tie, Namespace::new(&item.to.db, coll));
+fn needs(item: &Item) -> Vec<(Dependency, Namespace)> {
+    let named = |dependency, coll| (dependency, Namespace::new(&item.to.db, coll));
     if let Kind::View(definition) = &item.kind {
         return view::reads(definition)
             .into_iter()
-            .map(|name| named(Tie::Read, name))
+            .map(|name| named(Dependency::Read, name))
             .collect();
     }
-    let states = state::collections(item).into_values().map(|name| (Tie::State, name));
+
+    let states = state::collections(item)
+        .into_values()
+        .map(|name| (Dependency::State, name));
+
     let bucket = item
         .to
         .coll
@@ -37,13 +41,15 @@ fn needs(item: &Item) -> Vec<(Tie, Namespace)> {
         Some((_, "chunks")) => Some("files"),
         _ => None,
     };
-    let other = other.map(|other| named(Tie::GridFs, format!("{bucket}.{other}")));
+    let other = other.map(|other| named(Dependency::GridFs, format!("{bucket}.{other}")));
     states.chain(other).collect()
 }
 
 /// The collections at the target whose documents must be of the same instant as those of an item.
 pub fn parts(item: &Item) -> Vec<Namespace> {
-    let parts = needs(item).into_iter().filter(|(tie, _)| *tie != Tie::Read);
+    let parts = needs(item)
+        .into_iter()
+        .filter(|(dependency, _)| *dependency != Dependency::Read);
     parts.map(|(_, name)| name).collect()
 }
 
@@ -55,21 +61,22 @@ pub(super) fn unmet(chosen: &BTreeMap<Namespace, Item>, offered: &BTreeMap<Names
         .filter_map(|item| Some((item, offered.get(&item.from)?)))
     {
         let to = &item.to;
-        for ((tie, needed), (_, origin)) in needs(item).into_iter().zip(needs(stored)) {
-            let cure = match chosen.get(&origin) {
+        for ((dependency, needed), (_, origin)) in needs(item).into_iter().zip(needs(stored)) {
+            let fix = match chosen.get(&origin) {
                 _ if !offered.contains_key(&origin) => continue,
                 Some(other) if other.to == needed => continue,
                 Some(_) => format!("rename {origin} to match"),
                 None => format!("restore {origin} too, unless the target has it"),
             };
-            let why = match tie {
-                Tie::Read => "which the view reads",
-                // It comes along, or is listed as left out.
-                Tie::State => continue,
-                Tie::GridFs => "the other half of its GridFS bucket",
+            let reason = match dependency {
+                Dependency::Read => "which the view reads",
+                // A state collection is always restored with its owner, or is listed as left out.
+                Dependency::State => continue,
+                Dependency::GridFs => "the other half of its GridFS bucket",
             };
-            remarks.insert(format!("{to} needs {needed}, {why}: {cure}"));
+            remarks.insert(format!("{to} needs {needed}, {reason}: {fix}"));
         }
+
         // Only the clients know which collection is the key vault.
         if item.is_encrypted() && chosen.len() < offered.len() {
             remarks.insert(format!(

@@ -37,11 +37,11 @@ impl Renaming {
     /// The new name; `None` if this rename does not match `namespace`.
     pub fn apply(&self, namespace: &Namespace) -> Option<Result<Namespace, NamingError>> {
         let to = self.from.with_captures(namespace, |captures| self.to.fill(captures))?;
-        let fault = || NamingError::Target {
+        let malformed = || NamingError::Target {
             to: to.clone(),
             why: "it is not of the form database.collection",
         };
-        Some(Namespace::parse(&to).ok_or_else(fault))
+        Some(Namespace::parse(&to).ok_or_else(malformed))
     }
 
     /// The name that this rename would change into `renamed`.

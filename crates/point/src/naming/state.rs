@@ -1,6 +1,6 @@
 //! The state collections of Queryable Encryption, which go wherever their collection goes. Pure.
 //!
-//! Their names give their [owner](Namespace::owner). The definition of a collection has the last word, since MongoDB 6.0 lets it
+//! Their names give their [owner](Namespace::owner). The definition of a collection overrides that, since MongoDB 6.0 lets it
 //! choose other names, and a rename at the source leaves the old ones.
 
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ pub(super) fn check_patterns(selection: &Selection, offered: &BTreeMap<Namespace
 /// Adds the state collections of the chosen collections, under the names that drivers expect. Returns those whose documents the
 /// backup lacks, each as `what: why`.
 pub(super) fn bring_along(chosen: &mut BTreeMap<Namespace, Item>, offered: &BTreeMap<Namespace, Item>) -> Vec<String> {
-    let mut along = Vec::new();
+    let mut states = Vec::new();
     let mut left_out = Vec::new();
     for item in chosen.values_mut() {
         let stored = collections(item);
@@ -102,7 +102,7 @@ pub(super) fn bring_along(chosen: &mut BTreeMap<Namespace, Item>, offered: &BTre
                 ));
             } else {
                 let owner = Some(item.from.clone());
-                along.push((
+                states.push((
                     from,
                     Item {
                         to,
@@ -114,7 +114,7 @@ pub(super) fn bring_along(chosen: &mut BTreeMap<Namespace, Item>, offered: &BTre
         }
     }
 
-    chosen.extend(along);
+    chosen.extend(states);
     left_out
 }
 

@@ -19,7 +19,7 @@ pub(super) fn renamed(
         ..view.clone()
     };
     for name in names(&mut changed) {
-        let reads = Namespace::new(&view.namespace.db, take_seen(name));
+        let reads = Namespace::new(&view.namespace.db, take_visible_name(name));
         let renamed = selection.renamed(&reads)?;
         if renamed.db != to.db {
             return Err(NamingError::ViewTorn {
@@ -35,7 +35,7 @@ pub(super) fn renamed(
 
 /// The names of the collections and views that a view reads, in the order of its definition.
 pub(super) fn reads(view: &PointInTimeView) -> Vec<String> {
-    names(&mut view.clone()).into_iter().map(take_seen).collect()
+    names(&mut view.clone()).into_iter().map(take_visible_name).collect()
 }
 
 /// Rejects a view that is renamed to something which it reads, also through other views. A server would not create it, but no
@@ -67,7 +67,7 @@ pub(super) fn check_cycles(items: &[Item]) -> Result<(), NamingError> {
 }
 
 /// Takes the part of a name by which users select and rename it. Of the buckets of a time series, the prefix stays behind.
-fn take_seen(name: &mut String) -> String {
+fn take_visible_name(name: &mut String) -> String {
     name.split_off(if name.starts_with(BUCKETS) { BUCKETS.len() } else { 0 })
 }
 

@@ -15,13 +15,13 @@ pub struct Stamp {
     pub written_s: u32,
 }
 
-/// Dates consecutive entries. One that does not tell its time gets that of the next one that does, so that the times still rise.
+/// Dates consecutive entries. One without a wall-clock time gets that of the next that has one, so that the times still rise.
 /// At the end of the oplog, its position counts.
 pub fn stamps(entries: &[(Ts, Option<u32>)]) -> Vec<Stamp> {
     let mut stamps = Vec::new();
     let mut next_s = u32::MAX;
-    for &(at, told_s) in entries.iter().rev() {
-        let written_s = told_s.unwrap_or(next_s.min(at.seconds()));
+    for &(at, recorded_s) in entries.iter().rev() {
+        let written_s = recorded_s.unwrap_or(next_s.min(at.seconds()));
         stamps.push(Stamp { at, written_s });
         next_s = written_s;
     }
@@ -99,7 +99,7 @@ pub struct Bisection {
     second: u32,
     /// Where the search began. The first slice is read there, since it has the answer unless a clock was wrong.
     start: Ts,
-    /// Everything up to here was written in time.
+    /// Everything up to here was written by the end of the second.
     low: Ts,
     /// Everything after this was written later, or lies outside the stretch.
     high: Ts,

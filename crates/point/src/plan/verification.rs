@@ -30,6 +30,7 @@ pub fn verification_plans(
     reaching.sort_by_key(|base| std::cmp::Reverse(base.at));
     let near = *reaching.first()?;
     let far = *reaching.iter().find(|base| base.at < near.at)?;
+
     let plan = |base: &Base| Plan {
         base: base.clone(),
         until: at,
@@ -44,12 +45,13 @@ pub fn verification_plans(
 /// The ranges of instants that can be built in two ways, oldest first. A replay check picks one of them at random.
 pub fn provable_ranges(bases: &[Base], ranges: &[ContiguousRange], current: Incarnation) -> Vec<(Ts, Ts)> {
     let has_two_ways = |base: &&Base| verification_plans(bases, ranges, current, base.at.ts).is_some();
-    let own = bases.iter().filter(|base| base.incarnation == current);
-    let mut reached: Vec<(Ts, Ts)> = own
+    let current_bases = bases.iter().filter(|base| base.incarnation == current);
+    let mut reached: Vec<(Ts, Ts)> = current_bases
         .filter(has_two_ways)
         .map(|base| (base.at.ts, reach(base, ranges)))
         .collect();
     reached.sort_unstable();
+
     let mut spans: Vec<(Ts, Ts)> = Vec::new();
     for (from, to) in reached {
         match spans.last_mut().filter(|(_, end)| from <= *end) {
@@ -61,16 +63,16 @@ pub fn provable_ranges(bases: &[Base], ranges: &[ContiguousRange], current: Inca
 }
 
 /// Maps a random number to an instant within one of the spans, each second with the same probability. `None` if there is no span.
-pub fn pick(spans: &[(Ts, Ts)], drawn: u64) -> Option<Ts> {
+pub fn pick(spans: &[(Ts, Ts)], random: u64) -> Option<Ts> {
     let seconds = |(from, to): &(Ts, Ts)| u64::from(to.seconds().saturating_sub(from.seconds())) + 1;
-    let mut left = drawn.checked_rem(spans.iter().map(seconds).sum())?;
+    let mut offset = random.checked_rem(spans.iter().map(seconds).sum())?;
     for span in spans {
         let (from, to) = *span;
-        if left < seconds(span) {
-            let second = from.seconds().saturating_add(u32::try_from(left).unwrap_or(u32::MAX));
+        if offset < seconds(span) {
+            let second = from.seconds().saturating_add(u32::try_from(offset).unwrap_or(u32::MAX));
             return Some(Ts::new(second, u32::MAX).clamp(from, to));
         }
-        left -= seconds(span);
+        offset -= seconds(span);
     }
     None
 }

@@ -4,6 +4,9 @@
 //! So local names are never joined. Documents are always those of the instant; only bindings are held back until the cluster
 //! has switched. No rule knows the type of an operation.
 //!
+//! A *row* is a document of `config.collections`, and a collection with a row is *tracked*. A *binding* is a name with the UUID
+//! that it has on one member. A step of a shard is *ahead* if the config servers have not committed its operation yet.
+//!
 //! | rule | | where |
 //! |---|---|---|
 //! | 1 | A deleted row stays in force until the primary shard has followed. | [`deleted_rows`], [`Routing::hold`] |
@@ -40,9 +43,10 @@ pub fn deleted_rows(
             deletions.insert(key, step);
         }
     }
+
     let tracked: BTreeSet<_> = routing.rows().map(|(_, uuid)| uuid).collect();
-    let uuids: BTreeSet<_> = collections.iter().map(|one| one.uuid).collect();
-    let mut names: BTreeSet<_> = collections.iter().map(|one| &one.namespace).collect();
+    let uuids: BTreeSet<_> = collections.iter().map(|collection| collection.uuid).collect();
+    let mut names: BTreeSet<_> = collections.iter().map(|collection| &collection.namespace).collect();
     // The shard may have the collection under another name: MongoDB 6.0 deletes the old row of a rename before it inserts the
     // new one.
     for step in steps {
@@ -54,13 +58,16 @@ pub fn deleted_rows(
         }
     }
     names.retain(|name| routing.is_primary(shard, name) && !routing.tables.contains_key(name));
+
     let in_force = names.into_iter().filter_map(|name| {
         let key = key_of(name)?;
         let deletion = deletions.get(&key)?;
         let follows = |step: &Step| match &step.change {
             // The name is free before or after this step.
             Change::Bindings { taken, given } => {
-                taken.iter().any(|one| one.0 == *name) != given.as_ref().is_some_and(|one| one.0 == *name)
+                let takes_name = taken.iter().any(|(bound, _)| bound == name);
+                let gives_name = given.as_ref().is_some_and(|(bound, _)| bound == name);
+                takes_name != gives_name
             }
             Change::Deleted(Watched::CriticalSections, released) => *released == key,
             _ => false,
@@ -75,9 +82,11 @@ impl Routing {
     /// Rule 1: keeps a deleted row of `earlier` in force, unless another row has its UUID. Returns whether it did.
     pub fn hold(&mut self, name: &Namespace, earlier: &Routing) -> bool {
         let is_free = |table: &&Arc<Table>| self.rows().all(|(_, uuid)| uuid != table.uuid);
-        let table = earlier.tables.get(name).filter(is_free);
-        self.tables.extend(table.map(|table| (name.clone(), table.clone())));
-        table.is_some()
+        let Some(table) = earlier.tables.get(name).filter(is_free) else {
+            return false;
+        };
+        self.tables.insert(name.clone(), table.clone());
+        true
     }
 }
 
@@ -89,16 +98,18 @@ pub fn bindings(
     steps: &[Step],
     begun: &[(Operation, Ts)],
 ) -> BTreeMap<CollectionUuid, Option<Ts>> {
-    let now = |one: &PointInTimeCollection| (one.uuid, (one.namespace.clone(), None));
+    let now = |collection: &PointInTimeCollection| (collection.uuid, (collection.namespace.clone(), None));
     let mut bound: BTreeMap<CollectionUuid, (Namespace, Option<Ts>)> = collections.iter().map(now).collect();
     for step in steps.iter().rev() {
         let Change::Bindings { taken, given } = &step.change else {
             continue;
         };
+
         // A binding that a later step gave back was taken by an operation that is over.
         let is_missed = |(name, uuid): &(Namespace, CollectionUuid)| {
-            routing.binds(name, *uuid) && bound.get(uuid).is_none_or(|(has, _)| has != name)
+            routing.binds(name, *uuid) && bound.get(uuid).is_none_or(|(current_name, _)| current_name != name)
         };
+
         // A rename to another database gives its target a new UUID, and so takes no binding from the row of its source.
         let is_early = |operation: &Operation| {
             let has_row = |name: &Namespace| routing.tables.contains_key(name);
@@ -113,9 +124,10 @@ pub fn bindings(
                     .as_ref()
                     .is_some_and(|(name, _)| operation.names(name) && !has_row(name) && !is_released(name))
         };
+
         // Only for the steps of an operation in progress is it known that writes had stopped.
         let is_ahead = |(operation, since): &(Operation, Ts)| {
-            let is_own = taken.iter().any(|one| operation.names(&one.0));
+            let is_own = taken.iter().any(|(name, _)| operation.names(name));
             step.at > *since && (is_own && taken.iter().any(is_missed) || is_early(operation))
         };
         if begun.iter().any(is_ahead) {
@@ -124,6 +136,7 @@ pub fn bindings(
             }
         }
     }
+
     bound.into_iter().map(|(uuid, (_, at))| (uuid, at)).collect()
 }
 
@@ -189,6 +202,7 @@ impl<D: Source + ?Sized> Catalog<D> {
                 collections.insert(resolved.definition.namespace.clone(), resolved);
             }
         }
+
         // A row replaces whatever else has its name.
         for (name, table) in &routing.tables {
             let parts = of_rows.remove(&table.uuid).unwrap_or_default();
@@ -200,14 +214,14 @@ impl<D: Source + ?Sized> Catalog<D> {
 
     /// Marks what an operation names as incomplete, because its history is not stored.
     pub fn lacks_history_of(&mut self, operation: &Operation) {
-        let why = format!(
+        let reason = format!(
             "the {operation} was in progress, and the oplog since its start is not stored or spans a new initial sync"
         );
         for (_, resolved) in self.collections.iter_mut().filter(|(name, _)| operation.names(name)) {
-            resolved.incomplete = Some(why.clone());
+            resolved.incomplete = Some(reason.clone());
         }
         self.doubts
-            .push(format!("{why}: a collection that it names may be missing"));
+            .push(format!("{reason}: a collection that it names may be missing"));
     }
 }
 
@@ -215,6 +229,7 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
     let owners = table.owners();
     parts.retain(|part| owners.contains(part.shard.as_str()));
     parts.sort_by(|a, b| a.shard.cmp(&b.shard));
+
     let missing = owners
         .iter()
         .find(|owner| parts.iter().all(|part| part.shard != **owner));
@@ -224,23 +239,28 @@ fn tracked<D: ?Sized>(name: &Namespace, table: &Arc<Table>, mut parts: Vec<Part<
         )),
         None => owners.is_empty().then(|| "it has no chunks".to_owned()),
     };
-    let own = || parts.iter().map(|part| &part.collection);
+
+    let of_shards = || parts.iter().map(|part| &part.collection);
     let mut indexes: Vec<Document> = Vec::new();
-    for index in own().flat_map(|one| one.indexes.iter()) {
+    for index in of_shards().flat_map(|collection| collection.indexes.iter()) {
         if indexes.iter().all(|known| known.get("name") != index.get("name")) {
             indexes.push(index.clone());
         }
     }
+
     let definition = PointInTimeCollection {
         namespace: name.clone(),
         uuid: table.uuid,
-        options: own().next().map(|one| one.options.clone()).unwrap_or_default(),
+        options: of_shards()
+            .next()
+            .map(|collection| collection.options.clone())
+            .unwrap_or_default(),
         indexes: indexes.into(),
-        documents: own().map(|one| one.documents).sum(),
-        bytes: own().map(|one| one.bytes).sum(),
+        documents: of_shards().map(|collection| collection.documents).sum(),
+        bytes: of_shards().map(|collection| collection.bytes).sum(),
         // Each shard may also hold documents that it does not own.
-        is_estimate: parts.len() > 1 || own().any(|one| one.is_estimate),
-        is_partial: own().any(|one| one.is_partial),
+        is_estimate: parts.len() > 1 || of_shards().any(|collection| collection.is_estimate),
+        is_partial: of_shards().any(|collection| collection.is_partial),
     };
     Resolved {
         definition,
@@ -284,8 +304,8 @@ impl<D: ?Sized> Resolved<D> {
     /// A remark for each index that not all parts have in the same way.
     pub fn uneven_indexes(&self) -> impl Iterator<Item = String> {
         self.definition.indexes.iter().filter_map(|index| {
-            let with = self.parts.iter().filter(|part| part.collection.indexes.contains(index));
-            let shards: Vec<&str> = with.map(|part| part.shard.as_str()).collect();
+            let having_index = self.parts.iter().filter(|part| part.collection.indexes.contains(index));
+            let shards: Vec<&str> = having_index.map(|part| part.shard.as_str()).collect();
             (shards.len() < self.parts.len()).then(|| {
                 format!(
                     "the index {} of {} is restored for all documents as it was on {}; other shards lacked it or had another one",

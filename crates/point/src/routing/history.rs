@@ -17,10 +17,10 @@ use crate::materialize::PointInTimeData;
 /// A name, and the collection that has it on one member.
 pub type Binding = (Namespace, CollectionUuid);
 
-/// One change.
+/// A change to the catalog of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Its entry.
+    /// The position of its oplog entry.
     pub at: Ts,
     /// What it does.
     pub change: Change,
@@ -92,7 +92,10 @@ impl Step {
     /// Whether it may make a collection whole or incomplete: it changes its row or a binding, or begins or ends an operation.
     pub fn concerns(&self, (name, uuid): &Binding) -> bool {
         match &self.change {
-            Change::Bindings { taken, given } => taken.iter().chain(given).any(|one| one.0 == *name || one.1 == *uuid),
+            Change::Bindings { taken, given } => taken
+                .iter()
+                .chain(given)
+                .any(|(bound_name, bound_uuid)| bound_name == name || bound_uuid == uuid),
             Change::Inserted(Watched::Operations, _) | Change::Deleted(Watched::Operations, _) => true,
             Change::Inserted(watched, key) | Change::Updated(watched, key) | Change::Deleted(watched, key) => {
                 *watched == Watched::Rows && Some(key) == key_of(name).as_ref()
@@ -106,9 +109,12 @@ pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Res
     let head = start.into_head();
     let mut names: BTreeMap<_, _> = head
         .collections()
-        .map(|one| (one.uuid(), one.namespace().clone()))
+        .map(|collection| (collection.uuid(), collection.namespace().clone()))
         .collect();
-    let (mut interpreter, mut steps, mut effects) = (head.interpreter(), Vec::new(), Vec::new());
+
+    let mut interpreter = head.interpreter();
+    let mut steps = Vec::new();
+    let mut effects = Vec::new();
     let mut entries = reader.entries(head.applied().ts, until);
     while let Some(slice) = entries.next().await? {
         for raw in slice {
@@ -119,17 +125,18 @@ pub async fn read(start: PointInTimeData, reader: OplogReader, until: Ts) -> Res
             let changes = effects.drain(..).filter_map(|effect| change(effect, &mut names));
             steps.extend(changes.map(|change| Step { at, change }));
         }
+
         if steps.len() > limits::CATALOG_STEPS_MAX {
-            let most = limits::CATALOG_STEPS_MAX;
+            let limit = limits::CATALOG_STEPS_MAX;
             return Err(RequestError::invalid(format!(
-                "the catalog changed more than {most} times between a snapshot and {until}; choose a snapshot"
+                "the catalog changed more than {limit} times between a snapshot and {until}; choose a snapshot"
             )));
         }
     }
     Ok(steps)
 }
 
-/// The change that an effect makes. `names` follows it.
+/// The change that an effect makes. Updates `names` accordingly.
 fn change(effect: Effect, names: &mut BTreeMap<CollectionUuid, Namespace>) -> Option<Change> {
     let (ended, given) = match effect {
         Effect::Put {
@@ -165,6 +172,7 @@ fn change(effect: Effect, names: &mut BTreeMap<CollectionUuid, Namespace>) -> Op
         }
         _ => return None,
     };
+
     let taken = ended.into_iter().filter_map(|uuid| Some((names.remove(&uuid)?, uuid)));
     let taken = taken.collect();
     names.extend(given.clone().map(|(name, uuid)| (uuid, name)));

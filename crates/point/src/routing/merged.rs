@@ -42,7 +42,7 @@ pub struct Merged {
 }
 
 /// Length of the member's number in a row's key.
-const NUMBER: usize = 2;
+const NUMBER_BYTES: usize = 2;
 
 impl Merged {
     /// The collections of a catalog. One that is incomplete is listed, and cannot be read.
@@ -65,11 +65,12 @@ impl Merged {
                 }
             }
         }
+
         collections.extend(
             catalog
                 .collections
                 .values()
-                .map(|one| (one.definition.uuid, one.clone())),
+                .map(|resolved| (resolved.definition.uuid, resolved.clone())),
         );
         Merged {
             collections,
@@ -87,7 +88,7 @@ impl Merged {
     fn number(&self, part: &Part<dyn Source>) -> u16 {
         self.shards
             .binary_search(&part.shard)
-            .map_or(0, |place| place as u16 + 1)
+            .map_or(0, |index| index as u16 + 1)
     }
 }
 
@@ -98,28 +99,45 @@ impl Source for Merged {
     }
 
     fn collections(&self) -> Vec<PointInTimeCollection> {
-        self.collections.values().map(|one| one.definition.clone()).collect()
+        self.collections
+            .values()
+            .map(|resolved| resolved.definition.clone())
+            .collect()
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
         let resolved = self.collections.get(&uuid).ok_or(SourceError::Unknown(uuid))?;
-        let (name, table) = (&resolved.definition.namespace, resolved.table.as_deref());
-        if let Some(why) = &resolved.incomplete {
-            return Err(SourceError::Backup(format!("{name} is incomplete: {why}")));
+        let name = &resolved.definition.namespace;
+        let table = resolved.table.as_deref();
+        if let Some(reason) = &resolved.incomplete {
+            return Err(SourceError::Backup(format!("{name} is incomplete: {reason}")));
         }
-        let (first, after) = match after.as_ref().and_then(|key| Some((key.first_chunk::<NUMBER>()?, key))) {
-            Some((number, key)) => (u16::from_be_bytes(*number), Some(key.slice(NUMBER..))),
+
+        let (first, after) = match after
+            .as_ref()
+            .and_then(|key| Some((key.first_chunk::<NUMBER_BYTES>()?, key)))
+        {
+            Some((number, key)) => (u16::from_be_bytes(*number), Some(key.slice(NUMBER_BYTES..))),
             None => (0, None),
         };
         let parts = resolved.parts.iter().map(|part| (self.number(part), part));
+
         // A data directory needs a clustered collection in the order of `_id`.
         let needs_order = table.is_some_and(|table| !table.key.is_only_id()) || resolved.definition.is_clustered();
         if resolved.parts.len() < 2 || !needs_order || matches!(self.repeats, Repeats::Unnoticed) {
-            let left = parts.filter(|(number, _)| *number >= first);
-            let left = left.map(|(number, part)| (number, part, after.clone().filter(|_| number == first)));
-            let left = left.collect::<Vec<_>>().into_iter();
-            return Ok(Box::new(ByShard { table, left, now: None }));
+            let unopened = parts.filter(|(number, _)| *number >= first);
+            let unopened = unopened.map(|(number, part)| {
+                let after = if number == first { after.clone() } else { None };
+                (number, part, after)
+            });
+            let unopened = unopened.collect::<Vec<_>>().into_iter();
+            return Ok(Box::new(ByShard {
+                table,
+                unopened,
+                current: None,
+            }));
         }
+
         let mut readers = Vec::new();
         for (number, part) in parts {
             readers.push(Reader {
@@ -132,7 +150,7 @@ impl Source for Merged {
         Ok(Box::new(ByKey {
             name,
             repeats: &self.repeats,
-            behind: (0..readers.len()).collect(),
+            to_refill: (0..readers.len()).collect(),
             readers,
             next: BinaryHeap::new(),
             last: None,
@@ -144,24 +162,24 @@ impl Source for Merged {
 struct ByShard<'a> {
     table: Option<&'a Table>,
     /// The parts that are not opened yet, each with its number and the key after which it is read.
-    left: std::vec::IntoIter<(u16, &'a Part<dyn Source>, Option<Bytes>)>,
-    now: Option<(u16, Box<dyn Rows + 'a>)>,
+    unopened: std::vec::IntoIter<(u16, &'a Part<dyn Source>, Option<Bytes>)>,
+    current: Option<(u16, Box<dyn Rows + 'a>)>,
 }
 
 #[async_trait]
 impl Rows for ByShard<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         loop {
-            if let Some((number, rows)) = &mut self.now {
+            if let Some((number, rows)) = &mut self.current {
                 let batch = rows.next_batch().await?;
                 if !batch.is_empty() {
                     return Ok(batch.into_iter().map(|row| numbered(*number, row)).collect());
                 }
             }
-            let Some((number, part, after)) = self.left.next() else {
+            let Some((number, part, after)) = self.unopened.next() else {
                 return Ok(Vec::new());
             };
-            self.now = Some((number, owned_rows(part, self.table, after).await?));
+            self.current = Some((number, owned_rows(part, self.table, after).await?));
         }
     }
 }
@@ -174,7 +192,7 @@ struct ByKey<'a> {
     /// The key, the reader and the document of the next row of each reader.
     next: BinaryHeap<Reverse<(Bytes, usize, Bytes)>>,
     /// The readers that need a new batch.
-    behind: Vec<usize>,
+    to_refill: Vec<usize>,
     last: Option<Bytes>,
 }
 
@@ -188,19 +206,23 @@ struct Reader<'a> {
 impl ByKey<'_> {
     /// Moves a reader to the next row of its batch; `false` if there is none.
     fn advance(&mut self, reader: usize) -> bool {
-        let row = self.readers[reader].waiting.next();
-        row.map(|row| self.next.push(Reverse((row.key, reader, row.doc))))
-            .is_some()
+        let Some(row) = self.readers[reader].waiting.next() else {
+            return false;
+        };
+        self.next.push(Reverse((row.key, reader, row.doc)));
+        true
     }
 
     fn is_filtered_out(&self, document: &[u8]) -> bool {
-        matches!(self.repeats, Repeats::Kept(all) | Repeats::LeftOut(all) if all.is_filtered_out(self.name, document))
+        matches!(self.repeats, Repeats::Kept(skipped) | Repeats::LeftOut(skipped) if skipped.is_filtered_out(self.name, document))
     }
 
     fn report(&self, key: &Bytes, readers: [usize; 2]) {
-        let (name, [one, other]) = (self.name, readers.map(|reader| self.readers[reader].shard));
-        let cure = "a restore with --to-cluster, or of one member at a time, keeps all";
-        let is_hidden = matches!(self.repeats, Repeats::Kept(all) | Repeats::LeftOut(all) if all.hides_ids());
+        let name = self.name;
+        let [one, other] = readers.map(|reader| self.readers[reader].shard);
+        let fix = "a restore with --to-cluster, or of one member at a time, keeps all";
+        let is_hidden =
+            matches!(self.repeats, Repeats::Kept(skipped) | Repeats::LeftOut(skipped) if skipped.hides_ids());
         let example = || {
             let id = if is_hidden {
                 "***".to_owned()
@@ -209,17 +231,18 @@ impl ByKey<'_> {
             };
             format!("such as _id {id} on {one} and {other}")
         };
+
         match self.repeats {
             Repeats::Unnoticed => {}
             Repeats::Kept(skipped) => skipped.warn_once(name, || {
                 format!(
                     "documents of {name} on several shards have the same _id, {}. The dump has all, but a replica set \
-                     accepts only one of each; {cure}",
+                     accepts only one of each; {fix}",
                     example()
                 )
             }),
             Repeats::LeftOut(skipped) => skipped.leave_out_once(name, || {
-                format!("documents of {name} {REPEATED_ID}, {}; {cure}", example())
+                format!("documents of {name} {REPEATED_ID}, {}; {fix}", example())
             }),
         }
     }
@@ -230,18 +253,20 @@ impl Rows for ByKey<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let mut batch = Vec::new();
         // The batch ends where a reader must wait, so that an error loses none of its rows.
-        while batch.is_empty() || self.behind.is_empty() {
-            while let Some(&reader) = self.behind.last() {
+        while batch.is_empty() || self.to_refill.is_empty() {
+            while let Some(&reader) = self.to_refill.last() {
                 self.readers[reader].waiting = self.readers[reader].rows.next_batch().await?.into_iter();
-                self.behind.pop();
+                self.to_refill.pop();
                 self.advance(reader);
             }
             let Some(Reverse((key, reader, doc))) = self.next.pop() else {
                 break;
             };
+
+            // A twin is a document with the same `_id` on another shard.
             let has_twin = self.next.peek().is_some_and(|Reverse((next, ..))| *next == key);
             let follows_twin = self.last.as_ref() == Some(&key);
-            // The filter of the restore drops such a document, so it must not displace its twin.
+            // A document that the filter of the restore drops must not displace its twin.
             let counts = !(has_twin || follows_twin) || !self.is_filtered_out(&doc);
             // A repeat is reported with its first document, since a load that continues after that one never meets the others.
             if has_twin && counts {
@@ -253,8 +278,9 @@ impl Rows for ByKey<'_> {
                     self.report(&key, [reader, other]);
                 }
             }
+
             if !self.advance(reader) {
-                self.behind.push(reader);
+                self.to_refill.push(reader);
             }
             if counts {
                 self.last = Some(key.clone());
@@ -268,7 +294,7 @@ impl Rows for ByKey<'_> {
 }
 
 fn numbered(number: u16, row: Row) -> Row {
-    let mut key = BytesMut::with_capacity(NUMBER + row.key.len());
+    let mut key = BytesMut::with_capacity(NUMBER_BYTES + row.key.len());
     key.put_u16(number);
     key.put_slice(&row.key);
     Row {

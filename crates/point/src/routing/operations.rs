@@ -7,7 +7,7 @@ use bson::Document;
 use headwater_model::Namespace;
 use headwater_oplog::key::DocumentKey;
 
-use super::{RoutingError, documents, misunderstood};
+use super::{RoutingError, documents, malformed};
 use crate::definitions;
 use crate::source::Source;
 
@@ -45,6 +45,7 @@ impl Operation {
         // Servers before 7.0 write a database with a dot at its end.
         let subject =
             of_id("namespace").map(|name| name.strip_suffix('.').filter(|db| !db.contains('.')).unwrap_or(name));
+
         let names = [subject, document.get_str("to").ok()];
         Some(Operation {
             key,
@@ -63,9 +64,10 @@ impl Operation {
         let mut operations = Vec::new();
         for document in documents(shard, COORDINATORS).await? {
             let operation = Operation::of(&document);
-            let operation =
-                operation.ok_or_else(|| misunderstood("config.system.sharding_ddl_coordinators", &document))?;
-            operations.extend(Some(operation).filter(Operation::needs_history));
+            let operation = operation.ok_or_else(|| malformed("config.system.sharding_ddl_coordinators", &document))?;
+            if operation.needs_history() {
+                operations.push(operation);
+            }
         }
         Ok(operations)
     }
@@ -82,18 +84,18 @@ impl Operation {
 
     /// The database that it drops, if it does.
     pub fn database_to_drop(&self) -> Option<&str> {
-        self.names
-            .first()
-            .filter(|_| self.kind == "dropDatabase")
-            .map(String::as_str)
+        if self.kind != "dropDatabase" {
+            return None;
+        }
+        self.names.first().map(String::as_str)
     }
 
     /// Whether it names a collection, the time series with these buckets, or their database.
     pub fn names(&self, name: &Namespace) -> bool {
         let series = name.coll.strip_prefix("system.buckets.");
         let series = series.map(|series| format!("{}.{series}", name.db));
-        let ways = [Some(name.to_string()), Some(name.db.clone()), series];
-        ways.iter().flatten().any(|way| self.names.contains(way))
+        let spellings = [Some(name.to_string()), Some(name.db.clone()), series];
+        spellings.iter().flatten().any(|spelling| self.names.contains(spelling))
     }
 }
 

@@ -34,27 +34,34 @@ impl Owned {
             data,
             collection,
         };
+
         let mut collections = BTreeMap::new();
-        for own in data.collections().into_iter().filter(|own| own.namespace.db == "admin") {
-            collections.insert(own.uuid, (part(data.clone(), own), None));
+        for collection in data
+            .collections()
+            .into_iter()
+            .filter(|collection| collection.namespace.db == "admin")
+        {
+            collections.insert(collection.uuid, (part(data.clone(), collection), None));
         }
+
         for (name, resolved) in &catalog.collections {
             let empty = |definition: &PointInTimeCollection| {
                 let empty = InMemoryCollections::default().with(definition.clone(), Vec::new());
                 let collection = empty.collections().remove(0);
                 part(Arc::new(empty), collection)
             };
-            let mut own = match resolved.parts.iter().find(|part| part.shard == shard) {
+            let mut own_part = match resolved.parts.iter().find(|part| part.shard == shard) {
                 // The routing tables name a collection that the backup leaves out, so it must exist.
-                Some(own) if resolved.definition.is_partial => empty(&own.collection),
-                Some(own) => own.clone(),
+                Some(own_part) if resolved.definition.is_partial => empty(&own_part.collection),
+                Some(own_part) => own_part.clone(),
                 // Servers require the primary shard of a database to have all its collections, even if they are empty there.
                 None if catalog.routing.is_primary(shard, name) => empty(&resolved.definition),
                 None => continue,
             };
-            own.collection.namespace = name.clone();
-            collections.insert(own.collection.uuid, (own, resolved.table.clone()));
+            own_part.collection.namespace = name.clone();
+            collections.insert(own_part.collection.uuid, (own_part, resolved.table.clone()));
         }
+
         Owned {
             shard: shard.to_owned(),
             collections,
@@ -107,16 +114,17 @@ impl Rows for OwnedRows<'_> {
             if batch.is_empty() {
                 return Ok(batch);
             }
-            let malformed = |e| SourceError::malformed(&self.part.collection.namespace, e);
-            let mut own = Vec::with_capacity(batch.len());
+
+            let malformed = |error| SourceError::malformed(&self.part.collection.namespace, error);
+            let mut owned = Vec::with_capacity(batch.len());
             for row in batch {
                 let owner = self.table.owner(&row.doc).map_err(malformed)?;
                 if owner == Some(&self.part.shard) {
-                    own.push(row);
+                    owned.push(row);
                 }
             }
-            if !own.is_empty() {
-                return Ok(own);
+            if !owned.is_empty() {
+                return Ok(owned);
             }
         }
     }

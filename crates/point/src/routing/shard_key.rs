@@ -28,12 +28,13 @@ impl ShardKey {
             let hashed = match value {
                 Bson::String(text) if text == "hashed" => true,
                 Bson::Int32(1) | Bson::Int64(1) => false,
-                Bson::Double(one) if *one == 1.0 => false,
+                Bson::Double(number) if *number == 1.0 => false,
                 _ => return None,
             };
             let path = name.split('.').map(str::to_owned).collect();
             Some(Field { path, hashed })
         };
+
         let fields: Option<Vec<_>> = pattern.iter().map(field).collect();
         fields
             .filter(|fields| !fields.is_empty())
@@ -49,7 +50,7 @@ impl ShardKey {
     pub fn of_document(&self, document: &[u8]) -> Result<Vec<u8>, BsonError> {
         let mut key = Vec::new();
         for field in &self.fields {
-            let (kind, value) = at(document, &field.path)?;
+            let (kind, value) = value_at(document, &field.path)?;
             if field.hashed {
                 let hashed = hash::of(kind, value)?.to_le_bytes();
                 push(&mut key, kind::INT64, &hashed)?;
@@ -64,7 +65,7 @@ impl ShardKey {
     pub fn conditions(&self, document: &[u8]) -> Result<Document, BsonError> {
         let mut conditions = Document::new();
         for field in self.fields.iter().filter(|field| field.path[0] != "_id") {
-            let (kind, value) = at(document, &field.path)?;
+            let (kind, value) = value_at(document, &field.path)?;
             let value = definitions::value(Element { kind, name: b"", value });
             conditions.insert(field.path.join("."), doc! { "$eq": value });
         }
@@ -104,13 +105,13 @@ fn push(key: &mut Vec<u8>, kind: u8, value: &[u8]) -> Result<(), BsonError> {
 }
 
 /// The value at a path; null if there is none.
-fn at<'a>(document: &'a [u8], path: &[String]) -> Result<(u8, &'a [u8]), BsonError> {
-    let mut here = document;
+fn value_at<'a>(document: &'a [u8], path: &[String]) -> Result<(u8, &'a [u8]), BsonError> {
+    let mut current = document;
     let mut names = path.iter().peekable();
     while let Some(name) = names.next() {
-        match raw::find(here, name)? {
+        match raw::find(current, name)? {
             Some(found) if names.peek().is_none() => return Ok((found.kind, found.value)),
-            Some(found) if found.kind == kind::DOCUMENT => here = found.value,
+            Some(found) if found.kind == kind::DOCUMENT => current = found.value,
             _ => break,
         }
     }

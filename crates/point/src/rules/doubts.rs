@@ -19,7 +19,7 @@ pub(super) struct Tally {
     pub kept: u64,
     pub bytes_kept: u64,
     pub spared: u64,
-    /// Whether it is of all documents.
+    /// Whether all documents of the collection were read.
     pub is_whole: bool,
     /// One for each mask.
     pub matches: Vec<Matches>,
@@ -65,12 +65,12 @@ impl Tried<'_> {
 
 /// Rejects a mask that matches nothing in one of its collections, unless it is optional. This holds for every version.
 pub(super) fn require_matching_masks(all: &[Tried<'_>]) -> Result<(), String> {
-    for one in all.iter().filter(|one| one.tally.kept > one.tally.spared) {
-        let Some(number) = one.unmatched_mask() else { continue };
+    for tried in all.iter().filter(|tried| tried.tally.kept > tried.tally.spared) {
+        let Some(number) = tried.unmatched_mask() else { continue };
 
-        // For a misspelt path, `optional` would lead to raw values.
-        let position = one.rewrite.position_of_mask(number);
-        let mut of_rule = all.iter().filter(|other| other.applied.rule == one.applied.rule);
+        // Advise `optional` only if the path exists somewhere: with a misspelt path it would leave the values unmasked.
+        let position = tried.rewrite.position_of_mask(number);
+        let mut of_rule = all.iter().filter(|other| other.applied.rule == tried.applied.rule);
         let fix = if of_rule.any(|other| !other.tally.seen[position].is_empty()) {
             "other documents have that path, so mark the mask as optional unless the field has another name here"
         } else {
@@ -78,7 +78,7 @@ pub(super) fn require_matching_masks(all: &[Tried<'_>]) -> Result<(), String> {
         };
         return Err(format!(
             "{}: the mask of {} matches nothing in the {} documents that are kept; {fix}",
-            one.applied.name, one.rewrite.masks.all[number].path, one.tally.kept
+            tried.applied.name, tried.rewrite.masks.all[number].path, tried.tally.kept
         ));
     }
     Ok(())
@@ -87,6 +87,7 @@ pub(super) fn require_matching_masks(all: &[Tried<'_>]) -> Result<(), String> {
 /// The signs that rules do not do what their author meant.
 #[derive(Default)]
 pub(super) struct Doubts {
+    /// Those that no further document can remove.
     pub settled: Vec<String>,
     /// Those that a document which was not read yet can remove.
     pub open: Vec<String>,
@@ -98,15 +99,15 @@ impl Doubts {
 
         // An empty collection comes out the same with any rule.
         let mut by_rule: BTreeMap<Option<usize>, Vec<&Tried<'_>>> = BTreeMap::new();
-        for one in all.iter().filter(|one| one.tally.read > 0) {
-            by_rule.entry(one.applied.rule).or_default().push(one);
-            doubts.settled.extend(changed_types(one));
+        for tried in all.iter().filter(|tried| tried.tally.read > 0) {
+            by_rule.entry(tried.applied.rule).or_default().push(tried);
+            doubts.settled.extend(changed_types(tried));
         }
 
         for collections in by_rule.values() {
             let rewrite = collections[0].rewrite;
             for (position, named) in rewrite.named.iter().enumerate() {
-                doubts.judge_path(&rewrite.ns, named, position, collections);
+                doubts.check_path(&rewrite.ns, named, position, collections);
             }
         }
         doubts
@@ -120,18 +121,23 @@ impl Doubts {
         }
     }
 
-    fn judge_path(&mut self, ns: &str, named: &NamedPath, position: usize, collections: &[&Tried<'_>]) {
-        let seen = Types::from_iter(collections.iter().flat_map(|one| &one.tally.seen[position]).copied());
-        let is_whole = collections.iter().all(|one| one.tally.is_whole);
+    fn check_path(&mut self, ns: &str, named: &NamedPath, position: usize, collections: &[&Tried<'_>]) {
+        let seen = Types::from_iter(
+            collections
+                .iter()
+                .flat_map(|tried| &tried.tally.seen[position])
+                .copied(),
+        );
+        let is_whole = collections.iter().all(|tried| tried.tally.is_whole);
         if named.may_be_absent && !has_values(&seen) {
             return;
         }
 
         if seen.is_empty() {
-            let NamedPath { path, place, .. } = named;
+            let NamedPath { path, section, .. } = named;
             let doubt = format!(
                 "the rule for {ns}: no document has {path}, which its {} names; fix the path",
-                place.key()
+                section.key()
             );
             return self.add(is_whole, doubt);
         }
@@ -140,13 +146,13 @@ impl Doubts {
         }
 
         // One collection may have as text what the others have as ids.
-        for one in collections.iter().filter(|one| !one.applied.ignores_filter()) {
-            let seen = &one.tally.seen[position];
+        for tried in collections.iter().filter(|tried| !tried.applied.ignores_filter()) {
+            let seen = &tried.tally.seen[position];
             let shared = &named.compared & seen;
             if has_values(&named.compared) && has_values(seen) && !has_values(&shared) {
                 self.add(
-                    one.tally.is_whole,
-                    format!("{}: {}", one.applied.name, other_type(named, seen)),
+                    tried.tally.is_whole,
+                    format!("{}: {}", tried.applied.name, other_type(named, seen)),
                 );
             }
         }
@@ -154,7 +160,7 @@ impl Doubts {
 }
 
 fn has_values(types: &Types) -> bool {
-    types.iter().any(|one| one.is_telling())
+    types.iter().any(|value_type| value_type.is_significant())
 }
 
 fn other_type(named: &NamedPath, seen: &Types) -> String {
@@ -166,28 +172,28 @@ fn other_type(named: &NamedPath, seen: &Types) -> String {
     };
     format!(
         "its {} compares {} with {}, but the documents have {} there; {fix}",
-        named.place.key(),
+        named.section.key(),
         named.path,
         listed(&(&named.compared - seen)),
         listed(seen)
     )
 }
 
-/// The masks that set a type which none of the replaced values had. Null is no accident.
-fn changed_types(one: &Tried<'_>) -> Vec<String> {
+/// The masks that set a type which none of the replaced values had. Setting null counts as intended.
+fn changed_types(tried: &Tried<'_>) -> Vec<String> {
     let mut doubts = Vec::new();
-    for (mask, met) in one.rewrite.masks.all.iter().zip(&one.tally.matches) {
+    for (mask, matches) in tried.rewrite.masks.all.iter().zip(&tried.tally.matches) {
         let MaskKind::Set(text) = &mask.with else { continue };
         let new = parse_value(text).map_or(kind::NULL, |value| value.element_type() as u8);
-        if mask.change_type || new == kind::NULL || met.replaced.is_empty() || met.replaced.contains(&new) {
+        if mask.change_type || new == kind::NULL || matches.replaced.is_empty() || matches.replaced.contains(&new) {
             continue;
         }
 
-        let old = Vec::from_iter(met.replaced.iter().copied().map(type_name)).join(" and ");
+        let old = Vec::from_iter(matches.replaced.iter().copied().map(type_name)).join(" and ");
         doubts.push(format!(
             "{}: set changes {} from {old} to {}; in version 2, write a value such as ISODate('1990-01-01'), Long(0) or \
              Double(0), or add changeType: true",
-            one.applied.name,
+            tried.applied.name,
             mask.path,
             type_name(new)
         ));

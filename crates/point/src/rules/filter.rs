@@ -59,11 +59,12 @@ impl<'a> Compiler<'a> {
             return Ok(known.clone());
         }
 
-        let collation = Collation::parse(collation).map_err(|e| format!("its collation: {e}"))?;
+        let collation = Collation::parse(collation).map_err(|error| format!("its collation: {error}"))?;
         let document = parse_document_with(text, &|name, arguments| self.call(name, arguments));
-        let document = document.map_err(|e| e.to_string())?;
+        let document = document.map_err(|error| error.to_string())?;
         let compiled = Arc::new(Compiled {
-            filter: Filter::parse_of_any_size(&document, &self.context(&collation)).map_err(|e| e.to_string())?,
+            filter: Filter::parse_of_any_size(&document, &self.context(&collation))
+                .map_err(|error| error.to_string())?,
             comparisons: Comparisons::of(document.as_bytes()),
         });
 

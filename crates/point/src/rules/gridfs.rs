@@ -13,7 +13,7 @@ pub(super) const FILES_ID: &str = "files_id";
 /// The collection with the files, if an item has their chunks.
 pub fn files_of<'a>(item: &Item, all: &'a [PointInTimeCollection]) -> Option<&'a PointInTimeCollection> {
     let name = item.from.gridfs_files()?;
-    all.iter().find(|one| one.namespace == name)
+    all.iter().find(|collection| collection.namespace == name)
 }
 
 /// How a collection of chunks is filtered.

@@ -65,6 +65,7 @@ impl From<BsonError> for MaskError {
     }
 }
 
+/// Adds a mask to the tree of fields. `None` if its path overlaps that of another mask.
 fn insert(fields: &mut Fields, path: &[&str], leaf: Node) -> Option<()> {
     let (name, rest) = path.split_first()?;
     let known = fields.iter().position(|(known, _)| known == name.as_bytes());
@@ -75,20 +76,26 @@ fn insert(fields: &mut Fields, path: &[&str], leaf: Node) -> Option<()> {
     {
         return None;
     }
+
     if rest.is_empty() {
-        return known.is_none().then(|| fields.push((name.as_bytes().into(), leaf)));
+        if known.is_some() {
+            return None;
+        }
+        fields.push((name.as_bytes().into(), leaf));
+        return Some(());
     }
-    let at = known.unwrap_or_else(|| {
+
+    let index = known.unwrap_or_else(|| {
         fields.push((name.as_bytes().into(), Node::Fields(Vec::new())));
         fields.len() - 1
     });
-    match &mut fields[at].1 {
+    match &mut fields[index].1 {
         Node::Fields(inner) => insert(inner, rest, leaf),
         Node::Value(..) => None,
     }
 }
 
-/// A name with dots counts as a path too, since its writer may have meant that.
+/// The masks of a field. A field name with dots counts as a path too, since its writer may have meant that.
 fn find<'a>(fields: &'a Fields, name: &[u8]) -> Option<&'a Node> {
     if let [(only, node)] = &fields[..]
         && only == ANY.as_bytes()
@@ -122,7 +129,8 @@ impl Masks {
                 MaskKind::Hash => Action::Hash,
                 MaskKind::Email => Action::Email,
                 MaskKind::Set(text) => {
-                    let value = headwater_query::parse_value(text).map_err(|e| format!("the value for {path}: {e}"))?;
+                    let value =
+                        headwater_query::parse_value(text).map_err(|error| format!("the value for {path}: {error}"))?;
                     Action::Set(rawdoc! { "": value }.into_bytes())
                 }
             };
@@ -162,7 +170,8 @@ impl Masks {
                     MaskKind::Email => ("email", "strings"),
                     _ => ("hash", "strings, integers, ObjectIds and UUIDs"),
                 };
-                let (path, kind) = (&self.all[number].path, type_name(kind));
+                let path = &self.all[number].path;
+                let kind = type_name(kind);
                 format!("{path} has a value of type {kind}, and the mask {mask} takes only {takes}; use set or remove")
             }
             MaskError::Path(number, kind) => format!(
@@ -175,6 +184,7 @@ impl Masks {
     }
 }
 
+/// The state of masking one document.
 struct Pass<'a> {
     key: &'a Key,
     is_spared: bool,
@@ -204,6 +214,7 @@ impl Pass<'_> {
         if let Node::Value(number, _) = node {
             self.matches[*number].is_found = true;
         }
+
         let start = self.out.len();
         let number = match (node, value.kind) {
             (Node::Value(number, Action::Remove), _) => number,
@@ -245,6 +256,7 @@ impl Pass<'_> {
                 number
             }
         };
+
         let matches = &mut self.matches[*number];
         matches.changed += 1;
         matches.example.get_or_insert_with(|| shown(&self.out[start..]));
@@ -254,6 +266,7 @@ impl Pass<'_> {
 
 /// The value of a field that was just written.
 fn shown(field: &[u8]) -> String {
+    // Wrap the field in a document: four bytes of length, the field, and a final zero.
     let holder = [&(field.len() as u32 + 5).to_le_bytes(), field, &[0]].concat();
     let first = RawDocument::from_bytes(&holder)
         .ok()

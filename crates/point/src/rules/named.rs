@@ -40,7 +40,7 @@ impl ValueType {
     }
 
     /// Null and an array do not show what a field is meant to hold. The elements of an array count by themselves.
-    pub fn is_telling(self) -> bool {
+    pub fn is_significant(self) -> bool {
         !matches!(self, ValueType::Null | ValueType::Array)
     }
 }
@@ -58,27 +58,27 @@ impl fmt::Display for ValueType {
 
 /// The key of a rule that names a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Section {
     Filter,
     Spare,
     Only,
     Mask,
 }
 
-impl Place {
+impl Section {
     pub fn key(self) -> &'static str {
         match self {
-            Place::Filter => "filter",
-            Place::Spare => "spare",
-            Place::Only => "only",
-            Place::Mask => "mask",
+            Section::Filter => "filter",
+            Section::Spare => "spare",
+            Section::Only => "only",
+            Section::Mask => "mask",
         }
     }
 }
 
 /// A path in a rule.
 pub(super) struct NamedPath {
-    pub place: Place,
+    pub section: Section,
     pub path: String,
     /// The types of the values that it is compared with.
     pub compared: Types,
@@ -95,7 +95,7 @@ impl NamedPath {
 
     fn search_fields(&self, document: &[u8], path: &[u8], seen: &mut Types) {
         for field in members(document) {
-            if let Some(rest) = self.behind(field.name, path) {
+            if let Some(rest) = self.rest_after(field.name, path) {
                 self.search(field, rest, seen);
             }
         }
@@ -113,14 +113,14 @@ impl NamedPath {
             self.search(element, path, seen);
         }
         // Only filters take a number for a position.
-        if matches!(self.place, Place::Filter | Place::Spare) {
+        if matches!(self.section, Section::Filter | Section::Spare) {
             self.search_fields(array, path, seen);
         }
     }
 
     /// What is left of a path behind a field, if it leads there.
-    fn behind<'a>(&self, name: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
-        if self.place != Place::Mask {
+    fn rest_after<'a>(&self, name: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
+        if self.section != Section::Mask {
             return if name.contains(&b'.') {
                 None
             } else {
@@ -144,7 +144,7 @@ fn without_start<'a>(path: &'a [u8], start: &[u8]) -> Option<&'a [u8]> {
     }
 }
 
-/// A malformed document ends early here, and fails where it is filtered or written.
+/// The fields of a document. A malformed document ends early here, and fails where it is filtered or written.
 fn members(document: &[u8]) -> impl Iterator<Item = Element<'_>> {
     raw::elements(document).flatten()
 }
@@ -167,7 +167,8 @@ impl Comparisons {
         all
     }
 
-    fn at(&mut self, path: &str) -> &mut Types {
+    /// The types that a path is compared with. Records the path if it is new.
+    fn types_at(&mut self, path: &str) -> &mut Types {
         self.0.entry(path.to_owned()).or_default()
     }
 
@@ -180,14 +181,14 @@ impl Comparisons {
                 }
             }
             b"$elemMatch" => {
-                self.at(path).insert(ValueType::Array);
+                self.types_at(path).insert(ValueType::Array);
                 parts(clause).for_each(|inner| self.clause(path, inner));
             }
             b"$expr" => self.expression(clause),
             b"$eq" | b"$ne" | b"$lt" | b"$lte" | b"$gt" | b"$gte" | b"$regex" => self.operand(path, clause),
             b"$in" | b"$nin" | b"$all" | b"$mod" => parts(clause).for_each(|member| self.condition(path, member)),
             b"$not" => self.condition(path, clause),
-            b"$size" => _ = self.at(path).insert(ValueType::Array),
+            b"$size" => _ = self.types_at(path).insert(ValueType::Array),
             name if is_operator(name) => {}
             name => self.condition(&joined(path, name), clause),
         }
@@ -195,7 +196,7 @@ impl Comparisons {
 
     fn condition(&mut self, path: &str, condition: Element<'_>) {
         if has_operators(condition) {
-            self.at(path);
+            self.types_at(path);
             parts(condition).for_each(|operator| self.clause(path, operator));
         } else {
             self.operand(path, condition);
@@ -203,7 +204,7 @@ impl Comparisons {
     }
 
     fn operand(&mut self, path: &str, value: Element<'_>) {
-        let types = self.at(path);
+        let types = self.types_at(path);
         // Null also matches a missing field, and the two bounds compare with every type.
         if !matches!(value.kind, kind::NULL | kind::MIN_KEY | kind::MAX_KEY) {
             types.insert(ValueType::of(value));
@@ -222,7 +223,7 @@ impl Comparisons {
             return;
         }
         if let Some(path) = field_path(expression) {
-            self.at(path);
+            self.types_at(path);
         }
 
         let arguments = Vec::from_iter(parts(expression));

@@ -25,16 +25,18 @@ pub(super) fn rule_of(item: &Item, patterns: &[Pattern]) -> Option<usize> {
 /// misspelt, or lies behind a wider rule that would restore in the clear what it masks.
 pub(super) fn require_matches(patterns: &[Pattern], all: &[PointInTimeCollection]) -> Result<(), String> {
     // Files of 0.4.0 had to name the state collections, so a rule may still do that.
-    let name = |one: &PointInTimeCollection| match one.namespace.owner() {
+    let name = |collection: &PointInTimeCollection| match collection.namespace.owner() {
         Some((series, Role::Buckets)) => series,
-        _ => one.namespace.clone(),
+        _ => collection.namespace.clone(),
     };
     let names = Vec::from_iter(all.iter().map(name));
+
     let first = |name: &Namespace| patterns.iter().position(|pattern| pattern.matches(name));
     let used = BTreeSet::from_iter(names.iter().filter_map(first));
     let Some((_, unused)) = patterns.iter().enumerate().find(|(number, _)| !used.contains(number)) else {
         return Ok(());
     };
+
     Err(match names.iter().find(|name| unused.matches(name)).and_then(first) {
         Some(wider) => format!(
             "the rule for {} never applies, since that for {} comes first; copy the masks, only and filter of that rule into \

@@ -69,7 +69,10 @@ impl Key {
             kind::DOUBLE => {
                 let number = f64::from_le_bytes(value.value.try_into().ok()?);
                 let is_integer = number.fract() == 0.0 && number.abs() < (1u64 << WIDTHS[1]) as f64;
-                let number = is_integer.then(|| self.permuted(number as i64) as f64)?;
+                if !is_integer {
+                    return None;
+                }
+                let number = self.permuted(number as i64) as f64;
                 out.extend_from_slice(&number.to_le_bytes());
             }
             _ => return None,
@@ -166,14 +169,19 @@ impl Key {
     /// Another integer with the same sign. No two have the same one, so unique indexes hold.
     fn permuted(&self, number: i64) -> i64 {
         let is_negative = number < 0;
-        let mut rest = if is_negative { !number } else { number } as u64;
-        let range = |rest: u64| WIDTHS.iter().take_while(|bits| rest >> **bits != 0).count();
-        let own = range(rest);
+        let mut magnitude = if is_negative { !number } else { number } as u64;
+        let range = |magnitude: u64| WIDTHS.iter().take_while(|bits| magnitude >> **bits != 0).count();
+        let own_range = range(magnitude);
+
         // A result in a narrower range belongs to another number, and is permuted again.
         loop {
-            rest = self.feistel(rest, WIDTHS[own], is_negative);
-            if range(rest) == own {
-                return if is_negative { !(rest as i64) } else { rest as i64 };
+            magnitude = self.feistel(magnitude, WIDTHS[own_range], is_negative);
+            if range(magnitude) == own_range {
+                return if is_negative {
+                    !(magnitude as i64)
+                } else {
+                    magnitude as i64
+                };
             }
         }
     }

@@ -10,7 +10,7 @@ use headwater_query::{Collation, Projection, QueryError};
 
 use super::filter::{Compiled, Compiler};
 use super::mask::Masks;
-use super::named::{NamedPath, Place, Types};
+use super::named::{NamedPath, Section, Types};
 use super::path::{ANY, names};
 use super::pseudonym::Key;
 use crate::definitions;
@@ -40,9 +40,9 @@ impl Rewrite {
         }
 
         let filter = rule.filter.as_ref().map(|text| compiler.compile(text, collation));
-        let filter = filter.transpose().map_err(|why| format!("the filter: {why}"))?;
+        let filter = filter.transpose().map_err(|error| format!("the filter: {error}"))?;
         let spare = rule.spare.as_ref().map(|text| compiler.compile(text, collation));
-        let spare = spare.transpose().map_err(|why| format!("spare: {why}"))?;
+        let spare = spare.transpose().map_err(|error| format!("spare: {error}"))?;
 
         Ok(Rewrite {
             ns: rule.ns.clone(),
@@ -112,7 +112,7 @@ fn projection(only: &[String], compiler: &Compiler<'_>) -> Result<Option<Project
     }
 
     let parsed = Projection::parse_in(&definitions::encode(&paths)?, &compiler.context(&Collation::simple()));
-    parsed.map(Some).map_err(|e| format!("only: {e}"))
+    parsed.map(Some).map_err(|error| format!("only: {error}"))
 }
 
 /// The paths of the masks come last.
@@ -121,23 +121,23 @@ fn named_paths(
     filter: Option<&Compiled>,
     spare: Option<&Compiled>,
 ) -> Result<Vec<NamedPath>, String> {
-    let named = |place: Place, path: &String, compared: Types| NamedPath {
-        place,
+    let named = |section: Section, path: &String, compared: Types| NamedPath {
+        section,
         path: path.clone(),
         compared,
         may_be_absent: rule.may_be_absent.contains(path),
     };
 
     let mut all = Vec::new();
-    for (place, compiled) in [(Place::Filter, filter), (Place::Spare, spare)] {
+    for (section, compiled) in [(Section::Filter, filter), (Section::Spare, spare)] {
         let comparisons = compiled.into_iter().flat_map(|compiled| &compiled.comparisons.0);
-        all.extend(comparisons.map(|(path, types)| named(place, path, types.clone())));
+        all.extend(comparisons.map(|(path, types)| named(section, path, types.clone())));
     }
-    all.extend(rule.only.iter().map(|path| named(Place::Only, path, Types::new())));
+    all.extend(rule.only.iter().map(|path| named(Section::Only, path, Types::new())));
     all.extend(
         rule.mask
             .iter()
-            .map(|mask| named(Place::Mask, &mask.path, Types::new())),
+            .map(|mask| named(Section::Mask, &mask.path, Types::new())),
     );
 
     for path in &rule.may_be_absent {

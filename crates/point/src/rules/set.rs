@@ -30,7 +30,7 @@ pub(super) enum Action {
 pub(super) struct Applied {
     pub name: Namespace,
     pub action: Action,
-    /// The number of the rule, unless it is one of the others.
+    /// The number of the rule, or `None` if no rule matches and the setting `others` applies.
     pub rule: Option<usize>,
     /// For the chunks of GridFS.
     pub following: Option<Following>,
@@ -64,7 +64,7 @@ impl Applied {
 pub struct Filters(BTreeMap<Namespace, Arc<Rewrite>>);
 
 impl Filters {
-    /// A filter that fails leaves nothing out here; it ends the restore when the rule applies it.
+    /// Whether a filter drops a document. One that fails drops nothing here; it ends the restore when the rule applies it.
     pub(crate) fn leave_out(&self, name: &Namespace, document: &[u8]) -> bool {
         self.0
             .get(name)
@@ -94,7 +94,7 @@ pub struct RuleSet {
 }
 
 impl RuleSet {
-    /// `all` are the collections of the backup.
+    /// Assigns and compiles the rules. `all` are the collections of the backup.
     pub fn new(
         rules: &RestoreRules,
         all: &[PointInTimeCollection],
@@ -102,7 +102,7 @@ impl RuleSet {
         origin: Origin<'_>,
     ) -> Result<RuleSet, String> {
         let patterns = Result::<Vec<_>, _>::from_iter(rules.rules.iter().map(|rule| Pattern::new(&rule.ns)));
-        let patterns = patterns.map_err(|e| e.to_string())?;
+        let patterns = patterns.map_err(|error| error.to_string())?;
         if !chosen.selection.allows_unmatched {
             require_matches(&patterns, all)?;
         }
@@ -120,7 +120,7 @@ impl RuleSet {
             },
         };
         for item in &items {
-            builder.add(item).map_err(|why| format!("{}: {why}", item.from))?;
+            builder.add(item).map_err(|error| format!("{}: {error}", item.from))?;
         }
         builder.require_rules(&items)?;
 
@@ -128,7 +128,7 @@ impl RuleSet {
             if let (Some(chunks), Some(files)) = (&item.data, files_of(item, all)) {
                 builder
                     .follow(chunks, files)
-                    .map_err(|why| format!("{}: {why}", files.namespace))?;
+                    .map_err(|error| format!("{}: {error}", files.namespace))?;
             }
         }
 
@@ -157,32 +157,32 @@ impl RuleSet {
 
     /// Its filters.
     pub fn filters(&self) -> Filters {
-        let filtered = self.collections.values().filter(|one| !one.ignores_filter());
+        let filtered = self.collections.values().filter(|applied| !applied.ignores_filter());
         Filters(
             filtered
-                .filter_map(|one| Some((one.name.clone(), one.rewrite()?.clone())))
+                .filter_map(|applied| Some((applied.name.clone(), applied.rewrite()?.clone())))
                 .collect(),
         )
     }
 
     fn uuids(&self, is_wanted: impl Fn(&Applied) -> bool) -> BTreeSet<CollectionUuid> {
-        let wanted = self.collections.iter().filter(|(_, one)| is_wanted(one));
+        let wanted = self.collections.iter().filter(|(_, applied)| is_wanted(applied));
         wanted.map(|(uuid, _)| *uuid).collect()
     }
 
     pub(super) fn masked(&self) -> BTreeSet<CollectionUuid> {
-        self.uuids(|one| one.is_restored && one.rewrite().is_some_and(|rule| !rule.masks.all.is_empty()))
+        self.uuids(|applied| applied.is_restored && applied.rewrite().is_some_and(|rule| !rule.masks.all.is_empty()))
     }
 
     pub(super) fn rewritten(&self) -> BTreeSet<CollectionUuid> {
-        self.uuids(|one| one.rewrite().is_some())
+        self.uuids(|applied| applied.rewrite().is_some())
     }
 
     /// The collections of files that chunks follow.
     pub fn followed(&self) -> BTreeSet<CollectionUuid> {
         self.collections
             .values()
-            .filter_map(|one| Some(one.following?.files))
+            .filter_map(|applied| Some(applied.following?.files))
             .collect()
     }
 
@@ -193,10 +193,10 @@ impl RuleSet {
 
     /// The rules for a plan, before they are tried.
     pub fn view(&self, rules: &RestoreRules) -> RulesView {
-        let restored = || self.collections.values().filter(|one| one.is_restored);
-        let planned = |one: &Applied| PlannedRule {
-            namespace: one.name.to_string(),
-            rule: described(one, rules),
+        let restored = || self.collections.values().filter(|applied| applied.is_restored);
+        let planned = |applied: &Applied| PlannedRule {
+            namespace: applied.name.to_string(),
+            rule: described(applied, rules),
             example: None,
             documents_read: None,
             documents_kept: None,
@@ -204,10 +204,10 @@ impl RuleSet {
         let mut collections = Vec::from_iter(restored().map(planned));
         collections.sort_by(|a, b| a.namespace.cmp(&b.namespace));
 
-        let loses_fields = |one: &Applied| one.rewrite().is_some_and(|rule| rule.only.is_some());
+        let loses_fields = |applied: &Applied| applied.rewrite().is_some_and(|rule| rule.only.is_some());
         RulesView {
             digest: super::digest(rules),
-            is_filtered: restored().any(|one| one.is_filtered() || loses_fields(one)),
+            is_filtered: restored().any(|applied| applied.is_filtered() || loses_fields(applied)),
             is_masked: !self.masked().is_empty(),
             collections,
             trial: None,
@@ -322,19 +322,19 @@ impl Builder<'_> {
         Ok(self.shared.entry(key).or_insert(Arc::new(rewrite)).clone())
     }
 
-    /// Lets chunks follow their files, if a filter would part them.
+    /// Lets chunks follow their files, if a filter would separate them.
     fn follow(&mut self, chunks: &PointInTimeCollection, files: &PointInTimeCollection) -> Result<(), String> {
-        let Some(own) = self.set.collections.get(&chunks.uuid) else {
+        let Some(applied) = self.set.collections.get(&chunks.uuid) else {
             return Ok(());
         };
         let restored_files = self.set.collections.get(&files.uuid);
-        if let Some(doubt) = restored_files.and_then(|files| parted(own, files, self.rules)) {
+        if let Some(doubt) = restored_files.and_then(|files| doubt_of_lost_chunks(applied, files, self.rules)) {
             self.set.doubts.insert(doubt);
         }
 
-        let rule = own.rule;
+        let rule = applied.rule;
         let is_wide = rule.is_some_and(|number| self.patterns[number].matches(&files.namespace));
-        let filter = own.rewrite().and_then(|rewrite| rewrite.filter.as_ref());
+        let filter = applied.rewrite().and_then(|rewrite| rewrite.filter.as_ref());
         let has_own_filter = filter.is_some_and(|filter| !is_wide || filter.comparisons.0.contains_key(FILES_ID));
         let has_foreign_filter = filter.is_some() && !has_own_filter;
 
@@ -348,8 +348,8 @@ impl Builder<'_> {
             None if has_own_filter && rule_of_files == rule => false,
             None => rule_of_files.is_some_and(|number| self.rules.rules[number].filter.is_some()),
         };
-        let would_part = loses_files || has_foreign_filter;
-        if !would_part || matches!(own.action, Action::Empty) {
+        let would_separate = loses_files || has_foreign_filter;
+        if !would_separate || matches!(applied.action, Action::Empty) {
             return Ok(());
         }
 
@@ -380,9 +380,9 @@ impl Builder<'_> {
 }
 
 /// The doubt about files that would not find their chunks. Contents that the rules withhold are never added unasked.
-fn parted(chunks: &Applied, files: &Applied, rules: &RestoreRules) -> Option<String> {
-    let mask_at = |one: &Applied, path: &str| {
-        let mask = rules.rules[one.rule?]
+fn doubt_of_lost_chunks(chunks: &Applied, files: &Applied, rules: &RestoreRules) -> Option<String> {
+    let mask_at = |applied: &Applied, path: &str| {
+        let mask = rules.rules[applied.rule?]
             .mask
             .iter()
             .find(|mask| overlap(&mask.path, path))?;
@@ -411,6 +411,7 @@ fn meta_field(rule: &RestoreRule, data: &PointInTimeCollection) -> Result<String
     if !rule.mask.is_empty() || !rule.only.is_empty() {
         return Err(format!("a time series takes neither mask nor only; {fix}"));
     }
+
     let name = data
         .options
         .get_document("timeseries")
@@ -420,6 +421,7 @@ fn meta_field(rule: &RestoreRule, data: &PointInTimeCollection) -> Result<String
         .filter
         .as_deref()
         .and_then(|text| parse_document_with(text, &|_, _| Some(Ok(Bson::Null))).ok());
+
     match (name, filter) {
         (Ok(name), Some(filter)) if reads_only(&filter, name) => Ok(name.to_owned()),
         (Ok(name), _) => Err(format!(
@@ -442,13 +444,16 @@ fn reads_only(filter: &RawDocument, field: &str) -> bool {
 }
 
 /// What becomes of a collection, for people.
-fn described(one: &Applied, rules: &RestoreRules) -> String {
-    let mut rule = match one.action {
+fn described(applied: &Applied, rules: &RestoreRules) -> String {
+    let mut rule = match applied.action {
         Action::Keep => return "unchanged".to_owned(),
         Action::Empty => return "no documents".to_owned(),
-        Action::Rewrite(_) => one.rule.map(|number| rules.rules[number].clone()).unwrap_or_default(),
+        Action::Rewrite(_) => applied
+            .rule
+            .map(|number| rules.rules[number].clone())
+            .unwrap_or_default(),
     };
-    if one.ignores_filter() {
+    if applied.ignores_filter() {
         rule.filter = None;
     }
 
@@ -461,10 +466,11 @@ fn described(one: &Applied, rules: &RestoreRules) -> String {
         };
         format!("{}: {with}", mask.path)
     });
+
     let parts = [
         (
             "chunks",
-            Vec::from_iter(one.following.map(|_| "of the kept files".to_owned())),
+            Vec::from_iter(applied.following.map(|_| "of the kept files".to_owned())),
         ),
         ("filter", Vec::from_iter(rule.filter.clone())),
         ("only", rule.only.clone()),

@@ -32,9 +32,9 @@ impl Ruled {
     pub async fn new(source: Arc<dyn Source>, rules: RuleSet) -> Result<Ruled, SourceError> {
         let masked = rules.masked();
         let ruled = Ruled::unmeasured(source, rules);
-        for one in ruled.source.collections() {
-            if one.is_capped() && masked.contains(&one.uuid) {
-                ruled.tried_whole(one.uuid).await?;
+        for collection in ruled.source.collections() {
+            if collection.is_capped() && masked.contains(&collection.uuid) {
+                ruled.tried_whole(collection.uuid).await?;
             }
         }
         Ok(ruled)
@@ -68,7 +68,7 @@ impl Ruled {
         };
         let applied = tried.applied;
         let mut reader = RuledRows {
-            of: self,
+            ruled: self,
             uuid,
             is_from_start: false,
             rows: Box::new(NoRows),
@@ -77,8 +77,12 @@ impl Ruled {
         };
 
         let row = Row { key: Bytes::new(), doc };
-        let mut kept = reader.filter(vec![row]).map_err(|_| error(&applied.name, FAILED))?;
-        reader.rewrite(&mut kept).map_err(|why| error(&applied.name, &why))?;
+        let mut kept = reader
+            .filter(vec![row])
+            .map_err(|_| rule_error(&applied.name, FAILED))?;
+        reader
+            .rewrite(&mut kept)
+            .map_err(|reason| rule_error(&applied.name, &reason))?;
         Ok(kept.pop().map(|row| row.doc))
     }
 
@@ -102,7 +106,7 @@ impl Ruled {
             return Ok(None);
         };
         Ok(Some(RuledRows {
-            of: self,
+            ruled: self,
             uuid,
             is_from_start: after.is_none(),
             rows: self.source.rows(uuid, after).await?,
@@ -111,7 +115,7 @@ impl Ruled {
         }))
     }
 
-    /// Reads a collection again unless it was read whole, as it was not by a restore that resumed.
+    /// The tally of a whole collection. Reads it again unless it was read from start to end, which a resumed restore has not.
     pub(super) async fn tried_whole(&self, uuid: CollectionUuid) -> Result<Option<Tried<'_>>, SourceError> {
         let known = self.tallies.lock().get(&uuid).cloned();
         if let Some(tally) = known {
@@ -138,7 +142,7 @@ impl Ruled {
             let batch = rows
                 .next_batch()
                 .await
-                .map_err(|fault| without_ids(&files.name, fault))?;
+                .map_err(|error| without_ids(&files.name, error))?;
             if batch.is_empty() {
                 ids.sort_unstable();
                 return Ok(ids);
@@ -146,25 +150,25 @@ impl Ruled {
 
             for row in batch {
                 let is_kept = files.rewrite().map_or(Ok(true), |rewrite| rewrite.keeps(&row.doc));
-                if is_kept.map_err(|_| error(&files.name, FAILED))? {
+                if is_kept.map_err(|_| rule_error(&files.name, FAILED))? {
                     let id = raw::id_of(&row.doc).and_then(FileId::of);
-                    ids.push(id.map_err(|e| SourceError::malformed(&files.name, e))?);
+                    ids.push(id.map_err(|error| SourceError::malformed(&files.name, error))?);
                 }
             }
         }
     }
 }
 
-fn error(name: &Namespace, why: &str) -> SourceError {
-    SourceError::Rule(format!("{name}: {why}"))
+fn rule_error(name: &Namespace, reason: &str) -> SourceError {
+    SourceError::Rule(format!("{name}: {reason}"))
 }
 
-/// The errors of the backup name documents by their `_id`.
-fn without_ids(name: &Namespace, fault: SourceError) -> SourceError {
-    match fault {
-        SourceError::Away(_) => fault,
-        SourceError::Lost { .. } => error(name, "some documents are lost; --skip-damaged restores the rest"),
-        _ => error(name, "a document cannot be read; run `headwater verify data NAME`"),
+/// Replaces the text of an error, since it may name a document by an `_id` that the rules hide.
+fn without_ids(name: &Namespace, error: SourceError) -> SourceError {
+    match error {
+        SourceError::Away(_) => error,
+        SourceError::Lost { .. } => rule_error(name, "some documents are lost; --skip-damaged restores the rest"),
+        _ => rule_error(name, "a document cannot be read; run `headwater verify data NAME`"),
     }
 }
 
@@ -177,14 +181,20 @@ impl Source for Ruled {
     fn collections(&self) -> Vec<PointInTimeCollection> {
         let mut all = self.source.collections();
         let tallies = self.tallies.lock();
-        for one in &mut all {
-            let Some(applied) = self.rules.collections.get(&one.uuid) else {
+        for collection in &mut all {
+            let Some(applied) = self.rules.collections.get(&collection.uuid) else {
                 continue;
             };
-            match (&applied.action, tallies.get(&one.uuid)) {
-                (Action::Empty, _) => (one.documents, one.bytes) = (0, 0),
-                (_, Some(tally)) => (one.documents, one.bytes) = (tally.kept, tally.bytes_kept),
-                (_, None) => one.is_estimate |= applied.is_filtered(),
+            match (&applied.action, tallies.get(&collection.uuid)) {
+                (Action::Empty, _) => {
+                    collection.documents = 0;
+                    collection.bytes = 0;
+                }
+                (_, Some(tally)) => {
+                    collection.documents = tally.kept;
+                    collection.bytes = tally.bytes_kept;
+                }
+                (_, None) => collection.is_estimate |= applied.is_filtered(),
             }
         }
         all
@@ -195,7 +205,7 @@ impl Source for Ruled {
             .rules
             .collections
             .get(&uuid)
-            .is_some_and(|own| matches!(own.action, Action::Empty))
+            .is_some_and(|applied| matches!(applied.action, Action::Empty))
         {
             return Ok(Box::new(NoRows));
         }
@@ -216,7 +226,7 @@ impl Rows for NoRows {
 }
 
 pub(super) struct RuledRows<'a> {
-    of: &'a Ruled,
+    ruled: &'a Ruled,
     uuid: CollectionUuid,
     is_from_start: bool,
     rows: Box<dyn Rows + 'a>,
@@ -232,24 +242,25 @@ impl RuledRows<'_> {
         if let Some(following) = applied.following
             && self.kept_files.is_none()
         {
-            self.kept_files = Some(self.of.kept_files(following.files).await?);
+            self.kept_files = Some(self.ruled.kept_files(following.files).await?);
         }
 
         let batch = self
             .rows
             .next_batch()
             .await
-            .map_err(|fault| without_ids(&applied.name, fault))?;
+            .map_err(|error| without_ids(&applied.name, error))?;
         if batch.is_empty() {
             if self.is_from_start {
                 self.tried.tally.is_whole = true;
-                self.of.tallies.lock().insert(self.uuid, self.tried.tally.clone());
+                self.ruled.tallies.lock().insert(self.uuid, self.tried.tally.clone());
             }
             return Ok(None);
         }
 
-        let mut kept = self.filter(batch).map_err(|_| error(&applied.name, FAILED))?;
-        self.rewrite(&mut kept).map_err(|why| error(&applied.name, &why))?;
+        let mut kept = self.filter(batch).map_err(|_| rule_error(&applied.name, FAILED))?;
+        self.rewrite(&mut kept)
+            .map_err(|reason| rule_error(&applied.name, &reason))?;
         Ok(Some(kept))
     }
 

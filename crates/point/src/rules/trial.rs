@@ -27,8 +27,8 @@ impl Ruled {
         // The small collections come first, and leave the rest of their share to the large ones.
         let rewritten = self.rules.rewritten();
         let mut waiting = self.collections();
-        waiting.retain(|one| rewritten.contains(&one.uuid));
-        waiting.sort_by_key(|one| one.bytes);
+        waiting.retain(|collection| rewritten.contains(&collection.uuid));
+        waiting.sort_by_key(|collection| collection.bytes);
 
         let mut all = Vec::new();
         for (done, collection) in waiting.iter().enumerate() {
@@ -61,11 +61,11 @@ impl Ruled {
         let doubts = self
             .doubts(&all)
             .map_err(|doubts| SourceError::Rule(format!("{FAILED_BY_DOUBT}: {doubts}")))?;
-        let warnings = first_of(&doubts.settled)
+        let warnings = abridged(&doubts.settled)
             .into_iter()
             .map(|doubt| format!("{WARNING}{doubt}"));
 
-        all.retain(|one| one.applied.is_restored);
+        all.retain(|tried| tried.applied.is_restored);
         all.sort_by(|a, b| a.applied.name.cmp(&b.applied.name));
         Ok(warnings.chain(self.counts(&all)).collect())
     }
@@ -88,44 +88,53 @@ impl Ruled {
         let mut doubts = Doubts::of(all);
         doubts.settled.splice(..0, self.rules.doubts.iter().cloned());
 
-        for one in all {
-            let name = &one.applied.name;
+        for tried in all {
+            let name = &tried.applied.name;
             for (mask, doubt) in self.rules.doubts_of_integers.get(name).into_iter().flatten() {
-                if one.tally.matches[*mask].has_integers {
+                if tried.tally.matches[*mask].has_integers {
                     doubts.settled.push(format!("{name}: {doubt}"));
                 }
             }
         }
 
         if self.rules.is_strict && !doubts.settled.is_empty() {
-            return Err(first_of(&doubts.settled).join("\n"));
+            return Err(abridged(&doubts.settled).join("\n"));
         }
         Ok(doubts)
     }
 
-    /// The documents of a time series are its buckets.
+    /// The lines that count what was kept and masked. The documents of a time series are its buckets.
     fn counts(&self, all: &[Tried<'_>]) -> Vec<String> {
         let has_masks = !self.rules.masked().is_empty();
         let counted = |some: &[Tried<'_>]| {
-            let sum = |count: fn(&Tally) -> u64| some.iter().map(|one| count(&one.tally)).sum::<u64>();
-            let mut line = format!("kept {} of {} documents", sum(|one| one.kept), sum(|one| one.read));
+            let sum = |count: fn(&Tally) -> u64| some.iter().map(|tried| count(&tried.tally)).sum::<u64>();
+            let mut line = format!(
+                "kept {} of {} documents",
+                sum(|tally| tally.kept),
+                sum(|tally| tally.read)
+            );
             if has_masks {
                 line += &format!(", and masked {} values", sum(Tally::changed));
             }
-            if let spared @ 1.. = sum(|one| one.spared) {
+            if let spared @ 1.. = sum(|tally| tally.spared) {
                 line += &format!("; {spared} documents were spared");
             }
             line
         };
         let mut lines = vec![format!("the rules {}", counted(all))];
 
-        let emptied = all.iter().filter(|one| one.tally.kept == 0 && one.tally.read > 0);
+        let emptied = all.iter().filter(|tried| tried.tally.kept == 0 && tried.tally.read > 0);
         let others = self
             .rules
             .collections
             .values()
-            .filter(|one| matches!(one.action, Action::Empty));
-        let mut empty = Vec::from_iter(emptied.map(|one| one.applied).chain(others).map(|one| &one.name));
+            .filter(|applied| matches!(applied.action, Action::Empty));
+        let mut empty = Vec::from_iter(
+            emptied
+                .map(|tried| tried.applied)
+                .chain(others)
+                .map(|applied| &applied.name),
+        );
         if !empty.is_empty() {
             empty.sort();
             lines.push(format!(
@@ -135,15 +144,23 @@ impl Ruled {
         }
 
         if all.len() > 1 {
-            for one in all.iter().filter(|one| one.tally.kept > 0).take(COLLECTIONS_COUNTED) {
-                lines.push(format!("{}: {}", one.applied.name, counted(std::slice::from_ref(one))));
+            for tried in all
+                .iter()
+                .filter(|tried| tried.tally.kept > 0)
+                .take(COLLECTIONS_COUNTED)
+            {
+                lines.push(format!(
+                    "{}: {}",
+                    tried.applied.name,
+                    counted(std::slice::from_ref(tried))
+                ));
             }
         }
         lines
     }
 }
 
-fn first_of(doubts: &[String]) -> Vec<String> {
+fn abridged(doubts: &[String]) -> Vec<String> {
     let mut first = Vec::from_iter(doubts.iter().take(DOUBTS_LISTED).cloned());
     if let more @ 1.. = doubts.len() - first.len() {
         first.push(format!("and {more} more doubts"));
@@ -152,7 +169,7 @@ fn first_of(doubts: &[String]) -> Vec<String> {
 }
 
 fn describe(all: &[Tried<'_>], doubts: Doubts, view: &mut RulesView) {
-    let by_name = BTreeMap::from_iter(all.iter().map(|one| (one.applied.name.to_string(), one)));
+    let by_name = BTreeMap::from_iter(all.iter().map(|tried| (tried.applied.name.to_string(), tried)));
     for planned in &mut view.collections {
         let Some(Tried { rewrite, tally, .. }) = by_name.get(&planned.namespace) else {
             continue;
@@ -167,8 +184,8 @@ fn describe(all: &[Tried<'_>], doubts: Doubts, view: &mut RulesView) {
     }
 
     view.trial = Some(RulesTrial {
-        documents_read: all.iter().map(|one| one.tally.read).sum(),
-        is_complete: all.iter().all(|one| one.tally.is_whole),
+        documents_read: all.iter().map(|tried| tried.tally.read).sum(),
+        is_complete: all.iter().all(|tried| tried.tally.is_whole),
         doubts: doubts.settled,
         open_doubts: doubts.open,
     });

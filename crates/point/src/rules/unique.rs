@@ -79,7 +79,7 @@ pub(super) fn beside_spared(rule: &RestoreRule, data: &PointInTimeCollection) ->
     doubts
 }
 
-/// An index can name a position in an array, through which a mask passes.
+/// Removes array positions from a path: an index can name them, while a mask applies to all elements.
 fn without_positions(path: &str) -> String {
     let names = path.split('.').enumerate();
     let fields = names.filter(|(depth, name)| *depth == 0 || name.parse::<u32>().is_err());
@@ -176,7 +176,8 @@ impl UniqueIndex<'_> {
         evaluate().unwrap_or(true)
     }
 
-    /// A pseudonym has the type of its value, and that of an integer also its sign and its width.
+    /// Whether a pseudonym can satisfy a condition that its value did not. It keeps the type of its value,
+    /// and an integer also keeps its sign and its width.
     fn pseudonym_can_cross(&self, operator: &str, bound: &Bson) -> bool {
         const LOWEST: [i64; 3] = [0, i32::MIN as i64, i64::MIN];
         const HIGHEST: [i64; 3] = [-1, i32::MAX as i64, i64::MAX];
