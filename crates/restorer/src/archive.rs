@@ -38,70 +38,86 @@ const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Streams the archive of a restore. If it cannot be completed, the stream ends with an error.
 pub async fn archive(set: &Arc<ReplicaSetContext>, id: u64, restore: &Restore) -> Result<ArchiveStream, RequestError> {
-    let kept = stored_request(id, restore)?;
-    if !kept.request.to.is_streamed() {
+    let stored = stored_request(id, restore)?;
+    if !stored.request.to.is_streamed() {
         return Err(RequestError::new(
             RequestErrorKind::Conflict,
             format!("restore {id} goes to a server, not to an archive"),
         ));
     }
-    selection(&kept.request)?;
-    if !kept.whole {
-        // A restore that is impossible is refused before the stream begins.
-        plan_of_restore(set, &kept.request.at, Some(restore)).await?;
+    selection(&stored.request)?;
+    if !stored.whole {
+        // A restore that is impossible is rejected before the stream begins.
+        plan_of_restore(set, &stored.request.at, Some(restore)).await?;
     }
+
     let (writer, stream) = pipe(ARCHIVE_CHUNKS);
-    let (set, restore) = (set.clone(), restore.clone());
+    let task = stream_and_record(set.clone(), id, restore.clone(), stored, writer);
     // Detached, since it records the end of the restore after the reader has gone.
-    set.ctx
-        .host
-        .clone()
-        .spawn(async move {
-            let skipped = Skipped::default();
-            let written = caught(watched(write_archive(&set, id, &restore, (&kept, &skipped), &writer))).await;
-            // The text of a panic may quote a document, and the control state is not encrypted.
-            let written = written.unwrap_or_else(|_| {
-                Err(RequestError::internal(
-                    "the restore failed; the daemon's log has the cause",
-                ))
-            });
-            let (outcome, to_interrupt) = match written {
-                Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
-                Err(refused) => (Err(refused), Some(writer)),
-            };
-            let (state, step, error) = match &outcome {
-                Ok(_) => (State::Finished, "finished", None),
-                Err(refused) => (State::Failed, "documents", Some(refused.message.clone())),
-            };
-            let lost = skipped.lines();
-            for line in &lost {
-                tracing::warn!(restore = id, "{line}");
-            }
-            let (left_out, remarks) = outcome.clone().unwrap_or_default();
-            let (left_out, remarks) = stored_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
-            let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
-            let reported = record_end(&set, id, |progress| {
-                progress.ended_ms = ended_ms;
-                (progress.state, progress.step, progress.error) = (state, step.to_owned(), error.clone());
-                progress.remarks.clone_from(&remarks);
-                progress.left_out.clone_from(&left_out);
-            });
-            if let Err(refused) = reported.await {
-                tracing::warn!(restore = id, error = %refused.message, "the end of an archive could not be recorded");
-            }
-            // Only after the end is reported: a reader whose stream is interrupted asks at once for the reason.
-            if let (Some(writer), Err(refused)) = (to_interrupt, outcome) {
-                tracing::trace!(target: "mark", "restore: an archive was interrupted");
-                writer.fail(refused).await;
-            }
-            headwater_backup::replica_set::scratch::remove_scratch(&set.ctx, id).await;
-        })
-        .detach();
+    set.ctx.host.spawn(task).detach();
     Ok(stream)
 }
 
+/// Writes the archive, records its outcome in the control state, and removes its temporary data.
+async fn stream_and_record(
+    set: Arc<ReplicaSetContext>,
+    id: u64,
+    restore: Restore,
+    stored: StoredRequest,
+    writer: ArchiveWriter,
+) {
+    let skipped = Skipped::default();
+    let written = caught(fail_if_stalled(write_archive(
+        &set, id, &restore, &stored, &skipped, &writer,
+    )))
+    .await;
+    // The text of a panic may quote a document, and the control state is not encrypted.
+    let written = written.unwrap_or_else(|_| {
+        Err(RequestError::internal(
+            "the restore failed; the daemon's log has the cause",
+        ))
+    });
+    let (outcome, to_interrupt) = match written {
+        Ok(lists) => (writer.finish().await.map(|()| lists).map_err(reader_closed), None),
+        Err(error) => (Err(error), Some(writer)),
+    };
+
+    let lost = skipped.lines();
+    for line in &lost {
+        tracing::warn!(restore = id, "{line}");
+    }
+
+    let (state, step, message) = match &outcome {
+        Ok(_) => (State::Finished, "finished", None),
+        Err(error) => (State::Failed, "documents", Some(error.message.clone())),
+    };
+    let (left_out, remarks) = outcome.clone().unwrap_or_default();
+    let (left_out, remarks) = stored_lists(set.ctx.control.state().level, &[lost, left_out].concat(), &remarks);
+    let ended_ms = end_time(&set.ctx.control.state(), set.ctx.host.clock.now_ms());
+    let recording = record_end(&set, id, |progress| {
+        progress.ended_ms = ended_ms;
+        progress.state = state;
+        progress.step = step.to_owned();
+        progress.error.clone_from(&message);
+        progress.remarks.clone_from(&remarks);
+        progress.left_out.clone_from(&left_out);
+    });
+    if let Err(error) = recording.await {
+        tracing::warn!(restore = id, error = %error.message, "the end of an archive could not be recorded");
+    }
+
+    // Only after the end is recorded: a reader whose stream is interrupted asks at once for the reason.
+    if let (Some(writer), Err(error)) = (to_interrupt, outcome) {
+        tracing::trace!(target: "mark", "restore: an archive was interrupted");
+        writer.fail(error).await;
+    }
+    headwater_backup::replica_set::scratch::remove_scratch(&set.ctx, id).await;
+}
+
 /// Fails work that hangs, so that its reader gets an error and the restore releases its image.
-fn watched<T>(work: impl Future<Output = Result<T, RequestError>>) -> impl Future<Output = Result<T, RequestError>> {
+fn fail_if_stalled<T>(
+    work: impl Future<Output = Result<T, RequestError>>,
+) -> impl Future<Output = Result<T, RequestError>> {
     let hung = |stalled: Stalled| RequestError::internal(format!("the restore hung: {stalled}; start it again"));
     unless_stalled(work).map(move |ended| ended.map_err(hung)?)
 }
@@ -111,24 +127,24 @@ async fn write_archive(
     set: &Arc<ReplicaSetContext>,
     id: u64,
     restore: &Restore,
-    (kept, skipped): (&StoredRequest, &Skipped),
+    stored: &StoredRequest,
+    skipped: &Skipped,
     out: &ArchiveWriter,
 ) -> Result<(Vec<String>, Vec<String>), RequestError> {
-    let (left_out, remarks) = if let Destination::Dbpath(topology) = &kept.request.to {
+    let (left_out, remarks) = if let Destination::Dbpath(topology) = &stored.request.to {
         let (sender, frames) = mpsc::channel(1);
-        // It needs a watch of its own, since the pauses keep the whole awake.
-        let made = watched(dbpath::send(set, (id, restore), (kept, topology), skipped, sender));
-        futures::future::try_join(made, forward(set, id, dbpath::with_pauses(frames).map(Ok), out))
-            .await?
-            .0
+        // The sender needs its own check for stalls: the pause frames make the archive as a whole look busy.
+        let sending = fail_if_stalled(dbpath::send(set, id, restore, stored, topology, skipped, sender));
+        let forwarding = forward(set, id, dbpath::with_pauses(frames).map(Ok), out);
+        let (lists, ()) = futures::future::try_join(sending, forwarding).await?;
+        lists
     } else {
         let opened = source_of(set, id, restore, skipped).boxed().await?;
-        let (chosen, written) = (
-            Arc::new(opened.chosen.clone()),
-            Arc::new(Mutex::new(Written::default())),
-        );
+        let chosen = Arc::new(opened.chosen.clone());
+        let written = Arc::new(Mutex::new(Written::default()));
         let chunks = dump::archive(opened.source.clone(), chosen.clone(), &opened.version, written.clone());
         forward(set, id, chunks.map_err(RequestError::internal), out).await?;
+
         let left_out = reconcile(&chosen, &written.lock(), Vec::new());
         (
             left_out,
@@ -146,14 +162,15 @@ async fn forward(
     out: &ArchiveWriter,
 ) -> Result<(), RequestError> {
     let mut chunks = std::pin::pin!(chunks);
-    let (mut read, mut reported) = (0, Instant::now());
+    let mut sent_bytes = 0;
+    let mut last_report = Instant::now();
     while let Some(chunk) = chunks.try_next().await? {
-        read += chunk.len() as u64;
+        sent_bytes += chunk.len() as u64;
         out.write(chunk).await.map_err(reader_closed)?;
-        if reported.elapsed() >= REPORT_INTERVAL {
-            reported = Instant::now();
+        if last_report.elapsed() >= REPORT_INTERVAL {
+            last_report = Instant::now();
             // A failure does no harm, since the next report says the same and more.
-            _ = update_progress(set, id, |progress| progress.done_bytes = read).await;
+            _ = update_progress(set, id, |progress| progress.done_bytes = sent_bytes).await;
         }
     }
     Ok(())
@@ -167,7 +184,7 @@ async fn record_end(set: &ReplicaSetContext, id: u64, end: impl Fn(&mut RestoreP
     let since = Instant::now();
     loop {
         match update_progress(set, id, &end).await {
-            Err(refused) if refused.kind != RequestErrorKind::NotFound && since.elapsed() < REPORT_END_FOR => {}
+            Err(error) if error.kind != RequestErrorKind::NotFound && since.elapsed() < REPORT_END_FOR => {}
             reported => return reported,
         }
         tokio::time::sleep(REPORT_RETRY_DELAY).await;
@@ -184,9 +201,14 @@ async fn update_progress(
     let Some(record) = control.replica_sets.get(&set.id) else {
         return Ok(());
     };
-    let Some(restore) = control.restores.get(&id).filter(|r| r.state == State::Running) else {
+    let Some(restore) = control
+        .restores
+        .get(&id)
+        .filter(|restore| restore.state == State::Running)
+    else {
         return Ok(());
     };
+
     let mut progress = restore.progress();
     change(&mut progress);
     let command = Command::UpdateRestore {
@@ -206,7 +228,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_archive_waits_for_a_slow_reader_and_fails_when_it_hangs() {
         let (writer, mut stream) = pipe(1);
-        let writing = watched(async move {
+        let writing = fail_if_stalled(async move {
             for _ in 0..3 {
                 writer.write(Bytes::new()).await.unwrap();
             }

@@ -75,13 +75,16 @@ struct Shard<'a, D: ?Sized> {
 impl<'a, D: Source + ?Sized> Shard<'a, D> {
     async fn open<O: Opener<Data = D>>(
         opener: &O,
-        (name, set): (&str, &'a Arc<ReplicaSetContext>),
-        (routing, at): (&Routing, &At),
-        (config, of_config): (&ReplicaSetId, &Plan),
+        name: &str,
+        set: &'a Arc<ReplicaSetContext>,
+        routing: &Routing,
+        at: &At,
+        config: &ReplicaSetId,
+        config_plan: &Plan,
     ) -> Result<Self, RequestError> {
         // Config servers that are a shard too have their plan already.
         let plan = if set.id == *config {
-            of_config.clone()
+            config_plan.clone()
         } else {
             opener.plan(set, at).await?
         };
@@ -104,51 +107,56 @@ pub async fn resolve<O: Opener>(
     at: &At,
     opener: &O,
 ) -> Result<ClusterAtTime<O::Data>, RequestError> {
-    let of_config = opener.plan(&members.config, at).await?;
-    let config = opener.open(&members.config, &of_config, Need::Config).await?;
+    let config_plan = opener.plan(&members.config, at).await?;
+    let config = opener.open(&members.config, &config_plan, Need::Config).await?;
     let mut routing = Routing::read(&*config).await?;
-    let (until, mut opening) = (of_config.until, Vec::new());
+
+    let until = config_plan.until;
+    let mut opening = Vec::new();
     for (name, set) in routing.shards() {
         let shard = Shard::open(
             opener,
-            (name, members.behind(name, set)?),
-            (&routing, at),
-            (&members.config.id, &of_config),
+            name,
+            members.behind(name, set)?,
+            &routing,
+            at,
+            &members.config.id,
+            &config_plan,
         );
         opening.push(shard.boxed());
     }
     let shards = concurrently(opening).await?;
+
     let others = shards.iter().filter(|shard| shard.set.id != members.config.id);
-    let mut plans = vec![(members.config.clone(), of_config)];
+    let mut plans = vec![(members.config.clone(), config_plan)];
     plans.extend(others.map(|shard| (shard.set.clone(), shard.plan.clone())));
-    let (mut histories, mut begun, mut unknown) = (Histories::new(), Vec::new(), Vec::new());
+
+    // An operation in progress, such as a rename or a drop, needs the oplog of all members since it began.
+    let mut histories = Histories::new();
     if shards.iter().any(|shard| !shard.operations.is_empty()) {
         let reading = Vec::from_iter(plans.iter().map(|(set, plan)| History::of(set, plan).boxed()));
-        histories.extend(
-            plans
-                .iter()
-                .map(|(set, _)| set.id.clone())
-                .zip(concurrently(reading).await?),
-        );
+        let read = concurrently(reading).await?;
+        histories.extend(plans.iter().map(|(set, _)| set.id.clone()).zip(read));
     }
+    let mut begun = Vec::new();
+    let mut without_history = Vec::new();
     for shard in &shards {
         for operation in &shard.operations {
             match go_back_for(operation, &shard.set.id, &members.config.id, &mut histories).await? {
                 Some(begin) => begun.push((operation.clone(), begin)),
-                None => unknown.push(operation),
+                None => without_history.push(operation),
             }
         }
     }
+
+    // Rule 1: a deleted row stays in force until its primary shard has followed.
     let mut held = BTreeMap::new();
     for shard in &shards {
-        let own = begun
+        let of_shard = begun
             .iter()
             .filter(|(operation, _)| shard.operations.contains(operation));
-        let Some((since, history)) = own
-            .map(|(_, since)| *since)
-            .min()
-            .zip(histories.get(&members.config.id))
-        else {
+        let earliest = of_shard.map(|(_, since)| *since).min();
+        let Some((since, history)) = earliest.zip(histories.get(&members.config.id)) else {
             continue;
         };
         let local = (&*shard.name, &shard.data.collections()[..], steps_of(shard, &histories));
@@ -161,26 +169,35 @@ pub async fn resolve<O: Opener>(
             }
         }
     }
+
     let mut local = Vec::new();
     for shard in &shards {
-        local.extend(parts(shard, &routing, (&histories, &begun), opener).await?);
+        local.extend(parts(shard, &routing, &histories, &begun, opener).await?);
     }
     let mut catalog = Catalog {
         collections: Catalog::resolve(&routing, local),
-        shards: shards.iter().map(|one| (one.name.clone(), one.data.clone())).collect(),
+        shards: shards
+            .iter()
+            .map(|shard| (shard.name.clone(), shard.data.clone()))
+            .collect(),
         config,
         routing,
         held,
         doubts: Vec::new(),
     };
-    unknown
-        .into_iter()
-        .for_each(|operation| catalog.lacks_history_of(operation));
+    for operation in without_history {
+        catalog.lacks_history_of(operation);
+    }
+
+    // Where a history went back to an older image, the restore must keep that one. A snapshot then no longer names the plans.
     let mut at = at.clone();
-    for (set, plan) in plans.iter_mut().filter(|_| !begun.is_empty()) {
-        let earlier = histories.get(&set.id).map(|history| history.plan(plan.until));
-        if let Some(earlier) = earlier.filter(|earlier| earlier.base != plan.base) {
-            (*plan, at) = (earlier, At::Position(until.into()));
+    if !begun.is_empty() {
+        for (set, plan) in &mut plans {
+            let earlier = histories.get(&set.id).map(|history| history.plan(plan.until));
+            if let Some(earlier) = earlier.filter(|earlier| earlier.base != plan.base) {
+                *plan = earlier;
+                at = At::Position(until.into());
+            }
         }
     }
     Ok(ClusterAtTime { catalog, at, plans })
@@ -194,12 +211,13 @@ async fn go_back_for(
     config: &ReplicaSetId,
     histories: &mut Histories,
 ) -> Result<Option<Ts>, RequestError> {
-    let Some(own) = histories.get_mut(coordinator) else {
+    let Some(of_coordinator) = histories.get_mut(coordinator) else {
         return Ok(None);
     };
-    let Some(begin) = own.begin_of(operation).await? else {
+    let Some(begin) = of_coordinator.begin_of(operation).await? else {
         return Ok(None);
     };
+
     let mut is_known = true;
     for (id, history) in histories {
         is_known &= history.reach(begin).await? || id != config;
@@ -215,13 +233,15 @@ fn steps_of<'a, D: ?Sized>(shard: &Shard<'_, D>, histories: &'a Histories) -> &'
 async fn parts<O: Opener>(
     shard: &Shard<'_, O::Data>,
     routing: &Routing,
-    (histories, begun): (&Histories, &[(Operation, Ts)]),
+    histories: &Histories,
+    begun: &[(Operation, Ts)],
     opener: &O,
 ) -> Result<Vec<Part<O::Data>>, RequestError> {
     let mut positions: BTreeMap<Option<Ts>, BTreeSet<CollectionUuid>> = BTreeMap::new();
     for (uuid, at) in bindings(routing, &shard.data.collections(), steps_of(shard, histories), begun) {
         positions.entry(at).or_default().insert(uuid);
     }
+
     let mut parts = Vec::new();
     for (at, uuids) in positions {
         let data = match at.zip(histories.get(&shard.set.id)) {
@@ -231,8 +251,11 @@ async fn parts<O: Opener>(
             }
             None => shard.data.clone(),
         };
-        let own = data.collections().into_iter().filter(|one| uuids.contains(&one.uuid));
-        parts.extend(own.map(|collection| Part {
+        let collections = data
+            .collections()
+            .into_iter()
+            .filter(|collection| uuids.contains(&collection.uuid));
+        parts.extend(collections.map(|collection| Part {
             shard: shard.name.clone(),
             data: data.clone(),
             collection,
@@ -243,21 +266,23 @@ async fn parts<O: Opener>(
 
 /// Why an instant may not be what the user expects. `at` is the one of the request.
 pub fn doubts<D: ?Sized>(members: &Members, at: &At, catalog: &Catalog<D>) -> Vec<String> {
-    let (state, config) = (members.config.ctx.control.state(), &members.config.id);
+    let state = members.config.ctx.control.state();
+    let config = &members.config.id;
     let of_point_in_time = match at {
         At::Snapshot(id) => {
             let snapshot = state.snapshots.get(&(config.clone(), id.clone()));
-            let why = snapshot.and_then(|snapshot| snapshot.possibly_inconsistent.as_ref());
-            Vec::from_iter(why.map(|why| format!("snapshot {id} is possibly inconsistent: {why}")))
+            let reason = snapshot.and_then(|snapshot| snapshot.possibly_inconsistent.as_ref());
+            Vec::from_iter(reason.map(|reason| format!("snapshot {id} is possibly inconsistent: {reason}")))
         }
         At::Latest => {
-            let known = state.deployments.get(config.deployment());
-            let present = known
+            let deployment = state.deployments.get(config.deployment());
+            let present = deployment
                 .iter()
-                .flat_map(|known| &known.sharding)
-                .flat_map(|known| known.present());
-            let new = present
-                .filter(|(set, _)| *set != config.set() && !catalog.routing.shards().values().any(|had| had == *set));
+                .flat_map(|deployment| &deployment.sharding)
+                .flat_map(|sharding| sharding.present());
+            let new = present.filter(|(set, _)| {
+                *set != config.set() && !catalog.routing.shards().values().any(|shard_set| shard_set == *set)
+            });
             let remark = |set| {
                 format!("the latest point in time is before {set} became a shard, whose backup is not complete yet")
             };
@@ -291,11 +316,15 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
     plans: &[(Arc<ReplicaSetContext>, Plan)],
     needed: Option<&Resolved<D>>,
 ) -> Result<(), RequestError> {
-    let Some((resolved, why)) = needed.and_then(|resolved| Some((resolved, resolved.incomplete.as_ref()?))) else {
+    let Some((resolved, reason)) = needed.and_then(|resolved| Some((resolved, resolved.incomplete.as_ref()?))) else {
         return Ok(());
     };
+
     let binding = (resolved.definition.namespace.clone(), resolved.definition.uuid);
-    let (name, at) = (&binding.0, plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until));
+    let name = &binding.0;
+    let at = plans.first().map_or(Ts::ZERO, |(_, plan)| plan.until);
+
+    // Only a step that concerns the collection can make it whole, so the positions around those steps are tried.
     let end = Ts::new(at.seconds().saturating_add(limits::WHOLE_INSTANT_SEARCH_S), 0);
     let mut changes = BTreeSet::new();
     for (set, plan) in plans {
@@ -309,6 +338,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
         .map(|at| Ts(at.0.saturating_sub(1)))
         .collect();
     let after: Vec<Ts> = changes.range(at..).copied().filter(|later| *later > at).collect();
+
     let mut nearest = Vec::new();
     for candidates in [before, after] {
         for candidate in candidates.into_iter().take(limits::WHOLE_INSTANT_TRIES) {
@@ -318,7 +348,7 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
                     .catalog
                     .collections
                     .get(name)
-                    .is_none_or(|one| one.incomplete.is_none())
+                    .is_none_or(|resolved| resolved.incomplete.is_none())
             };
             if found.is_ok_and(|found| is_whole(&found)) {
                 nearest.push(candidate.in_both_forms());
@@ -326,13 +356,14 @@ pub async fn reject_incomplete<D: Source + ?Sized>(
             }
         }
     }
+
     let nearest = match &nearest[..] {
         [] => "no complete point in time was found near it".to_owned(),
-        [one] => format!("the nearest complete point in time is {one}"),
+        [only] => format!("the nearest complete point in time is {only}"),
         both => format!("the nearest complete points in time are {}", both.join(" and ")),
     };
     Err(refused(format!(
-        "{name} is incomplete at {at}: {why}; {nearest}. A restore with --ns-exclude leaves it out, and a restore of one member \
+        "{name} is incomplete at {at}: {reason}; {nearest}. A restore with --ns-exclude leaves it out, and a restore of one member \
          has what that member had"
     )))
 }

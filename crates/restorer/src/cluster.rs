@@ -31,9 +31,11 @@ use super::subject::Subject;
 /// Rejects a request for a new cluster that does not restore all of an old one.
 pub(super) fn check(subject: &Subject, request: &RestoreRequest) -> Result<(), RequestError> {
     let is_partial = !(request.include.is_empty() && request.exclude.is_empty() && request.rename.is_empty());
-    let message = if request.to.new_cluster().is_none() {
+    if request.to.new_cluster().is_none() {
         return Ok(());
-    } else if !subject.is_cluster() {
+    }
+
+    let message = if !subject.is_cluster() {
         "only a whole sharded cluster can be restored to a new cluster: specify the deployment without a member"
     } else if is_partial {
         "a restore to a new cluster does not support namespace filters or renames: omit them, or restore to a replica set or a dump"
@@ -56,15 +58,17 @@ pub(super) async fn check_new_cluster(
         return Ok(());
     };
     check_targets(&catalog.routing, members.config.id.set(), targets)?;
-    if let Some(why) = source_fcv(&*catalog.config).await?.as_deref().and_then(unsupported) {
-        return Err(RequestError::new(RequestErrorKind::Conflict, why));
+    if let Some(reason) = source_fcv(&*catalog.config).await?.as_deref().and_then(unsupported) {
+        return Err(RequestError::new(RequestErrorKind::Conflict, reason));
     }
 
     // Filters before 0.5.0 left out the state of a compaction. Such a backup still gives a cluster, and lists that as an omission.
-    let all = catalog.collections.iter();
-    let mut all = all.filter(|(name, _)| !matches!(name.owner(), Some((_, Role::State(COMPACTING)))));
+    let collections = catalog.collections.iter();
+    let mut collections = collections.filter(|(name, _)| !matches!(name.owner(), Some((_, Role::State(COMPACTING)))));
     let filter = catalog.config.filter();
-    match all.find(|(name, one)| one.definition.is_partial && name.is_backed_up() && filter.includes(name)) {
+    match collections
+        .find(|(name, collection)| collection.definition.is_partial && name.is_backed_up() && filter.includes(name))
+    {
         Some((name, _)) => Err(refused(format!("the new cluster would lack {name}: {UNCOPIED}"))),
         None => Ok(()),
     }
@@ -76,14 +80,18 @@ pub(super) async fn describe(
     request: &RestoreRequest,
     catalog: &Catalog<dyn Source>,
     plans: &[(Arc<ReplicaSetContext>, Plan)],
-    all: &Chosen,
+    selected: &Chosen,
     view: &mut RestorePlanView,
 ) -> Result<(), RequestError> {
     let merged = Merged::new(catalog, Repeats::Unnoticed);
-    let needed = all.items.iter().filter_map(Item::uuid);
+    let needed = selected.items.iter().filter_map(Item::uuid);
     let needed: Vec<_> = needed.filter_map(|uuid| merged.collection(uuid)).collect();
-    let incomplete = needed.iter().copied().find(|one| one.incomplete.is_some());
+    let incomplete = needed
+        .iter()
+        .copied()
+        .find(|collection| collection.incomplete.is_some());
     reject_incomplete(members, plans, incomplete).await?;
+
     view.members = plans.iter().map(|(set, _)| set.id.clone()).collect();
     if only_member(request).is_some() {
         let mut shards = Owned::all(catalog).into_iter();
@@ -92,14 +100,16 @@ pub(super) async fn describe(
             None => Vec::new(),
         };
     }
+
     view.remarks.splice(..0, doubts(members, &request.at, catalog));
     if let Destination::Dbpath(Topology::Cluster(new)) = &request.to {
         view.remarks.extend(renamed_sets(&catalog.routing, new));
     }
     if request.to.new_cluster().is_none() {
-        view.remarks.extend(needed.iter().flat_map(|one| one.uneven_indexes()));
+        view.remarks
+            .extend(needed.iter().flat_map(|collection| collection.uneven_indexes()));
     }
-    if let ([only], [_]) = (&needed[..], &all.items[..])
+    if let ([only], [_]) = (&needed[..], &selected.items[..])
         && !request.include.is_empty()
         && only.definition.namespace.db != "admin"
     {
@@ -121,12 +131,16 @@ pub(super) fn is_other_member(request: &RestoreRequest, shard: &str, routing: &R
     only_member(request).is_some_and(|only| routing.shard_named(only) != Some(shard))
 }
 
-/// Such a shard, without its documents and most of its oplog. It cannot be left out: only the primary shard of a database
+/// Opens a shard whose directory is not written, without documents. It cannot be left out: only the primary shard of a database
 /// shows that a drop or rename is under way, and all directories must agree on that.
 pub(super) async fn definitions(set: &ReplicaSetContext, plan: &Plan) -> Result<PointInTimeData, RequestError> {
     let data = materialize(set, plan, scratch_in_memory(set).await?, Extent::Definitions).await?;
     // The key index does not mark changes of search indexes.
-    if data.collections().iter().any(|one| one.namespace.is_search_catalog()) {
+    if data
+        .collections()
+        .iter()
+        .any(|collection| collection.namespace.is_search_catalog())
+    {
         return materialize(set, plan, scratch_in_memory(set).await?, Extent::outline()).await;
     }
     Ok(data)
@@ -139,8 +153,13 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
         .into_iter()
         .chain(shards.filter(|shard| *shard != CONFIG_SHARD))
         .collect();
+
     let is_for = |target: &str, member: &str| {
-        let shard = routing.shard_named(target).filter(|_| target != config);
+        let shard = if target == config {
+            None
+        } else {
+            routing.shard_named(target)
+        };
         shard.unwrap_or(target) == member
     };
     let count = |member: &str| targets.iter().filter(|target| is_for(target, member)).count();
@@ -148,6 +167,7 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
         let found: Vec<&str> = names.iter().copied().filter(|name| test(name)).collect();
         (!found.is_empty()).then(|| found.join(", "))
     };
+
     let all = members.join(", ");
     let message = if let Some(missing) = listed(&members, &|member| count(member) == 0) {
         format!("no target is specified for {missing}: each of {all} needs one")
@@ -165,12 +185,14 @@ fn check_targets(routing: &Routing, config: &str, targets: &[&str]) -> Result<()
 pub(super) async fn divide(catalog: Catalog<dyn Source>, request: &RestoreRequest) -> Result<OldCluster, RequestError> {
     for (name, resolved) in &catalog.collections {
         // The plan has checked that, unless a daemon of an earlier release made it.
-        if let Some(why) = &resolved.incomplete {
-            return Err(refused(format!("{name} is incomplete: {why}")));
+        if let Some(reason) = &resolved.incomplete {
+            return Err(refused(format!("{name} is incomplete: {reason}")));
         }
     }
+
     let planned = chosen(&Merged::new(&catalog, Repeats::Unnoticed), request).await?;
-    let (of_config, mut shards) = (chosen(&*catalog.config, request).await?, Vec::new());
+    let of_config = chosen(&*catalog.config, request).await?;
+    let mut shards = Vec::new();
     for shard in Owned::all(&catalog) {
         let chosen = chosen(&shard, request).await?;
         shards.push((shard, chosen));

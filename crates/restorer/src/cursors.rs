@@ -21,7 +21,7 @@ fn key(set: &ReplicaSetContext, restore: u64, version: &str) -> String {
 
 /// Makes a cursor durable in the store if it is too long for the control state; returns the text for the control state.
 pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Result<String, String> {
-    let text = serde_json::to_string(cursor).map_err(|e| e.to_string())?;
+    let text = serde_json::to_string(cursor).map_err(|error| error.to_string())?;
     if text.len() <= limits::RESTORE_TEXT_MAX_BYTES {
         return Ok(text);
     }
@@ -34,22 +34,22 @@ pub async fn keep(set: &ReplicaSetContext, restore: u64, cursor: &Cursor) -> Res
         put = set.cursors().put(&key(set, restore, &suffix), bytes).await;
     }
     put.map(|()| format!("{IN_THE_STORE}{suffix}"))
-        .map_err(|e| e.to_string())
+        .map_err(|error| error.to_string())
 }
 
 /// Reads a cursor, given the text in the control state; the empty one if there is none.
-pub async fn read(set: &ReplicaSetContext, restore: u64, kept: &str) -> Result<Cursor, RequestError> {
-    let damaged = |e: serde_json::Error| {
-        let message = format!("the cursor of restore {restore} cannot be read: {e}; start the restore again");
+pub async fn read(set: &ReplicaSetContext, restore: u64, recorded: &str) -> Result<Cursor, RequestError> {
+    let damaged = |error: serde_json::Error| {
+        let message = format!("the cursor of restore {restore} cannot be read: {error}; start the restore again");
         RequestError::new(RequestErrorKind::Internal, message)
     };
-    match kept.strip_prefix(IN_THE_STORE) {
+    match recorded.strip_prefix(IN_THE_STORE) {
         Some(suffix) => {
             let stored = set.cursors().get(&key(set, restore, suffix)).await?;
             serde_json::from_slice(&stored).map_err(damaged)
         }
-        None if kept.is_empty() => Ok(Cursor::default()),
-        None => serde_json::from_str(kept).map_err(damaged),
+        None if recorded.is_empty() => Ok(Cursor::default()),
+        None => serde_json::from_str(recorded).map_err(damaged),
     }
 }
 

@@ -12,7 +12,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use super::request::selection;
 
-/// How many ranges a refusal names.
+/// How many ranges an error names.
 const RANGES_NAMED: usize = 8;
 
 /// The source of one replica set as a request reads it. `shard` is empty unless it is a part of a cluster.
@@ -42,11 +42,15 @@ pub(super) fn left_out<'a>(
             skipped.add(shard, range.clone());
         }
     }
+
     let mut lines = skipped.lines();
     if request.skip_damaged || lines.is_empty() {
         return Ok(lines);
     }
-    if let more @ 1.. = lines.split_off(lines.len().min(RANGES_NAMED)).len() {
+
+    if lines.len() > RANGES_NAMED {
+        let more = lines.len() - RANGES_NAMED;
+        lines.truncate(RANGES_NAMED);
         lines.push(format!("so are {more} more ranges"));
     }
     let message = format!(

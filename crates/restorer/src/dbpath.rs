@@ -27,18 +27,21 @@ fn newest_term(state: &State, name: &DeploymentName) -> i64 {
 /// Opens a restore and sends it. Returns what is left out, and the remarks for the user.
 pub(super) async fn send(
     set: &Arc<ReplicaSetContext>,
-    (id, restore): (u64, &Restore),
-    (kept, topology): (&StoredRequest, &Topology),
+    id: u64,
+    restore: &Restore,
+    stored: &StoredRequest,
+    topology: &Topology,
     skipped: &Skipped,
     frames: Frames,
 ) -> Result<(Vec<String>, Vec<String>), RequestError> {
     let term = newest_term(&set.ctx.control.state(), set.id.deployment());
-    let mut sender = Sender::new(frames, kept.view.at, term);
+    let mut sender = Sender::new(frames, stored.view.at, term);
     if let Topology::Cluster(new) = topology {
         let (old, _) = old_cluster(set, id, restore, skipped).await?;
         sender.cluster(&old, set.id.set(), new).await?;
         return sender.finish().await;
     }
+
     let opened = source_of(set, id, restore, skipped).await?;
     sender.single(&*opened.source, &opened.chosen, topology).await?;
     let of_rules = opened.conclude_rules().await?;

@@ -1,6 +1,7 @@
 //! Which members a sharded cluster had when, and what follows for its instants.
 //!
 //! Only `config.shards` at an instant says that, through [`shards_at`]. The control state knows the members of today.
+//! An *era* is a span of time in which the shards did not change.
 
 use std::collections::BTreeSet;
 
@@ -47,20 +48,23 @@ impl Stored<'_> {
     /// Continues eras up to an instant. Where the shards differ between two images, a bisection finds the neighbouring ones,
     /// so that only the oplog between those is read.
     async fn continue_to(&self, eras: &mut Vec<Era>, end: Ts) -> Result<(), RequestError> {
-        let mut ahead = vec![(end, self.shards(end).await?)];
-        while let (Some(last), Some((to, shards))) = (eras.last_mut(), ahead.last()) {
-            let (from, to) = (last.to, *to);
+        let mut pending = vec![(end, self.shards(end).await?)];
+        while let (Some(last), Some((to, shards))) = (eras.last_mut(), pending.last()) {
+            let from = last.to;
+            let to = *to;
             if last.shards == *shards {
                 last.to = to;
-                ahead.pop();
+                pending.pop();
                 continue;
             }
+
             let images = self.bases.iter().map(|base| base.at.ts);
             let between: Vec<Ts> = images.filter(|at| from < *at && *at < to).collect();
             if let Some(middle) = between.get(between.len() / 2) {
-                ahead.push((*middle, self.shards(*middle).await?));
+                pending.push((*middle, self.shards(*middle).await?));
                 continue;
             }
+
             let steps = steps(self.config, &self.plan(from)?.base, to).await?;
             let of_shards = steps.iter().filter(|step| step.watched() == Some(Watched::Shards));
             // A repair changes an image without an entry, so the end counts as a step too.
@@ -68,7 +72,7 @@ impl Stored<'_> {
             for at in changes.into_iter().filter(|at| *at > from) {
                 extend(eras, at, self.shards(at).await?);
             }
-            ahead.pop();
+            pending.pop();
         }
         Ok(())
     }
@@ -105,15 +109,16 @@ async fn eras(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>,
     Ok(eras)
 }
 
-/// Like [`eras`], without the begin of the range if damage hides its shards. Each further attempt has half as many images.
+/// Like [`eras`], but skips the start of the range if damage hides its shards. Each attempt skips half of the images.
 pub async fn readable_eras(config: &ReplicaSetContext, mut range: Restorable) -> Result<Vec<Era>, RequestError> {
     loop {
         match eras(config, range).await {
-            Err(refusal) if refusal.kind != RequestErrorKind::Unavailable => {
-                tracing::warn!(set = %config.id, from = %range.from, "the shards cannot be read: {}", refusal.message);
+            Err(error) if error.kind != RequestErrorKind::Unavailable => {
+                tracing::warn!(set = %config.id, from = %range.from, "the shards cannot be read: {}", error.message);
             }
             found => return found,
         }
+
         let later = images_after(config, range).await?;
         let Some(middle) = later.get(later.len() / 2) else {
             return Ok(Vec::new());
@@ -125,8 +130,8 @@ pub async fn readable_eras(config: &ReplicaSetContext, mut range: Restorable) ->
 /// The instants of the images in a range, but for its first one.
 async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Ts>, RequestError> {
     let (bases, ..) = inventory(config).await?;
-    let own = bases.iter().filter(|base| base.incarnation == range.incarnation);
-    Ok(own
+    let of_incarnation = bases.iter().filter(|base| base.incarnation == range.incarnation);
+    Ok(of_incarnation
         .map(|base| base.at.ts)
         .filter(|at| range.from < *at && *at <= range.to)
         .collect())
@@ -134,10 +139,8 @@ async fn images_after(config: &ReplicaSetContext, range: Restorable) -> Result<V
 
 /// The eras from the begin of a range, at least up to its end.
 async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>, RequestError> {
-    let (key, incarnation) = (
-        (config.repository.replica_set().clone(), range.incarnation),
-        range.incarnation,
-    );
+    let key = (config.repository.replica_set().clone(), range.incarnation);
+    let incarnation = range.incarnation;
     let (mut bases, ranges, _) = inventory(config).await?;
     bases.retain(|base| base.incarnation == incarnation);
     let stored = Stored {
@@ -146,6 +149,7 @@ async fn find(config: &ReplicaSetContext, range: Restorable) -> Result<Vec<Era>,
         bases,
         ranges,
     };
+
     let mut eras = config.ctx.eras.since(&key, range.from);
     if eras.is_empty() {
         extend(&mut eras, range.from, stored.shards(range.from).await?);
@@ -200,9 +204,10 @@ async fn latest(members: &Members) -> Result<At, RequestError> {
     for (name, (bases, ranges, _)) in members.sets.keys().zip(concurrently(listing).await?) {
         all.extend(restorable(&bases, &ranges).into_iter().map(|range| (name, range)));
     }
-    let of = |set: &str| -> Vec<Restorable> {
+
+    let ranges_of = |set: &str| -> Vec<Restorable> {
         all.iter()
-            .filter(|(of, _)| *of == set)
+            .filter(|(owner, _)| *owner == set)
             .map(|(_, range)| *range)
             .collect()
     };
@@ -210,7 +215,8 @@ async fn latest(members: &Members) -> Result<At, RequestError> {
         from: range.from.into(),
         to: range.to.into(),
     };
-    let mut of_config = of(members.config.id.set());
+
+    let mut of_config = ranges_of(members.config.id.set());
     of_config.sort_by_key(|range| range.to);
     for range in of_config.into_iter().rev() {
         // From the newest image backwards, in growing steps, so that old ones are read only if they are needed.
@@ -221,11 +227,13 @@ async fn latest(members: &Members) -> Result<At, RequestError> {
             .collect();
         for from in begins.into_iter().chain([range.from]) {
             let eras = eras(&members.config, Restorable { from, ..range }).await?;
-            if let Some(newest) = cluster_ranges(&eras, |set| of(set).into_iter().map(as_range).collect()).pop() {
+            if let Some(newest) = cluster_ranges(&eras, |set| ranges_of(set).into_iter().map(as_range).collect()).pop()
+            {
                 return Ok(At::Position(newest.to));
             }
         }
     }
+
     let message = "there is no point in time yet at which every member can be restored: wait for the first checkpoint";
     Err(refused(message.to_owned()))
 }

@@ -29,7 +29,7 @@ where
     }
 }
 
-/// Marks the lack of an object as an expiry, if one of these replica sets has given something up since the state `before`.
+/// Turns `NotFound` into `ImageExpired` if one of these replica sets has released an image or oplog since `before`.
 pub(crate) fn with_cause<'a>(
     error: RequestError,
     before: &State,

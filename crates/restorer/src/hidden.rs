@@ -19,7 +19,7 @@ use super::materialize::definitions_at;
 use super::plan::plan_at;
 use super::shared::shared;
 
-/// The ranges of a whole cluster without these instants. `members` has the backup of each of the `ranges`.
+/// The ranges of a whole cluster without these instants. `members` has each range of a member, with its backup.
 pub async fn offered(
     mut whole: Vec<Range>,
     config: &ReplicaSetContext,
@@ -29,34 +29,33 @@ pub async fn offered(
     // A checkpoint has waited for all operations, unless it says otherwise.
     let snapshots = state.snapshots_of(&config.id).map(|(_, snapshot)| snapshot);
     let quiet: BTreeSet<Ts> = snapshots
-        .filter(|one| one.possibly_inconsistent.is_none())
-        .filter_map(|one| one.checkpoint)
+        .filter(|snapshot| snapshot.possibly_inconsistent.is_none())
+        .filter_map(|snapshot| snapshot.checkpoint)
         .collect();
-    let begins: BTreeSet<Ts> = members.iter().map(|(own, _)| own.range.from.into()).collect();
+
+    let begins: BTreeSet<Ts> = members.iter().map(|(member, _)| member.range.from.into()).collect();
     for begin in begins.difference(&quiet).copied() {
-        let has_it = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
-        let Some(until) = whole.iter().find(|range| has_it(range)).map(|range| Ts::from(range.to)) else {
+        let has_begin = |range: &Range| Ts::from(range.from) <= begin && begin <= Ts::from(range.to);
+        let Some(until) = whole
+            .iter()
+            .find(|range| has_begin(range))
+            .map(|range| Ts::from(range.to))
+        else {
             continue;
         };
+
         let key = (config.repository.replica_set().clone(), begin);
         let resumes = match config.ctx.eras.resumption(&key) {
             Some(known) => known,
             None => {
-                let (mut resumes, mut is_final) = (begin, until >= horizon(begin));
-                for (own, set) in members.iter().filter(|(own, _)| has_it(&own.range)) {
-                    match operations_end(set, begin, until.min(own.range.to.into())).await {
-                        Ok(end) => resumes = resumes.max(end),
-                        Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => return Err(refusal),
-                        // A restore names the damage, and an image that has expired begins no range any more.
-                        Err(_) => is_final = false,
-                    }
-                }
+                let (resumes, is_final) = resumption(members, begin, until).await?;
                 if is_final && resumes <= until {
                     config.ctx.eras.keep_resumption(key, resumes);
                 }
                 resumes
             }
         };
+
         if resumes > begin {
             let range = |from: Ts, to: Ts| Range {
                 from: from.into(),
@@ -72,6 +71,29 @@ pub async fn offered(
     Ok(whole)
 }
 
+/// When the operations that are in progress at `begin` have ended on all members, and whether that result may be cached.
+async fn resumption(
+    members: &[(&TimelineRange, Arc<ReplicaSetContext>)],
+    begin: Ts,
+    until: Ts,
+) -> Result<(Ts, bool), RequestError> {
+    let mut resumes = begin;
+    let mut is_final = until >= horizon(begin);
+    for (member, set) in members {
+        if begin < Ts::from(member.range.from) || Ts::from(member.range.to) < begin {
+            continue;
+        }
+        match operations_end(set, begin, until.min(member.range.to.into())).await {
+            Ok(end) => resumes = resumes.max(end),
+            Err(error) if error.kind == RequestErrorKind::Unavailable => return Err(error),
+            // A restore names the damage, and an image that has expired begins no range any more.
+            Err(_) => is_final = false,
+        }
+    }
+    Ok((resumes, is_final))
+}
+
+/// The position by which an operation that is in progress at `begin` is expected to show in the oplog.
 fn horizon(begin: Ts) -> Ts {
     Ts::new(begin.seconds().saturating_add(limits::OPERATION_SHOWS_WITHIN_S), 0)
 }
@@ -82,6 +104,7 @@ async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result
     let plan = plan_at(set, &At::Position(begin.into())).await?;
     let known = Operation::needing_history(&definitions_at(set, &plan).await?).await?;
     let known = || known.iter().map(|operation| operation.key.clone());
+
     let near = until.min(horizon(begin));
     match end_of(known(), &steps(set, &plan.base, near).await?, begin) {
         Ts::MAX if near < until => Ok(end_of(known(), &steps(set, &plan.base, until).await?, begin)),
@@ -89,8 +112,8 @@ async fn operations_end(set: &ReplicaSetContext, begin: Ts, until: Ts) -> Result
     }
 }
 
-/// The same from the steps of the member. A backup may not read the list of operations, so one that began before the initial sync
-/// shows only by a later step. Pure.
+/// Computes [`operations_end`] from the steps of the member. A backup may not be allowed to read the list of operations, so one
+/// that began before the initial sync shows only by a later step. Pure.
 fn end_of(known: impl Iterator<Item = DocumentKey>, steps: &[Step], begin: Ts) -> Ts {
     // `None` for an operation that began later, or needs no history.
     let mut ends: BTreeMap<DocumentKey, Option<Ts>> = known.map(|key| (key, Some(Ts::MAX))).collect();

@@ -17,12 +17,13 @@ pub(super) async fn steps(set: &ReplicaSetContext, base: &Base, until: Ts) -> Re
     if until <= base.at.ts {
         return Ok(Vec::new());
     }
-    let start = definitions_at(set, &from(base, base.at.ts)).await?;
+
+    let start = definitions_at(set, &plan_from(base, base.at.ts)).await?;
     let reader = set.oplog_to_read(base.incarnation).await?.read(start.at());
     history::read(start, reader, until).await
 }
 
-fn from(base: &Base, until: Ts) -> Plan {
+fn plan_from(base: &Base, until: Ts) -> Plan {
     Plan {
         base: base.clone(),
         until,
@@ -50,10 +51,12 @@ impl History {
                 && base.at.ts < plan.base.at.ts
                 && reach.iter().any(|range| range.to >= plan.until)
         });
+
         // The last image before the limit is the oldest one that is of use.
         let limit = plan.until.seconds().saturating_sub(limits::CATALOG_HISTORY_S);
-        let too_old = earlier.iter().rposition(|base| base.at.ts.seconds() <= limit);
-        earlier.drain(..too_old.unwrap_or(0));
+        let oldest_useful = earlier.iter().rposition(|base| base.at.ts.seconds() <= limit);
+        earlier.drain(..oldest_useful.unwrap_or(0));
+
         Ok(History {
             set: set.clone(),
             base: plan.base.clone(),
@@ -91,6 +94,6 @@ impl History {
 
     /// The plan of a position within the history. All begin with one image, since a restore keeps only one of each member.
     pub fn plan(&self, until: Ts) -> Plan {
-        from(&self.base, until)
+        plan_from(&self.base, until)
     }
 }

@@ -14,6 +14,7 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
         let image = snapshot.image.as_ref()?;
         Some((base_of(id, snapshot, image), image))
     });
+
     // In a second copy the recovery image may be that of a checkpoint, which counts only at the checkpoint time.
     let is_checkpoint = |image: &ImageRef| {
         state
@@ -24,6 +25,7 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
         .recovery_image
         .iter()
         .filter(|image| record.phase == Phase::Complete && !is_checkpoint(image));
+
     let all = snapshots.chain(recovery_image.map(|image| (base(None, image), image)));
     let usable = all
         .filter(|(base, image)| state.is_readable(set, base.snapshot.as_ref(), image))
@@ -39,7 +41,11 @@ pub fn bases(state: &ControlState, set: &ReplicaSetId, record: &ReplicaSet) -> V
 /// The same plan from the newest window image on its way. Its oplog has no gap and no repair, so the result is the same.
 /// [`crate::fallback`] undoes this if that image is damaged.
 pub fn shortened(state: &ControlState, set: &ReplicaSetId, plan: Plan) -> Plan {
-    let record = state.replica_sets.get(set).filter(|_| !state.has_damaged_images(set));
+    if state.has_damaged_images(set) {
+        return plan;
+    }
+
+    let record = state.replica_sets.get(set);
     match record.and_then(|record| last_on_the_way(&record.window_images, &plan.base, plan.until)) {
         Some(image) => {
             tracing::trace!(target: "mark", "window: an image shortened a replay");
@@ -104,6 +110,7 @@ pub async fn oplog_range(
     if retention::is_expired(state, &set.id, incarnation) {
         return Ok(None);
     }
+
     let oplog = match set.oplog_to_read(incarnation).await {
         Err(StoreError::Damaged { key, detail }) => {
             tracing::trace!(target: "mark", "restore: the oplog is too damaged to open");
@@ -112,6 +119,7 @@ pub async fn oplog_range(
         }
         oplog => oplog?,
     };
+
     let floor = retention::oplog_floor(state, &set.id, incarnation).unwrap_or(Optime::ZERO);
     let range = oplog.range().filter(|(_, tip)| floor <= *tip);
     Ok(range.map(|(start, tip)| ContiguousRange {
@@ -159,18 +167,21 @@ pub fn undamaged(state: &ControlState, set: &ReplicaSetId, whole: Option<Contigu
 /// The position of a repair counts too, since its entry lacks what the repair changed, and so does everything from
 /// an entry on that the head cannot apply.
 fn missing_oplog(state: &ControlState, set: &ReplicaSetId) -> Vec<(Incarnation, Optime, Optime)> {
-    let known = state
+    let damages = state
         .integrity_of(set)
         .into_iter()
-        .flat_map(|known| known.damage.values());
-    let removed = state.oplog_gaps.iter().filter(|((of, _), _)| of == set);
+        .flat_map(|integrity| integrity.damage.values());
+
+    let removed = state.oplog_gaps.iter().filter(|((owner, _), _)| owner == set);
     let removed =
         removed.flat_map(|((_, incarnation), gaps)| gaps.iter().map(|(after, until)| (*incarnation, *after, *until)));
+
     let repaired = state.repairs_of(set).iter().map(|repair| {
         let before = Optime::new(Ts(repair.at.ts.0.saturating_sub(1)), repair.at.term);
         (repair.incarnation, before, repair.at)
     });
-    let damaged = known.filter_map(|damage| damage.oplog);
+
+    let damaged = damages.filter_map(|damage| damage.oplog);
     let stops = state
         .replica_sets
         .get(set)
@@ -187,19 +198,21 @@ fn without(whole: ContiguousRange, lost: &[(Incarnation, Optime, Optime)]) -> Ve
         .filter(|(incarnation, _, until)| *incarnation == whole.incarnation && *until > whole.start)
         .collect();
     lost.sort_by_key(|(_, after, _)| *after);
-    let (mut left, mut start) = (Vec::new(), whole.start);
+
+    let mut remaining = Vec::new();
+    let mut start = whole.start;
     for (_, after, until) in lost {
         // The control state may be ahead of what this node has seen of the store.
         let tip = whole.tip.min(*after);
         if tip >= start {
-            left.push(ContiguousRange { start, tip, ..whole });
+            remaining.push(ContiguousRange { start, tip, ..whole });
         }
         start = start.max(*until);
     }
     if start <= whole.tip {
-        left.push(ContiguousRange { start, ..whole });
+        remaining.push(ContiguousRange { start, ..whole });
     }
-    left
+    remaining
 }
 
 #[cfg(test)]

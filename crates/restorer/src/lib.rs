@@ -1,5 +1,5 @@
 //! Serves restores from a daemon's backups. It finds the images and the oplog for a request, and hands them to
-//! `headwater_restore`, which knows nothing of the control state.
+//! `headwater_restore`, which knows nothing of the control state. Begin with [`orders::Orders`].
 //!
 //! - [`mod@orders`]: where a request comes in; [`mod@plan_jobs`] let its plan outlive it.
 //! - [`mod@present`]: whether an answer has the last writes of the source.
@@ -79,19 +79,21 @@ pub fn waits_for(state: &ControlState, id: u64) -> Option<u64> {
     let to_a_server = |id: u64, restore: &Restore| {
         restore.state == State::Running
             && restore.following.is_none()
-            && stored_request(id, restore).is_ok_and(|kept| !kept.request.to.is_streamed())
+            && stored_request(id, restore).is_ok_and(|stored| !stored.request.to.is_streamed())
     };
     let has_begun = |restore: &Restore| !restore.cursor_json.is_empty() || restore.error.is_some();
+
     let waiting = state
         .restores
         .get(&id)
         .filter(|restore| to_a_server(id, restore) && !has_begun(restore))?;
-    let of_the_same = state
+
+    let of_same_set = state
         .restores
         .iter()
         .filter(|(_, other)| other.replica_set == waiting.replica_set);
-    let mut before = of_the_same.filter(|(other, restore)| **other != id && to_a_server(**other, restore));
-    before
+    let mut rivals = of_same_set.filter(|(other, restore)| **other != id && to_a_server(**other, restore));
+    rivals
         .find(|(other, restore)| **other < id || has_begun(restore))
         .map(|(other, _)| *other)
 }
@@ -104,12 +106,13 @@ fn seconds(restore: &Restore) -> Option<u64> {
 
 /// A restore as users see it.
 pub fn view_of(id: u64, restore: &Restore) -> Result<RestoreView, RequestError> {
-    let kept = stored_request(id, restore)?;
-    let listed: u64 = kept.view.namespaces.iter().map(|n| n.bytes).sum();
-    let expected = listed + kept.view.bytes_left_out;
+    let stored = stored_request(id, restore)?;
+    let listed: u64 = stored.view.namespaces.iter().map(|namespace| namespace.bytes).sum();
+    let expected = listed + stored.view.bytes_left_out;
+
     Ok(RestoreView {
         id,
-        plan: kept.view,
+        plan: stored.view,
         state: match restore.state {
             State::Running => RestoreState::Running,
             State::Finished => RestoreState::Finished,

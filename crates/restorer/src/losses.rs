@@ -64,8 +64,9 @@ pub(crate) fn explain_choice(
     let collections = outline.collections();
     let mut filled = collections
         .iter()
-        .filter(|one| one.documents > 0 && is_users(&one.namespace));
-    let selects_documents = selection(request).is_ok_and(|names| filled.any(|one| names.includes(&one.namespace)));
+        .filter(|collection| collection.documents > 0 && is_users(&collection.namespace));
+    let selects_documents =
+        selection(request).is_ok_and(|names| filled.any(|collection| names.includes(&collection.namespace)));
     if !selects_documents {
         error.kind = RequestErrorKind::NotRestorable;
     }

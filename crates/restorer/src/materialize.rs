@@ -99,12 +99,16 @@ async fn replay_documents(
     } else {
         Prepared::AtEntry
     };
+
     // The time of a checkpoint is later than the last entry in its image.
-    let (oplog, until) = match plan.needs_no_oplog() {
-        true if prepared == Prepared::AtEntry => (None, image.applied.ts),
-        true => (oplog_to_decide(set, &image).await?, image.applied.ts),
-        false => (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until),
+    let (oplog, until) = if !plan.needs_no_oplog() {
+        (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until)
+    } else if prepared == Prepared::AtEntry {
+        (None, image.applied.ts)
+    } else {
+        (oplog_to_decide(set, &image).await?, image.applied.ts)
     };
+
     let oplog = oplog.as_ref();
     let instant = PointInTime {
         image,
@@ -113,13 +117,14 @@ async fn replay_documents(
         prepared,
         extent,
     };
-    let made = headwater_point::materialize::materialize(repository, scratch, instant);
-    let made = made.await.map_err(materialize_refusal)?;
+    let building = headwater_point::materialize::materialize(repository, scratch, instant);
+    let data = building.await.map_err(materialize_refusal)?;
+
     // A snapshot of one member whose oplog is gone shows what is known. A requested instant must be exact, so undecided
-    // transactions are refused.
-    match made.undecided() {
+    // transactions are rejected.
+    match data.undecided() {
         Some(undecided) if oplog.is_some() || !plan.verbatim => Err(refuse_undecided(set, plan, undecided).await?),
-        _ => Ok(made),
+        _ => Ok(data),
     }
 }
 
@@ -135,6 +140,7 @@ async fn replay_definitions(
     } else {
         (Some(set.oplog_to_read(plan.incarnation()).await?), plan.until)
     };
+
     let instant = PointInTime {
         image,
         oplog: oplog.as_ref(),
@@ -142,8 +148,8 @@ async fn replay_definitions(
         prepared: Prepared::AtEntry,
         extent: Extent::Named(Namespaces::Nothing, BTreeSet::new()),
     };
-    let made = headwater_point::materialize::materialize(repository, scratch_in_memory(set).await?, instant);
-    Box::pin(made).await.map_err(materialize_refusal)
+    let building = headwater_point::materialize::materialize(repository, scratch_in_memory(set).await?, instant);
+    Box::pin(building).await.map_err(materialize_refusal)
 }
 
 /// Whether an image belongs to a checkpoint.
@@ -159,10 +165,11 @@ async fn oplog_to_decide(set: &ReplicaSetContext, image: &Image) -> Result<Optio
     if image.open_transactions.is_none() || retention::is_expired(&state, &set.id, image.incarnation) {
         return Ok(None);
     }
+
     let oplog = match set.oplog_to_read(image.incarnation).await {
         Ok(oplog) => oplog,
         Err(StoreError::Damaged { .. }) => return Ok(None),
-        Err(e) => return Err(e.into()),
+        Err(error) => return Err(error.into()),
     };
     let covers = oplog
         .range()
@@ -176,17 +183,17 @@ async fn image(set: &ReplicaSetContext, base: &Base) -> Result<Image, RequestErr
 }
 
 /// The error of a replay, for users.
-pub fn materialize_refusal(fault: MaterializeError) -> RequestError {
-    match fault {
-        MaterializeError::Oplog(e) => e.into(),
-        MaterializeError::Head(e) => head_error(e),
+pub fn materialize_refusal(error: MaterializeError) -> RequestError {
+    match error {
+        MaterializeError::Oplog(error) => error.into(),
+        MaterializeError::Head(error) => head_error(error),
         other => RequestError::new(RequestErrorKind::Internal, other.to_string()),
     }
 }
 
 pub(super) fn head_error(error: HeadError) -> RequestError {
     match error {
-        HeadError::Store(e) => e.into(),
+        HeadError::Store(error) => error.into(),
         other => RequestError::internal(other),
     }
 }

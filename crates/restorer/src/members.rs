@@ -58,9 +58,11 @@ impl Names {
 impl Members {
     /// Opens the members for reading, whichever node owns them.
     pub(super) async fn open(anchor: &ReplicaSetContext) -> Result<Members, RequestError> {
-        let (ctx, name) = (&anchor.ctx, anchor.id.deployment());
+        let ctx = &anchor.ctx;
+        let name = anchor.id.deployment();
         let state = ctx.control.state();
         let names = Names::of(&state, name).ok_or_else(|| refused(format!("{name} is not a sharded cluster")))?;
+
         let opening = names
             .stored(&state)
             .into_iter()

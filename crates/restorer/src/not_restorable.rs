@@ -11,7 +11,7 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 
 use super::inventory::inventory;
 
-/// Refuses a snapshot of which damage has left nothing, and names what can be restored instead.
+/// Rejects a snapshot of which damage has left nothing, and names what can be restored instead.
 pub(super) fn refuse_damaged(
     set: &ReplicaSetContext,
     at: &At,
@@ -19,24 +19,27 @@ pub(super) fn refuse_damaged(
 ) -> Result<(), RequestError> {
     let At::Snapshot(id) = at else { return Ok(()) };
     let state = set.state()?;
-    let is_usable = found.0.iter().any(|base| base.snapshot.as_ref() == Some(id));
-    let Some((object, damage)) = state.damage_of(&set.id, id).filter(|_| !is_usable) else {
+    let (bases, ranges, current) = found;
+    if bases.iter().any(|base| base.snapshot.as_ref() == Some(id)) {
+        return Ok(());
+    }
+    let Some((object, damage)) = state.damage_of(&set.id, id) else {
         return Ok(());
     };
+
     let snapshot = state.snapshots.get(&(set.id.clone(), id.clone()));
     let at = snapshot
         .and_then(|snapshot| snapshot.image.as_ref())
         .map_or(Ts::MAX, |image| image.at.ts);
-    let (bases, ranges, current) = found;
     let instead = match headwater_point::plan::plan(bases, ranges, *current, &Wanted::Position(at)) {
         Ok(_) => format!("the same point in time can be restored from elsewhere: --at {at}"),
-        Err(refused) => nearest(refused.before, refused.after),
+        Err(error) => nearest(error.before, error.after),
     };
     let message = format!("snapshot {id} is damaged ({object}: {}); {instead}", damage.detail);
     Err(RequestError::new(RequestErrorKind::NotRestorable, message))
 }
 
-/// The refusal for an instant at which some transactions are not decided, with the nearest earlier instant.
+/// The error for an instant at which some transactions are not decided, with the nearest earlier instant.
 pub(super) async fn refuse_undecided(
     set: &ReplicaSetContext,
     plan: &Plan,
@@ -45,8 +48,8 @@ pub(super) async fn refuse_undecided(
     let (state, record) = set.record()?;
     let (bases, ranges, current) = inventory(set).await?;
     let before = last_decided(&bases, &ranges, current, undecided);
-    let goes_on = is_still_growing(&state, &set.id, &record, plan.incarnation());
-    let message = describe_undecided(undecided.count, plan.until, before, goes_on);
+    let is_growing = is_still_growing(&state, &set.id, &record, plan.incarnation());
+    let message = describe_undecided(undecided.count, plan.until, before, is_growing);
     Ok(RequestError::new(RequestErrorKind::NotRestorable, message))
 }
 
@@ -55,7 +58,7 @@ fn last_decided(bases: &[Base], ranges: &[ContiguousRange], current: Incarnation
     let before = Ts(undecided.from.0.saturating_sub(1));
     match headwater_point::plan::plan(bases, ranges, current, &Wanted::Position(before)) {
         Ok(_) => Some(before),
-        Err(refused) => refused.before,
+        Err(error) => error.before,
     }
 }
 
@@ -66,8 +69,8 @@ fn is_still_growing(state: &State, set: &ReplicaSetId, record: &ReplicaSet, inca
     incarnation == record.incarnation && deployment.is_some_and(|deployment| deployment.active) && !removed
 }
 
-fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool) -> String {
-    let (stored, later) = if goes_on {
+fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, is_growing: bool) -> String {
+    let (stored, later) = if is_growing {
         ("so far", ", or try again in a moment")
     } else {
         ("of this incarnation, which has ended", "")
@@ -84,29 +87,30 @@ fn describe_undecided(count: usize, until: Ts, before: Option<Ts>, goes_on: bool
 }
 
 /// Mentions known damage and an entry that stops the head, which may be why an instant cannot be restored.
-pub(super) fn mention_damage(set: &ReplicaSetContext, mut refusal: RequestError) -> RequestError {
+pub(super) fn mention_damage(set: &ReplicaSetContext, mut error: RequestError) -> RequestError {
     let Ok((state, record)) = set.record() else {
-        return refusal;
+        return error;
     };
+
     if let Some(stop) = record.head_stop() {
-        refusal.message += &format!("; {}", stop.reason);
+        error.message += &format!("; {}", stop.reason);
     }
     let damaged = state.integrity_of(&set.id).map_or(0, |known| known.damage.len());
     if damaged > 0 {
         let name = set.id.deployment();
-        refusal.message +=
+        error.message +=
             &format!("; {damaged} objects of the backup are damaged, see `headwater verify status {name}`");
     }
-    refusal
+    error
 }
 
-pub(super) fn not_restorable(e: NotRestorable) -> RequestError {
-    RequestError::new(RequestErrorKind::NotRestorable, describe(&e))
+pub(super) fn not_restorable(error: NotRestorable) -> RequestError {
+    RequestError::new(RequestErrorKind::NotRestorable, describe(&error))
 }
 
 /// Why an instant cannot be restored, and which ones near it can, with times in a form for users.
-fn describe(refused: &NotRestorable) -> String {
-    let reason = match &refused.reason {
+fn describe(error: &NotRestorable) -> String {
+    let reason = match &error.reason {
         Reason::OutsideClock(ms) => format!("{} is outside the restorable range", rfc3339(*ms)),
         Reason::SecondNotOver(ms) => format!(
             "the stored oplog does not reach the end of {}: try again ten seconds after it, or restore the latest \
@@ -115,7 +119,7 @@ fn describe(refused: &NotRestorable) -> String {
         ),
         other => other.to_string(),
     };
-    format!("{reason}; {}", nearest(refused.before, refused.after))
+    format!("{reason}; {}", nearest(error.before, error.after))
 }
 
 fn nearest(before: Option<Ts>, after: Option<Ts>) -> String {

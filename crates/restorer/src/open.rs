@@ -61,9 +61,11 @@ pub async fn source_of(
     restore: &Restore,
     skipped: &Skipped,
 ) -> Result<RestoreSource, RequestError> {
-    let kept = long::whole_request(&set.ctx, id, restore).await?;
-    let (request, subject) = (&kept.request, Subject::of_restore(set, kept.whole).await?);
+    let stored = long::whole_request(&set.ctx, id, restore).await?;
+    let request = &stored.request;
+    let subject = Subject::of_restore(set, stored.whole).await?;
     skipped.follow(request);
+
     let opening = Opening {
         subject: &subject,
         request,
@@ -73,9 +75,11 @@ pub async fn source_of(
     };
     let repeats = match request.to {
         Destination::Archive => Repeats::Kept(skipped.clone()),
-        _ if kept.merges_by_key => Repeats::LeftOut(skipped.clone()),
+        _ if stored.merges_by_key => Repeats::LeftOut(skipped.clone()),
         _ => Repeats::Unnoticed,
     };
+
+    // A partial restore reads the definitions first, to learn which collections it has to replay.
     let mut extent = Extent::Everything;
     if request.skip_collections || !selection(request)?.is_everything() {
         let (names, _) = opening.source(Extent::Definitions, Repeats::Unnoticed).await?;
@@ -87,22 +91,26 @@ pub async fn source_of(
         }
         extent = Extent::Only(uuids);
     }
+
     let (mut source, version) = opening.source(extent, repeats).await?;
-    let (mut all, mut ruled) = (chosen(&*source, request).await?, None);
+    let mut selected = chosen(&*source, request).await?;
+    let mut ruled = None;
     if let Some(rules) = &request.rules {
         let origin = Origin {
             version: &version,
-            seconds: kept.view.at.t,
+            seconds: stored.view.at.t,
         };
-        let set = RuleSet::new(rules, &source.collections(), &all, origin).map_err(RequestError::invalid)?;
-        skipped.ignore_filtered(set.filters());
-        let with_rules = Arc::new(Ruled::new(source, set).await?);
-        (source, ruled) = (with_rules.clone(), Some(with_rules));
-        all = chosen(&*source, request).await?;
+        let rule_set = RuleSet::new(rules, &source.collections(), &selected, origin).map_err(RequestError::invalid)?;
+        skipped.ignore_filtered(rule_set.filters());
+        let with_rules = Arc::new(Ruled::new(source, rule_set).await?);
+        source = with_rules.clone();
+        ruled = Some(with_rules);
+        selected = chosen(&*source, request).await?;
     }
+
     Ok(RestoreSource {
         source,
-        chosen: all,
+        chosen: selected,
         version,
         ruled,
     })
@@ -115,14 +123,13 @@ pub async fn old_cluster(
     restore: &Restore,
     skipped: &Skipped,
 ) -> Result<(OldCluster, String), RequestError> {
-    let (request, subject) = (
-        &stored_request(id, restore)?.request,
-        Subject::of_restore(set, true).await?,
-    );
+    let request = &stored_request(id, restore)?.request;
+    let subject = Subject::of_restore(set, true).await?;
     cluster::check(&subject, request)?;
     let Subject::Cluster(members) = &subject else {
         return Err(RequestError::internal("a cluster was opened as a replica set"));
     };
+
     let opening = Opening {
         subject: &subject,
         request,
@@ -169,7 +176,7 @@ impl Opening<'_> {
             version: Mutex::default(),
         };
         let mut catalog = resolve(members, &self.request.at, &builder).boxed().await?.catalog;
-        // The routing tables are read by now, where a loss is an error.
+        // Damage in the routing tables must be an error, so lost ranges are skipped only now that those are read.
         catalog.config = as_requested(catalog.config, "", self.request, self.skipped);
         Ok((catalog, builder.version.into_inner()))
     }
@@ -179,7 +186,7 @@ impl Opening<'_> {
 struct Builder<'a> {
     opening: &'a Opening<'a>,
     extent: Extent,
-    /// That of the config servers.
+    /// The server version of the config servers.
     version: Mutex<String>,
 }
 
@@ -198,11 +205,11 @@ impl Opener for Builder<'_> {
         need: Need<'_>,
     ) -> Result<Arc<dyn Source>, RequestError> {
         let Opening { request, skipped, .. } = *self.opening;
-        let built = |extent| materialize(set, plan, self.opening.scratch.clone(), extent);
+        let build = |extent| materialize(set, plan, self.opening.scratch.clone(), extent);
         let (shard, data) = match (need, &self.extent) {
             // If the config servers are a shard too, they are built again as one.
             (Need::Config, _) => {
-                let config = built(Extent::outline()).await?;
+                let config = build(Extent::outline()).await?;
                 config.source_version().clone_into(&mut self.version.lock());
                 return Ok(Arc::new(config));
             }
@@ -210,10 +217,10 @@ impl Opener for Builder<'_> {
                 (shard, cluster::definitions(set, plan).await?)
             }
             (Need::Shard(shard, _), extent) | (Need::Earlier(shard, _), extent @ Extent::Definitions) => {
-                (shard, built(extent.clone()).await?)
+                (shard, build(extent.clone()).await?)
             }
-            (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, built(Extent::Only(uuids & wanted)).await?),
-            (Need::Earlier(shard, uuids), _) => (shard, built(Extent::Only(uuids.clone())).await?),
+            (Need::Earlier(shard, uuids), Extent::Only(wanted)) => (shard, build(Extent::Only(uuids & wanted)).await?),
+            (Need::Earlier(shard, uuids), _) => (shard, build(Extent::Only(uuids.clone())).await?),
         };
         Ok(as_requested(Arc::new(data), shard, request, skipped))
     }

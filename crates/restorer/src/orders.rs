@@ -114,7 +114,7 @@ impl Orders {
 
             let state = self.ctx.control.state();
             if let Some((id, restore)) = ordered_before(&state, &self.name, &order) {
-                return same(id, restore, &request);
+                return view_if_same(id, restore, &request);
             }
 
             let token = order.token.unwrap_or_else(|| self.ctx.host.entropy.number());
@@ -176,7 +176,7 @@ impl Orders {
         let present = self.surroundings.catch_up(&self.name, request).await;
 
         let work = |progress| self.planning(request.clone(), progress);
-        let job = self.plans.jobs.plan(&self.ctx.host, (&self.name, request), work);
+        let job = self.plans.jobs.plan(&self.ctx.host, &self.name, request, work);
         let (planned, is_joined) = job.await?;
 
         let mut behind = present.behind(planned.view.at.into());
@@ -263,17 +263,18 @@ async fn submit_pinning(
 }
 
 /// The restore, if the request matches. The instant is not compared, since planning fixed it.
-fn same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, RequestError> {
+fn view_if_same(id: u64, restore: &Restore, wanted: &RestoreRequest) -> Result<RestoreView, RequestError> {
     let stored = stored_request(id, restore)?;
     let has_same_rules = stored.rules_digest() == wanted.rules.as_ref().map(rules::digest).as_ref();
-    let there = RestoreRequest {
+    let recorded = RestoreRequest {
         at: wanted.at.clone(),
         rules: wanted.rules.clone(),
         ..stored.request
     };
-    if has_same_rules && there == *wanted {
+    if has_same_rules && recorded == *wanted {
         return view_of(id, restore);
     }
+
     let message = "that token belongs to another restore; choose a new one at random";
     Err(RequestError::new(RequestErrorKind::Conflict, message))
 }
@@ -285,12 +286,12 @@ async fn create(
     plan: FixedPlan,
     following: Option<Following>,
 ) -> Result<RestoreView, RequestError> {
-    let FixedPlan { mut kept, uses } = plan;
-    let request = kept.request.clone();
-    long::move_to_store(ctx, &mut kept).await?;
+    let FixedPlan { mut stored, uses } = plan;
+    let request = stored.request.clone();
+    long::move_to_store(ctx, &mut stored).await?;
 
-    let request_json = serde_json::to_string(&kept).map_err(RequestError::invalid)?;
-    let set = kept.view.replica_set.clone();
+    let request_json = serde_json::to_string(&stored).map_err(RequestError::invalid)?;
+    let set = stored.view.replica_set.clone();
     let created_ms = ctx.host.clock.now_ms();
     let command = match following.map(Box::new) {
         None => Command::CreateRestore {
@@ -312,8 +313,9 @@ async fn create(
     let Response::RestoreCreated { id } = submit_pinning(ctx, command, &uses).await? else {
         return Err(RequestError::internal("the restore was not given a number"));
     };
+
     let state = ctx.control.state();
     let restore = state.restores.get(&id);
     let restore = restore.ok_or_else(|| not_found("restore", id))?;
-    same(id, restore, &request)
+    view_if_same(id, restore, &request)
 }

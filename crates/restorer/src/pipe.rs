@@ -45,9 +45,9 @@ impl ArchiveWriter {
     }
 
     /// Ends the stream with an error: the archive cannot be completed.
-    pub async fn fail(self, why: RequestError) {
+    pub async fn fail(self, error: RequestError) {
         // If the reader is gone, the reason is of no use.
-        let _ = self.0.send(ArchiveChunk::Failed(why)).await;
+        let _ = self.0.send(ArchiveChunk::Failed(error)).await;
     }
 
     /// Marks the archive as complete.
@@ -75,6 +75,7 @@ impl ArchiveStream {
         if self.outcome.is_some() {
             return None;
         }
+
         match self.pieces.recv().await {
             Some(ArchiveChunk::Bytes(piece)) => Some(Ok(piece)),
             Some(ArchiveChunk::Last(piece, outcome)) => {
@@ -85,9 +86,9 @@ impl ArchiveStream {
                 self.outcome = Some(Ok(()));
                 None
             }
-            Some(ArchiveChunk::Failed(why)) => {
-                self.outcome = Some(Err(why.kind));
-                Some(Err(why))
+            Some(ArchiveChunk::Failed(error)) => {
+                self.outcome = Some(Err(error.kind));
+                Some(Err(error))
             }
             None => {
                 self.outcome = Some(Err(RequestErrorKind::Internal));

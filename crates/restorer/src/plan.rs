@@ -32,7 +32,7 @@ pub async fn plan_at(set: &ReplicaSetContext, at: &At) -> Result<Plan, RequestEr
 
     let (bases, ranges, current) = found;
     let plan = headwater_point::plan::plan(&bases, &ranges, current, &wanted);
-    let plan = plan.map_err(|refused| mention_damage(set, not_restorable(refused)))?;
+    let plan = plan.map_err(|error| mention_damage(set, not_restorable(error)))?;
     Ok(shortened(&set.ctx.control.state(), &set.id, plan))
 }
 
@@ -45,17 +45,14 @@ pub(super) async fn plan_of_restore(
     let Some(image) = restore.and_then(|restore| restore.uses.get(&set.id)) else {
         return plan_at(set, at).await;
     };
+
     let base = base_of_restore(set, image)?;
-    let (until, as_it_is) = match at {
+    let (until, verbatim) = match at {
         At::Position(position) => (Ts::from(*position), false),
         At::Snapshot(_) => (base.at.ts, true),
         _ => return plan_at(set, at).await,
     };
-    Ok(Plan {
-        base,
-        until,
-        verbatim: as_it_is,
-    })
+    Ok(Plan { base, until, verbatim })
 }
 
 /// Up to where a plan needs the oplog. A whole image needs none, and its last entry is before the time of its checkpoint.
@@ -84,23 +81,28 @@ pub(super) async fn view(
     plans: &[(Arc<ReplicaSetContext>, Plan)],
     chosen: &Chosen,
 ) -> Result<RestorePlanView, RequestError> {
-    let (mut slices, mut bytes) = (0, 0);
+    let mut slices = 0;
+    let mut bytes = 0;
     for (set, plan) in plans {
         let (more_slices, more_bytes) = oplog_of(set, plan).await?;
-        (slices, bytes) = (slices + more_slices, bytes + more_bytes);
+        slices += more_slices;
+        bytes += more_bytes;
     }
-    let (first, of_first) = &plans[0];
+
+    let (first, first_plan) = &plans[0];
     let mut bases: Vec<String> = plans.iter().map(|(_, plan)| base_name(plan)).collect();
     bases.dedup();
     let base_at = plans.iter().map(|(_, plan)| plan.base.at.ts).min().unwrap_or(Ts::ZERO);
     let until = plans.iter().map(|(_, plan)| plan.until).max().unwrap_or(Ts::ZERO);
+
     let warnings = plans.iter().filter_map(|(set, plan)| differed(set, plan));
     let state = first.ctx.control.state();
     let deployment = state.deployments.get(first.id.deployment());
     let warnings = warnings.chain(deployment.and_then(|deployment| of_atlas(&deployment.uri)));
+
     Ok(RestorePlanView {
         replica_set: first.id.clone(),
-        incarnation: of_first.incarnation(),
+        incarnation: first_plan.incarnation(),
         at: until.into(),
         base: bases.join(", "),
         base_at: base_at.into(),

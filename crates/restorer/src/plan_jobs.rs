@@ -25,7 +25,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 const KEPT_FOR: Duration = Duration::from_secs(300);
 /// How long a result waits. Clients repeat their request at once, and a later one must see newer damage and newer writes.
 const FETCHED_WITHIN: Duration = Duration::from_secs(10);
-/// A request for `latest` joins no younger job, which would lack the writes in between for no gain.
+/// A request for `latest` joins only a job of this age. Joining a younger one saves little, and misses the writes since.
 const LATEST_JOINS_AFTER: Duration = Duration::from_secs(10);
 
 type Outcome<P> = Result<Arc<P>, RequestError>;
@@ -34,14 +34,14 @@ struct Job<P> {
     name: DeploymentName,
     request: RestoreRequest,
     began: Instant,
-    asked: Mutex<Instant>,
+    last_requested: Mutex<Instant>,
     progress: Arc<PlanProgress>,
     outcome: watch::Sender<Option<Outcome<P>>>,
 }
 
 impl<P> Job<P> {
     async fn abandoned(&self) {
-        let deadline = || *self.asked.lock() + KEPT_FOR;
+        let deadline = || *self.last_requested.lock() + KEPT_FOR;
         while Instant::now() < deadline() {
             sleep_until(deadline()).await;
         }
@@ -62,10 +62,11 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
     pub async fn plan(
         &self,
         host: &Host,
-        (name, request): (&DeploymentName, &RestoreRequest),
+        name: &DeploymentName,
+        request: &RestoreRequest,
         work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, RequestError>>,
     ) -> Result<(Arc<P>, bool), RequestError> {
-        let (job, is_joined) = self.join_or_start(host, (name, request), work)?;
+        let (job, is_joined) = self.join_or_start(host, name, request, work)?;
         let mut outcome = job.outcome.subscribe();
         let ended = async { outcome.wait_for(Option::is_some).await.ok()?.clone() };
         let Ok(Some(outcome)) = timeout(ANSWER_WITHIN, ended).await else {
@@ -75,6 +76,7 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
                 ..RequestError::new(RequestErrorKind::Unavailable, message)
             });
         };
+
         self.0.lock().retain(|other| !Arc::ptr_eq(other, &job));
         Ok((outcome?, is_joined))
     }
@@ -82,33 +84,39 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
     fn join_or_start(
         &self,
         host: &Host,
-        (name, request): (&DeploymentName, &RestoreRequest),
+        name: &DeploymentName,
+        request: &RestoreRequest,
         work: impl FnOnce(Arc<PlanProgress>) -> BoxFuture<'static, Result<P, RequestError>>,
     ) -> Result<(Arc<Job<P>>, bool), RequestError> {
-        let (mut jobs, now) = (self.0.lock(), Instant::now());
-        let own = || jobs.iter().filter(|job| job.name == *name);
+        let mut jobs = self.0.lock();
+        let now = Instant::now();
+        let of_deployment = || jobs.iter().filter(|job| job.name == *name);
         let may_join = |job: &Job<P>| request.at != At::Latest || now >= job.began + LATEST_JOINS_AFTER;
-        if let Some(job) = own().find(|job| job.request == *request && may_join(job)) {
-            *job.asked.lock() = now;
+        if let Some(job) = of_deployment().find(|job| job.request == *request && may_join(job)) {
+            *job.last_requested.lock() = now;
             return Ok((job.clone(), true));
         }
-        if own().filter(|job| job.outcome.borrow().is_none()).count() >= limits::PLANS_RUNNING_MAX {
+
+        if of_deployment().filter(|job| job.outcome.borrow().is_none()).count() >= limits::PLANS_RUNNING_MAX {
             let message = format!(
                 "{} restores of {name} are being planned; try again",
                 limits::PLANS_RUNNING_MAX
             );
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
+
         let job = Arc::new(Job {
             name: name.clone(),
             request: request.clone(),
             began: now,
-            asked: Mutex::new(now),
+            last_requested: Mutex::new(now),
             progress: Arc::default(),
             outcome: watch::Sender::new(None),
         });
         jobs.push(job.clone());
-        let (all, own) = (self.0.clone(), job.clone());
+
+        let all_jobs = self.0.clone();
+        let task_job = job.clone();
         let work = AssertUnwindSafe(work(job.progress.clone())).catch_unwind();
         // Detached, since a later request may join the job. It ends when nobody asks any more.
         host.spawn(async move {
@@ -116,17 +124,19 @@ impl<P: Send + Sync + 'static> PlanJobs<P> {
                 biased;
                 ended = work => {
                     let ended = ended.unwrap_or_else(|_| Err(RequestError::internal("the plan failed; the daemon's log has the cause")));
-                    own.outcome.send_replace(Some(ended.map(Arc::new)));
+                    task_job.outcome.send_replace(Some(ended.map(Arc::new)));
                 }
-                () = own.abandoned() => {}
+                () = task_job.abandoned() => {}
             }
+
             // The request that fetches the result frees it, so this task must not hold it.
-            let (has_result, left) = (own.outcome.borrow().is_some(), Arc::downgrade(&own));
-            drop(own);
+            let has_result = task_job.outcome.borrow().is_some();
+            let weak_job = Arc::downgrade(&task_job);
+            drop(task_job);
             if has_result {
                 sleep(FETCHED_WITHIN).await;
             }
-            all.lock().retain(|job| !Arc::downgrade(job).ptr_eq(&left));
+            all_jobs.lock().retain(|job| !Arc::downgrade(job).ptr_eq(&weak_job));
         }).detach();
         Ok((job, false))
     }
@@ -141,8 +151,11 @@ impl ShownPlans {
         if request.at == At::Latest {
             request.at = At::Position(plan.view().at);
         }
+
         let mut shown = self.0.lock();
-        shown.retain(|(of, other, _, when)| when.elapsed() < KEPT_FOR && (of, other) != (name, &request));
+        shown.retain(|(deployment, other, _, when)| {
+            when.elapsed() < KEPT_FOR && (deployment, other) != (name, &request)
+        });
         shown.push((name.clone(), request, plan, Instant::now()));
         if shown.len() > limits::PLANS_KEPT
             && let Some(oldest) = eviction::victim(shown.iter().map(|(name, ..)| name).zip(0..))
@@ -154,10 +167,10 @@ impl ShownPlans {
     /// Removes the plan of an order, so that a second attempt makes a new one.
     pub fn take(&self, name: &DeploymentName, request: &RestoreRequest) -> Option<FixedPlan> {
         let mut shown = self.0.lock();
-        let at = shown
+        let index = shown
             .iter()
-            .position(|(of, other, ..)| (of, other) == (name, request))?;
-        let (.., plan, when) = shown.remove(at);
+            .position(|(deployment, other, ..)| (deployment, other) == (name, request))?;
+        let (.., plan, when) = shown.remove(index);
         (when.elapsed() < KEPT_FOR).then_some(plan)
     }
 }
@@ -186,7 +199,7 @@ mod tests {
             slow.boxed()
         };
         let (host, name) = (Host::real().unwrap(), DeploymentName::new("shop").unwrap());
-        jobs.plan(&host, (&name, &request), work).await.map(|(plan, _)| *plan)
+        jobs.plan(&host, &name, &request, work).await.map(|(plan, _)| *plan)
     }
 
     #[tokio::test(start_paused = true)]

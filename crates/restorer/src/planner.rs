@@ -65,7 +65,7 @@ impl Planned {
 /// A request with its point in time fixed, and the images that it needs.
 #[derive(Clone)]
 pub struct FixedPlan {
-    pub(super) kept: StoredRequest,
+    pub(super) stored: StoredRequest,
     pub(super) uses: BTreeMap<ReplicaSetId, PinnedImage>,
 }
 
@@ -78,12 +78,12 @@ impl FixedPlan {
 
     /// What users see of it, without most of its lists.
     pub fn view(&self) -> &RestorePlanView {
-        &self.kept.view
+        &self.stored.view
     }
 
     /// Records what it may lack of the present.
     pub fn set_behind(&mut self, behind: Option<Behind>) {
-        self.kept.view.behind = behind;
+        self.stored.view.behind = behind;
     }
 }
 
@@ -96,7 +96,8 @@ pub struct PlanProgress {
 
 impl std::fmt::Display for PlanProgress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [members, read] = [&self.members, &self.read].map(|count| count.load(Ordering::Relaxed));
+        let members = self.members.load(Ordering::Relaxed);
+        let read = self.read.load(Ordering::Relaxed);
         match (read, members.max(1)) {
             (0, 1) => f.write_str("the oplog since the last image is being read"),
             (read, members) if read < members => write!(f, "the oplog of {read} of {members} replica sets is read"),
@@ -112,7 +113,7 @@ struct Outliner<'a> {
     skipped: Skipped,
     /// The documents that known damage has cost, by shard.
     lost: Mutex<Vec<(String, Vec<LostRange>)>>,
-    /// That of the replica set, or of the config servers.
+    /// The server version of the replica set, or of the config servers.
     version: Mutex<String>,
 }
 
@@ -137,7 +138,8 @@ impl Outliner<'_> {
 }
 
 async fn lost_ranges(set: &ReplicaSetContext, data: &PointInTimeData) -> Result<Vec<LostRange>, RequestError> {
-    let (mut survey, mut lost) = (lost_blocks::survey(set).await?, Vec::new());
+    let mut survey = lost_blocks::survey(set).await?;
+    let mut lost = Vec::new();
     for collection in data.head().collections() {
         let holes = survey.layers(collection.layers()).await.map_err(head_error)?;
         let range = |hole| LostRange::of(collection.uuid(), collection.namespace(), hole);
@@ -182,7 +184,7 @@ impl Opener for Outliner<'_> {
 struct Outline {
     /// The snapshot or position by which the plans can be made again.
     at: At,
-    /// That of the config servers first.
+    /// The plan of each replica set, that of the config servers first.
     plans: Vec<(Arc<ReplicaSetContext>, Plan)>,
     source: Arc<dyn Source>,
     catalog: Option<Catalog<dyn Source>>,
@@ -209,10 +211,11 @@ impl Outliner<'_> {
                 });
             }
         };
+
         let at = cluster_time(members, at).await?;
         let ClusterAtTime { mut catalog, at, plans } = resolve(members, &at, self).await?;
         cluster::check_new_cluster(members, request, &catalog).await?;
-        // The routing tables are read by now, where a loss is an error.
+        // Damage in the routing tables must be an error, so lost ranges are skipped only now that those are read.
         catalog.config = as_requested(catalog.config, "", request, &self.skipped);
         Ok(Outline {
             at,
@@ -262,6 +265,7 @@ async fn plan_once(
         lost: Mutex::default(),
         version: Mutex::default(),
     };
+
     let (at, time_doubt) = subject.resolve_time(&request.at).await?;
     let outline = outliner.of(subject, &at).await?;
     let position = outline.plans.iter().map(|(_, plan)| plan.until).max();
@@ -275,10 +279,13 @@ async fn plan_once(
     if let (Subject::Cluster(members), Some(catalog)) = (subject, &outline.catalog) {
         cluster::describe(members, request, catalog, &outline.plans, &chosen, &mut view).await?;
     }
-    let (lost, version) = (outliner.lost.into_inner(), outliner.version.into_inner());
+
+    let lost = outliner.lost.into_inner();
+    let version = outliner.version.into_inner();
     let lost = lost.iter().map(|(shard, ranges)| (&**shard, &ranges[..]));
     view.lost = left_out(lost, &chosen, request, &outliner.skipped)?;
     refuse_stray_database(request, &chosen)?;
+
     let request = RestoreRequest {
         at: outline.at,
         ..request.clone()
@@ -301,14 +308,15 @@ async fn plan_once(
         let until = oplog_until(plan, &image);
         uses.insert(set.id.clone(), PinnedImage { image, until });
     }
-    let kept = StoredRequest {
+
+    let stored = StoredRequest {
         merges_by_key: subject.is_cluster() && subject.anchor().ctx.control.state().has(Feature::MergeByKey),
         ..StoredRequest::new(request, view.clone(), subject.is_cluster())
     };
     Ok(Planned {
         view,
         target,
-        fixed: FixedPlan { kept, uses },
+        fixed: FixedPlan { stored, uses },
         is_futile,
     })
 }

@@ -26,16 +26,17 @@ impl Present {
 
     /// Combines how far each member has caught up.
     pub fn of(members: &[(ReplicaSetId, CaughtUp)], now_ms: i64) -> Present {
-        let confirmed: Option<Vec<Ts>> = members.iter().map(|(_, one)| one.confirmed).collect();
-        let named = |(set, one): &(ReplicaSetId, CaughtUp)| match (members.len(), one.obstacle.as_ref()?) {
-            (1, why) => Some(why.clone()),
-            (_, why) => Some(format!("{}: {why}", set.set())),
+        let confirmed: Option<Vec<Ts>> = members.iter().map(|(_, progress)| progress.confirmed).collect();
+        let named = |(set, progress): &(ReplicaSetId, CaughtUp)| match (members.len(), progress.obstacle.as_ref()?) {
+            (1, reason) => Some(reason.clone()),
+            (_, reason) => Some(format!("{}: {reason}", set.set())),
         };
+
         Present {
             confirmed: confirmed.map(|all| all.into_iter().max().unwrap_or_default()),
             stored: members
                 .iter()
-                .filter_map(|(_, one)| one.stored)
+                .filter_map(|(_, progress)| progress.stored)
                 .min()
                 .unwrap_or_default(),
             obstacle: members.iter().find_map(named),
@@ -45,11 +46,15 @@ impl Present {
 
     /// What to say about an answer that has everything up to `at`; `None` if that is the present.
     pub fn behind(&self, at: Ts) -> Option<Behind> {
-        let otherwise =
+        if self.confirmed.is_some_and(|confirmed| at >= confirmed) {
+            return None;
+        }
+
+        let default_reason =
             || "they are stored, but cannot be restored at present; see `headwater timeline NAME`".to_owned();
-        self.confirmed.is_none_or(|confirmed| at < confirmed).then(|| Behind {
+        Some(Behind {
             seconds: u64::try_from(self.now_ms / 1000 - i64::from(at.seconds())).unwrap_or(0),
-            reason: self.obstacle.clone().unwrap_or_else(otherwise),
+            reason: self.obstacle.clone().unwrap_or_else(default_reason),
         })
     }
 }

@@ -22,6 +22,7 @@ pub fn selection(request: &RestoreRequest) -> Result<Selection, RequestError> {
     }
     check_skipping(request)?;
     rules::check(request).map_err(RequestError::invalid)?;
+
     let selection = Selection::new(&request.include, &request.rename, request.with_users)
         .and_then(|selection| selection.without(&request.exclude))
         .map_err(RequestError::invalid)?
@@ -69,24 +70,31 @@ pub async fn chosen_by(
         lost,
     } = views(source).await?;
     let collections = source.collections();
-    for (db, fault) in lost {
-        let names: Vec<_> = collections.iter().map(|one| one.namespace.clone()).collect();
+    for (db, error) in lost {
+        let names: Vec<_> = collections
+            .iter()
+            .map(|collection| collection.namespace.clone())
+            .collect();
         if selection.may_include_views_of(&db, &names) {
-            return Err(fault.into());
+            return Err(error.into());
         }
     }
+
     let chosen = choose(collections, views, &selection);
     let mut chosen = chosen.map_err(RequestError::invalid)?;
     let unreadable = unreadable.iter().filter(|view| selection.includes(view));
     chosen
         .left_out
         .extend(unreadable.map(|view| format!("view {view}: its stored definition is not that of a view")));
+
     accounts::resolve(source, &mut chosen).await?;
     search::choose(source, &mut chosen).await?;
     if request.skip_collections {
         chosen.skip_collections();
     }
-    let why = match request.to {
+
+    // Only a restore to a running server creates search indexes.
+    let reason = match request.to {
         Destination::Uri(_) => None,
         Destination::Archive => Some("a dump cannot hold it"),
         Destination::Cluster(_) => Some("only a mongos can create it"),
@@ -94,11 +102,12 @@ pub async fn chosen_by(
             Some("`headwater build-indexes DIR --to-uri URI` creates it once the server has a mongot")
         }
     };
-    let impossible = chosen
-        .search_indexes
-        .iter()
-        .filter_map(|index| Some(format!("{index}: {}", why?)));
-    chosen.left_out.extend(impossible);
+    if let Some(reason) = reason {
+        for index in &chosen.search_indexes {
+            chosen.left_out.push(format!("{index}: {reason}"));
+        }
+    }
+
     if request.to == Destination::Archive {
         chosen = expressible(chosen);
     }

@@ -1,4 +1,4 @@
-//! The Restore child: carries out restores to running servers, one after the other, and resumes them after a crash.
+//! The restore actor: carries out restores to running servers, one after the other, and resumes them after a crash.
 //!
 //! A restore whose target or store is not available is suspended. Its cursor is kept, so an interrupted attempt costs
 //! little; other restores get their turn, and it is retried until a user cancels it.
@@ -41,14 +41,14 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The longest pause. Other restores have their turn meanwhile.
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// A restore that has been held up for this long is suspended if another one waits.
-const STEPS_BACK_AFTER: Duration = Duration::from_secs(10);
+const YIELDS_AFTER: Duration = Duration::from_secs(10);
 /// How often to check whether a user has ended the running restore.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The actor that restores a replica set to servers.
 pub struct RestoreActor {
     set: Arc<ReplicaSetContext>,
-    resting: BTreeMap<u64, RetryAfter>,
+    suspended: BTreeMap<u64, RetryAfter>,
     tidied: bool,
     /// As of the last removal of long rules.
     named_rules: NamedRules,
@@ -64,7 +64,7 @@ impl RestoreActor {
     pub fn new(set: Arc<ReplicaSetContext>) -> Self {
         RestoreActor {
             set,
-            resting: BTreeMap::new(),
+            suspended: BTreeMap::new(),
             tidied: false,
             named_rules: NamedRules::default(),
         }
@@ -95,19 +95,19 @@ impl RestoreActor {
             self.named_rules = named_rules;
         }
 
-        let over: Vec<u64> = self
-            .resting
+        let ended: Vec<u64> = self
+            .suspended
             .keys()
             .copied()
             .filter(|id| !is_running(state, *id))
             .collect();
-        for id in over {
+        for id in ended {
             self.forget(id).await;
         }
     }
 
     async fn forget(&mut self, id: u64) {
-        self.resting.remove(&id);
+        self.suspended.remove(&id);
         headwater_backup::replica_set::scratch::remove_scratch(&self.set.ctx, id).await;
         let state = self.set.ctx.control.state();
         // A user may have resumed it already.
@@ -119,32 +119,32 @@ impl RestoreActor {
 
     fn retry_later(&mut self, id: u64) {
         let now = Instant::now();
-        let rest = self.resting.entry(id).or_insert_with(|| RetryAfter {
+        let retry = self.suspended.entry(id).or_insert_with(|| RetryAfter {
             until: now,
             backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
         });
-        rest.until = now + rest.backoff.next_pause();
+        retry.until = now + retry.backoff.next_pause();
     }
 
     /// The next restore to carry out.
     fn next<'a>(&self, state: &'a State) -> Option<(u64, &'a Restore)> {
         let now = Instant::now();
         let ours = state.restores.iter().filter(|(_, restore)| self.is_ours(restore));
-        let rested = |id: &u64| self.resting.get(id).is_none_or(|rest| rest.until <= now);
-        ours.map(|(id, restore)| (*id, restore)).find(|(id, _)| rested(id))
+        let is_due = |id: &u64| self.suspended.get(id).is_none_or(|retry| retry.until <= now);
+        ours.map(|(id, restore)| (*id, restore)).find(|(id, _)| is_due(id))
     }
 
     /// Returns once this restore has been held up for a while and another one waits; gives the reason of the delay.
     async fn wait_for_other_restores(&self, id: u64, reporter: &ProgressReporter) -> String {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let Some(why) = reporter.held_up_for(STEPS_BACK_AFTER) else {
+            let Some(reason) = reporter.held_up_for(YIELDS_AFTER) else {
                 continue;
             };
             let state = self.set.ctx.control.state();
             let mut others = state.restores.iter().filter(|(other, _)| **other != id);
-            if others.any(|(other, restore)| self.is_ours(restore) && !self.resting.contains_key(other)) {
-                return why;
+            if others.any(|(other, restore)| self.is_ours(restore) && !self.suspended.contains_key(other)) {
+                return reason;
             }
         }
     }
@@ -171,11 +171,12 @@ impl Work for RestoreActor {
         let (state, record) = self.set.record()?;
         self.tidy(&state).await;
         let Some((id, restore)) = self.next(&state) else {
-            let rested = self.resting.values().map(|rest| rest.until).min();
-            return Ok(rested.map_or(NextStep::Idle, |at| {
+            let next_retry = self.suspended.values().map(|retry| retry.until).min();
+            return Ok(next_retry.map_or(NextStep::Idle, |at| {
                 NextStep::After(at.saturating_duration_since(Instant::now()))
             }));
         };
+
         tracing::info!(
             restore = id,
             "{}",
@@ -185,36 +186,39 @@ impl Work for RestoreActor {
             }
         );
         let reporter = Arc::new(ProgressReporter::new(self.set.clone(), id, restore));
-        let carried = carry_out(self.set.clone(), id, restore.clone(), reporter.clone());
+        let running = carry_out(self.set.clone(), id, restore.clone(), reporter.clone());
         let outcome = tokio::select! {
             biased;
-            outcome = carried => outcome,
-            why = self.wait_for_other_restores(id, &reporter) => Err(RestoreError::Passing(why)),
+            outcome = running => outcome,
+            reason = self.wait_for_other_restores(id, &reporter) => Err(RestoreError::Transient(reason)),
             () = self.until_ended_by_a_user(id) => {
                 tracing::info!(restore = id, "restore was ended by a user");
                 self.forget(id).await;
                 return Ok(NextStep::DONE);
             }
         };
+
         let (ended, error, loaded) = match outcome {
             Ok(loaded) => (RestoreState::Finished, None, loaded),
-            Err(RestoreError::Passing(text)) => {
+            Err(RestoreError::Transient(text)) => {
                 tracing::warn!(restore = id, error = text, "restore was interrupted; trying again");
                 self.retry_later(id);
                 // A failure does no harm. Whether a user has ended the restore is checked above.
-                if let Err(refused) = reporter.held_up(&text).await {
-                    tracing::info!(restore = id, error = %refused.message, "the error of a restore could not be recorded");
+                if let Err(error) = reporter.held_up(&text).await {
+                    tracing::info!(restore = id, error = %error.message, "the error of a restore could not be recorded");
                 }
                 return Ok(NextStep::DONE);
             }
             Err(RestoreError::Final(text)) => (RestoreState::Failed, Some(text), Loaded::default()),
         };
+
         for line in reporter.skipped.lines() {
             tracing::warn!(restore = id, "{line}");
         }
         for remark in loaded.left_out.iter().chain(&loaded.remarks) {
             tracing::info!(restore = id, "{remark}");
         }
+
         let seconds = (self.set.ctx.host.clock.now_ms() - restore.created_ms) / 1000;
         let progress = reporter.ended(ended, error, &loaded);
         // The verdict comes first, so that whoever sees the end also sees the report.
@@ -227,15 +231,13 @@ impl Work for RestoreActor {
             error = progress.error,
             "restore ended"
         );
-        submit(
-            &self.set.ctx.control,
-            Command::UpdateRestore {
-                id,
-                epoch: record.epoch,
-                progress,
-            },
-        )
-        .await?;
+        let command = Command::UpdateRestore {
+            id,
+            epoch: record.epoch,
+            progress,
+        };
+        submit(&self.set.ctx.control, command).await?;
+
         // Only after the end is recorded: without its cursor the restore could not be resumed after a crash, and would
         // be reported as failed.
         self.forget(id).await;
@@ -259,16 +261,16 @@ impl Work for RestoreActor {
 /// Why a restore stopped.
 enum RestoreError {
     /// A later attempt, from the cursor, may succeed.
-    Passing(String),
+    Transient(String),
     /// No later attempt can succeed.
     Final(String),
 }
 
 impl From<RequestError> for RestoreError {
-    fn from(refusal: RequestError) -> Self {
-        match refusal.kind {
-            RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => RestoreError::Passing(refusal.message),
-            _ => RestoreError::Final(refusal.message),
+    fn from(error: RequestError) -> Self {
+        match error.kind {
+            RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => RestoreError::Transient(error.message),
+            _ => RestoreError::Final(error.message),
         }
     }
 }
@@ -279,18 +281,19 @@ async fn carry_out(
     restore: Restore,
     reporter: Arc<ProgressReporter>,
 ) -> Result<Loaded, RestoreError> {
-    let kept = stored_request(id, &restore)?;
+    let stored = stored_request(id, &restore)?;
     let cursor = cursors::read(&set, id, &restore.cursor_json).await?;
-    let begun = !restore.cursor_json.is_empty();
-    let settings = |version: &str| load_settings(&kept.request, version, set.ctx.control.state().level);
-    let ended = match &kept.request.to {
+    let has_begun = !restore.cursor_json.is_empty();
+    let settings = |version: &str| load_settings(&stored.request, version, set.ctx.control.state().level);
+
+    let ended = match &stored.request.to {
         Destination::Archive | Destination::Dbpath(_) => {
             return Err(RestoreError::Final("the restore has no target server".into()));
         }
         Destination::Uri(uri) => {
             let opened = source_of(&set, id, &restore, &reporter.skipped).await?;
             reporter.expect(opened.chosen.bytes());
-            let target = reached(uri, begun, &reporter)
+            let target = connect(uri, has_begun, &reporter)
                 .await?
                 .withholding_messages(opened.ruled.is_some());
             let settings = settings(&opened.version);
@@ -307,30 +310,34 @@ async fn carry_out(
         Destination::Cluster(targets) => {
             let (old, version) = old_cluster(&set, id, &restore, &reporter.skipped).await?;
             reporter.expect(old.shards.iter().map(|(_, chosen)| chosen.bytes()).sum());
-            let new = new_cluster(set.id.set(), &old.catalog.routing, targets, begun, &reporter).await?;
+            let new = new_cluster(set.id.set(), &old.catalog.routing, targets, has_begun, &reporter).await?;
             rebuild(&old, &new, &settings(&version), cursor, &*reporter).await
         }
     };
-    ended.map_err(|e| match e {
-        LoadError::Unreachable { .. } if begun || reporter.has_saved_cursor() => RestoreError::Passing(e.to_string()),
-        LoadError::Keep(_) | LoadError::Source(SourceError::Away(_)) => RestoreError::Passing(e.to_string()),
+
+    ended.map_err(|error| match error {
+        LoadError::Unreachable { .. } if has_begun || reporter.has_saved_cursor() => {
+            RestoreError::Transient(error.to_string())
+        }
+        LoadError::Keep(_) | LoadError::Source(SourceError::Away(_)) => RestoreError::Transient(error.to_string()),
         other => RestoreError::Final(other.to_string()),
     })
 }
 
-/// Connects to a target. `begun` means that the connection string has worked before, so an error now, such as in DNS, may pass.
-async fn reached(uri: &str, begun: bool, reporter: &Arc<ProgressReporter>) -> Result<Target, RestoreError> {
+/// Connects to a target. If `has_begun`, the connection string has worked before, so an error now, such as in DNS, may pass.
+async fn connect(uri: &str, has_begun: bool, reporter: &Arc<ProgressReporter>) -> Result<Target, RestoreError> {
     let target = Target::of(reporter.set.id.deployment(), uri, CONNECTIONS).await;
-    let target = target.map_err(|e| {
-        if begun {
-            RestoreError::Passing(e.to_string())
+    let target = target.map_err(|error| {
+        if has_begun {
+            RestoreError::Transient(error.to_string())
         } else {
-            RestoreError::Final(e.to_string())
+            RestoreError::Final(error.to_string())
         }
     })?;
+
     let reporter = reporter.clone();
     let target = target.on(&reporter.set.ctx.host);
-    Ok(target.with_listener(Arc::new(move |why| reporter.record_progress(why))))
+    Ok(target.with_listener(Arc::new(move |reason| reporter.record_obstacle(reason))))
 }
 
 /// Connects to the members of a new cluster. `config` is the name of the config servers' replica set.
@@ -338,18 +345,20 @@ async fn new_cluster(
     config: &str,
     routing: &Routing,
     targets: &BTreeMap<String, String>,
-    begun: bool,
+    has_begun: bool,
     reporter: &Arc<ProgressReporter>,
 ) -> Result<NewCluster, RestoreError> {
-    let (mut of_config, mut shards) = (None, BTreeMap::new());
+    let mut of_config = None;
+    let mut shards = BTreeMap::new();
     for (member, uri) in targets {
-        let target = reached(uri, begun, reporter).await?;
+        let target = connect(uri, has_begun, reporter).await?;
         if member == config {
             of_config = Some(target);
         } else {
             shards.insert(routing.shard_named(member).unwrap_or(member).to_owned(), target);
         }
     }
+
     let config =
         of_config.ok_or_else(|| RestoreError::Final("no target is specified for the config servers".into()))?;
     Ok(NewCluster { config, shards })

@@ -53,24 +53,27 @@ impl StoredRequest {
 fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
     const NUMBERS_AND_FIELDS: usize = 100;
     let mut used = 0;
-    let fits = view.namespaces.iter().take_while(|n| {
-        used += n.from.len() + n.to.len() + NUMBERS_AND_FIELDS;
+    let fits = view.namespaces.iter().take_while(|namespace| {
+        used += namespace.from.len() + namespace.to.len() + NUMBERS_AND_FIELDS;
         used <= budget
     });
     let left_out = view.namespaces.split_off(fits.count());
     view.namespaces_left_out += left_out.len() as u64;
-    view.bytes_left_out += left_out.iter().map(|n| n.bytes).sum::<u64>();
-    view.backup_filter = few(view.backup_filter.as_slice()).pop();
+    view.bytes_left_out += left_out.iter().map(|namespace| namespace.bytes).sum::<u64>();
+
+    view.backup_filter = first_lines(view.backup_filter.as_slice()).pop();
     // Viewers and support bundles see this view, and a filter may quote personal data.
     if let Some(rules) = &mut view.rules {
         rules.collections.clear();
         rules.trial = None;
     }
+
     let mut used = 0;
     view.search_indexes.retain(|index| {
         used += index.namespace.len() + index.name.len() + index.command.len();
         used <= SEARCH_KEPT_BYTES
     });
+
     for list in [
         &mut view.accounts,
         &mut view.expiring,
@@ -79,7 +82,7 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
         &mut view.left_out,
         &mut view.unchecked,
     ] {
-        *list = few(list);
+        *list = first_lines(list);
     }
 
     let surplus = view.after_losses.len().saturating_sub(limits::RESTORE_LOSSES_KEPT);
@@ -88,15 +91,15 @@ fn shortened(mut view: RestorePlanView, budget: usize) -> RestorePlanView {
 }
 
 /// The first lines of a list, shortened, and the number of the others.
-fn few(list: &[String]) -> Vec<String> {
+fn first_lines(list: &[String]) -> Vec<String> {
     const LINES: usize = 8;
     const CHARACTERS: usize = 120;
     let shortened = |line: &String| line.chars().take(CHARACTERS).collect();
-    let mut few: Vec<String> = list.iter().take(LINES).map(shortened).collect();
+    let mut lines: Vec<String> = list.iter().take(LINES).map(shortened).collect();
     if let more @ 1.. = list.len().saturating_sub(LINES) {
-        few.push(format!("and {more} more"));
+        lines.push(format!("and {more} more"));
     }
-    few
+    lines
 }
 
 /// What an ended restore has left out, and its remarks, as the control state stores them.
@@ -111,8 +114,12 @@ pub fn stored_lists(level: Level, left_out: &[String], remarks: &[String]) -> (V
 
 /// Reads the stored request of a restore.
 pub fn stored_request(id: u64, restore: &Restore) -> Result<StoredRequest, RequestError> {
-    serde_json::from_str(&restore.request_json)
-        .map_err(|e| RequestError::new(RequestErrorKind::Internal, format!("restore {id} cannot be read: {e}")))
+    serde_json::from_str(&restore.request_json).map_err(|error| {
+        RequestError::new(
+            RequestErrorKind::Internal,
+            format!("restore {id} cannot be read: {error}"),
+        )
+    })
 }
 
 #[cfg(test)]

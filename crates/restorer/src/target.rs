@@ -24,7 +24,7 @@ pub struct RestoreTarget {
     pub(super) chosen: Chosen,
 }
 
-/// Refuses a target address with a database in its path, unless it is the database of the login: the user may expect
+/// Rejects a target address with a database in its path, unless it is the database of the login: the user may expect
 /// the restore to go there, and it would not.
 pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -> Result<(), RequestError> {
     let Destination::Uri(uri) = &request.to else {
@@ -33,6 +33,7 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
     let Some(database) = stray_database(uri) else {
         return Ok(());
     };
+
     let from: BTreeSet<&str> = chosen.items.iter().map(|item| item.from.db.as_str()).collect();
     let renames = from
         .iter()
@@ -47,7 +48,7 @@ pub(super) fn refuse_stray_database(request: &RestoreRequest, chosen: &Chosen) -
 }
 
 impl RestoreTarget {
-    /// Checks the target and adds the findings to the plan. Refuses a restore that cannot succeed. Returns the connection, if
+    /// Checks the target and adds the findings to the plan. Rejects a restore that cannot succeed. Returns the connection, if
     /// a server has answered.
     pub async fn inspect_target(
         &self,
@@ -69,42 +70,44 @@ impl RestoreTarget {
             }
             Destination::Uri(uri) => uri,
         };
+
         let target = Target::connect_to_inspect(view.replica_set.deployment(), uri)
             .await
-            .map_err(|e| refusal(&e))?
+            .map_err(|error| request_error(&error))?
             .on(host);
         let settings = load_settings(request, &self.version, level);
-        let foreseen = predict_errors(&*self.source, &self.chosen, &target, &settings).await;
-        let foreseen = match foreseen {
+        let prediction = predict_errors(&*self.source, &self.chosen, &target, &settings).await;
+        let prediction = match prediction {
             // The target may still be starting.
             Err(LoadError::Unreachable { target, detail }) => {
                 view.unreachable = Some(format!("the target {target} cannot be reached: {detail}"));
                 return Ok(None);
             }
             Err(error) => {
-                let mut rejection = refusal(&error);
+                let mut rejection = request_error(&error);
                 let asks_for_more = request.with_users || request.all_users || request.with_settings;
                 if asks_for_more && matches!(error, LoadError::Exists { .. }) {
                     rejection.message += ". To add only the accounts or settings, pass --skip-collections";
                 }
                 return Err(losses::mentioned(&view.after_losses, rejection));
             }
-            Ok(foreseen) => foreseen,
+            Ok(prediction) => prediction,
         };
-        view.dropped = foreseen.dropped.iter().map(ToString::to_string).collect();
-        view.search_indexes = foreseen.search_indexes.iter().map(SearchIndex::planned).collect();
-        view.unchecked = foreseen.unchecked;
-        view.remarks.extend(foreseen.remarks);
-        view.left_out.extend(foreseen.left_out);
+
+        view.dropped = prediction.dropped.iter().map(ToString::to_string).collect();
+        view.search_indexes = prediction.search_indexes.iter().map(SearchIndex::planned).collect();
+        view.unchecked = prediction.unchecked;
+        view.remarks.extend(prediction.remarks);
+        view.left_out.extend(prediction.left_out);
         Ok(Some(target))
     }
 }
 
-fn refusal(fault: &LoadError) -> RequestError {
-    let kind = match fault {
+fn request_error(error: &LoadError) -> RequestError {
+    let kind = match error {
         LoadError::Uri { .. } => RequestErrorKind::Invalid,
         LoadError::Source(_) => RequestErrorKind::Unavailable,
         _ => RequestErrorKind::Conflict,
     };
-    RequestError::new(kind, fault.to_string())
+    RequestError::new(kind, error.to_string())
 }

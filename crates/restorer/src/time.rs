@@ -104,11 +104,11 @@ pub(crate) async fn of_cluster(members: &Members, ms: i64) -> Result<Resolved, R
 fn combined(of_members: &[Located]) -> Resolved {
     let boundaries = Vec::from_iter(of_members.iter().map(|located| located.boundary));
     let (at, disagreement) = clock::of_members(&boundaries);
-    let of_one = of_members.iter().find_map(|located| located.doubt);
+    let member_doubt = of_members.iter().find_map(|located| located.doubt);
 
     Resolved {
         at,
-        doubt: disagreement.or(of_one),
+        doubt: disagreement.or(member_doubt),
     }
 }
 
@@ -141,13 +141,16 @@ async fn plan_from_stored(
         None => Vec::new(),
     };
 
-    let found = located.iter().map(|one| (one.incarnation, one.boundary)).collect();
+    let found = located
+        .iter()
+        .map(|located| (located.incarnation, located.boundary))
+        .collect();
     let plan = match plan(&bases, &ranges, current, &Wanted::WallClock { ms, found }) {
         Ok(plan) => shortened(&set.ctx.control.state(), &set.id, plan),
         Err(rejection) => return Ok(Err(rejection)),
     };
 
-    let chosen = located.into_iter().rfind(|one| one.boundary.last == plan.until);
+    let chosen = located.into_iter().rfind(|located| located.boundary.last == plan.until);
     let chosen = chosen.ok_or_else(|| RequestError::internal("the plan for a time ends at another position"))?;
     Ok(Ok((plan, chosen)))
 }
@@ -182,7 +185,7 @@ async fn locate(
     for range in ranges {
         // A stretch whose positions are all later has the second only if they are ahead, and no earlier stretch has its end.
         let seems_later = range.start.ts.seconds() > second;
-        if seems_later && all.iter().any(|one| one.boundary.next.is_some()) {
+        if seems_later && all.iter().any(|located| located.boundary.next.is_some()) {
             continue;
         }
 

@@ -21,20 +21,20 @@ use crate::stored::{StoredRequest, stored_request};
 const UNNAMED_KEPT_MS: i64 = 24 * 3_600_000;
 
 /// Where the long rules of a replica set's restores are.
-struct Place {
+struct RulesStore {
     objects: Arc<dyn Objects>,
     directory: String,
 }
 
-impl Place {
-    async fn of(ctx: &NodeContext, set: &ReplicaSetId) -> Result<Place, StoreError> {
+impl RulesStore {
+    async fn of(ctx: &NodeContext, set: &ReplicaSetId) -> Result<RulesStore, StoreError> {
         let location = Location::of(&ctx.control.state(), set)?;
         let objects: Arc<dyn Objects> = match &ctx.private_objects {
             Some(private) => Arc::new(private.clone()),
             // There is a backup to restore, so the store has its wrapped key already.
             None => location.objects_in(ctx, &ctx.objects, Purpose::Read).await?,
         };
-        Ok(Place {
+        Ok(RulesStore {
             objects,
             directory: cursors::rules_directory(&location.id),
         })
@@ -55,9 +55,9 @@ pub(crate) async fn move_to_store(ctx: &NodeContext, stored: &mut StoredRequest)
         ..RestoreRules::default()
     });
 
-    let place = Place::of(ctx, &stored.view.replica_set).await?;
+    let store = RulesStore::of(ctx, &stored.view.replica_set).await?;
     let name = cursors::rules_name(ctx.now_ms(), ctx.host.entropy.number());
-    place.objects.put(&place.key(&name), rules.encoded().into()).await?;
+    store.objects.put(&store.key(&name), rules.encoded().into()).await?;
     stored.rules_object = Some(name);
     Ok(())
 }
@@ -73,8 +73,8 @@ pub async fn whole_request(ctx: &NodeContext, id: u64, restore: &Restore) -> Res
         RequestError::new(RequestErrorKind::Conflict, message)
     };
 
-    let place = Place::of(ctx, &restore.replica_set).await?;
-    let bytes = match place.objects.get(&place.key(name)).await {
+    let store = RulesStore::of(ctx, &restore.replica_set).await?;
+    let bytes = match store.objects.get(&store.key(name)).await {
         Err(StoreError::NotFound(_)) => return Err(lost()),
         read => read?,
     };
@@ -116,13 +116,13 @@ impl NamedRules {
         }
     }
 
-    /// Deletes the objects that nobody will read, since they may list people.
+    /// Deletes the objects that nobody will read, since they may contain personal data.
     pub async fn remove_unneeded(&self, ctx: &NodeContext, set: &ReplicaSetId) -> Result<(), StoreError> {
-        let place = Place::of(ctx, set).await?;
-        for object in place.objects.list(&place.directory).await? {
-            let name = object.key.strip_prefix(&place.directory).unwrap_or_default();
+        let store = RulesStore::of(ctx, set).await?;
+        for object in store.objects.list(&store.directory).await? {
+            let name = object.key.strip_prefix(&store.directory).unwrap_or_default();
             if !self.is_needed(name, ctx.expiry_time_ms()) {
-                unless_immutable(place.objects.delete(&object.key).await)?;
+                unless_immutable(store.objects.delete(&object.key).await)?;
             }
         }
         Ok(())

@@ -74,7 +74,10 @@ impl Trial<'_> {
         let mut remarks = warnings(self.request);
 
         if self.request.to.is_streamed() && !set.validators.is_empty() {
-            let names = readable::some_of(set.validators.iter().map(|one| &one.to), set.validators.len());
+            let names = readable::some_of(
+                set.validators.iter().map(|validator| &validator.to),
+                set.validators.len(),
+            );
             remarks.push(format!(
                 "documents of {names} may fail their validator after the rules; only --to-uri checks that"
             ));

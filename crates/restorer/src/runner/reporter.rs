@@ -86,6 +86,7 @@ impl ProgressReporter {
         progress.state = state;
         progress.error = error;
         progress.ended_ms = end_time(&self.set.ctx.control.state(), self.set.ctx.host.clock.now_ms());
+
         let left_out = [self.lost(), loaded.left_out.clone()].concat();
         (progress.left_out, progress.remarks) =
             stored_lists(self.set.ctx.control.state().level, &left_out, &loaded.remarks);
@@ -129,29 +130,29 @@ impl ProgressReporter {
     }
 
     /// Reports why the restore is suspended.
-    pub(super) async fn held_up(&self, why: &str) -> Result<(), RequestError> {
-        self.lock().progress.error = Some(why.to_owned());
+    pub(super) async fn held_up(&self, reason: &str) -> Result<(), RequestError> {
+        self.lock().progress.error = Some(reason.to_owned());
         self.submit().await
     }
 
     /// Records why the target cannot be written to at present; `None` when it can be again.
-    pub(super) fn record_progress(&self, why: Option<&str>) {
+    pub(super) fn record_obstacle(&self, reason: Option<&str>) {
         {
             let mut reported = self.lock();
-            if reported.progress.error.is_some() != why.is_some() {
+            if reported.progress.error.is_some() != reason.is_some() {
                 // The next report is sent at once, since the user should see this change.
                 reported.last = None;
             }
-            reported.held_up_since = why.map(|_| reported.held_up_since.unwrap_or_else(Instant::now));
+            reported.held_up_since = reason.map(|_| reported.held_up_since.unwrap_or_else(Instant::now));
         }
-        self.report_if_due(|progress| progress.error = why.map(str::to_owned));
+        self.report_if_due(|progress| progress.error = reason.map(str::to_owned));
     }
 
     /// Why the restore is held up, if it has been for at least `span`.
     pub(super) fn held_up_for(&self, span: Duration) -> Option<String> {
         let reported = self.lock();
         let is_long = reported.held_up_since.is_some_and(|since| since.elapsed() >= span);
-        reported.progress.error.clone().filter(|_| is_long)
+        if is_long { reported.progress.error.clone() } else { None }
     }
 
     /// Changes the progress, and reports it unless that was just done.
@@ -166,6 +167,7 @@ impl ProgressReporter {
             }
             due
         };
+
         // Without a majority, reports would pile up behind the one that waits.
         if due && self.in_order.try_lock().is_ok() {
             let this = self.clone();
@@ -194,12 +196,13 @@ impl Observer for ProgressReporter {
         let (lost, _) = stored_warnings(&self.lost(), &[]);
         if self.lock().progress.left_out != lost {
             self.lock().progress.left_out = lost;
-            self.submit().await.map_err(|refusal| refusal.message)?;
+            self.submit().await.map_err(|error| error.message)?;
         }
+
         let cursor_json = cursors::keep(&self.set, self.id, cursor).await?;
         self.lock().progress.cursor_json = cursor_json;
         self.lock().findings = cursor.findings();
-        self.submit().await.map_err(|r| r.message)
+        self.submit().await.map_err(|error| error.message)
     }
 
     fn progress(&self, step: Step, documents: u64, bytes: u64) {
