@@ -50,14 +50,15 @@ impl Access {
     pub fn bearer(&self, key: &str) -> Option<Principal> {
         let state = self.ctx.control.state();
         let id = key_id(key)?;
-        let known = state.keys.get(id)?;
+        let record = state.keys.get(id)?;
+
         // `blake3::Hash` compares in constant time.
-        let fits = blake3::Hash::from_hex(&known.hash).is_ok_and(|hash| hash == blake3::hash(key.as_bytes()));
-        fits.then(|| Principal {
-            name: known.name.clone(),
+        let is_valid = blake3::Hash::from_hex(&record.hash).is_ok_and(|hash| hash == blake3::hash(key.as_bytes()));
+        is_valid.then(|| Principal {
+            name: record.name.clone(),
             id: id.to_owned(),
-            role: known.role,
-            scope: known.scope.clone(),
+            role: record.role,
+            scope: record.scope.clone(),
         })
     }
 
@@ -87,12 +88,15 @@ impl Access {
     /// Creates a key. Only this answer has its secret.
     pub async fn create_key(&self, request: CreateKey) -> Result<CreatedKey, RequestError> {
         check(&request)?;
-        let (mut id, mut secret) = ([0; 4], [0; 32]);
+
+        let mut id = [0; 4];
+        let mut secret = [0; 32];
         let entropy = &self.ctx.host.entropy;
         entropy.fill(&mut id);
         entropy.fill(&mut secret);
         let text = key_text(id, secret);
         let id = key_id(&text).unwrap_or_default().to_owned();
+
         let key = Key {
             name: request.name,
             role: request.role,
@@ -101,6 +105,7 @@ impl Access {
             created_ms: self.ctx.now_ms(),
         };
         let view = view(&id, &key);
+
         submit(&self.ctx.control, Command::AddKey { id, key }).await?;
         Ok(CreatedKey { key: text, view })
     }

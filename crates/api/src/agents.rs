@@ -49,17 +49,21 @@ pub struct Ingest {
 impl Ingest {
     /// The deployments that an agent shall stream: those of which it has the lease, limited to the scope of its key.
     pub async fn orders(&self, mut request: OrdersRequest) -> Result<OrdersReply, RequestError> {
-        let sent = request.clone();
-        request.clusters.retain(|report| sent.covers(&report.deployment));
-        request.faults.retain(|fault| sent.covers(&fault.deployment));
-        request.tried.retain(|tried| sent.covers(&tried.deployment));
+        let unfiltered = request.clone();
+        request.clusters.retain(|report| unfiltered.covers(&report.deployment));
+        request.faults.retain(|fault| unfiltered.covers(&fault.deployment));
+        request.tried.retain(|tried| unfiltered.covers(&tried.deployment));
         self.agents.record(request.clone()).await;
+
         let mut states = self.ctx.control.watch();
-        let deployments = states.borrow().deployments.len();
+        let deployments_before = states.borrow().deployments.len();
         let mut reply = self.orders_of_leader(&request).await?;
+
+        // An agent without work may wait here for a new deployment or a lease.
         if request.wait_ms > 0 && reply.deployments.is_empty() && reply.trials.is_empty() {
             let has_news = |state: &Arc<State>| {
-                state.deployments.len() > deployments || state.leases.values().any(|lease| lease.agent == request.agent)
+                state.deployments.len() > deployments_before
+                    || state.leases.values().any(|lease| lease.agent == request.agent)
             };
             let wait = Duration::from_millis(request.wait_ms.min(limits::ORDERS_MAX_WAIT_MS));
             let news = states.wait_for(has_news).map(|state| state.is_ok());
@@ -67,6 +71,7 @@ impl Ingest {
                 reply = self.orders_of_leader(&request).await?;
             }
         }
+
         // Filtered again for a leader of an earlier release, because an order contains a password: the agent may claim the id
         // of another one, or its key may have been replaced by one with a smaller scope.
         reply.deployments.retain(|order| request.covers(&order.deployment));
@@ -77,7 +82,7 @@ impl Ingest {
     async fn orders_of_leader(&self, request: &OrdersRequest) -> Result<OrdersReply, RequestError> {
         match self.router.try_call_leader(PeerRequest::Orders(request.clone())).await {
             // Without a leader the agents go on as they are.
-            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => Ok(self.local_orders(request)),
+            Err(error) if error.kind == RequestErrorKind::Unavailable => Ok(self.local_orders(request)),
             answer => answer,
         }
     }
@@ -110,6 +115,7 @@ impl Ingest {
         if let PeerRequest::Open(_, request) = &call {
             self.register(set, request).await?;
         }
+
         let patience = match call {
             PeerRequest::Open(..) => SHORT,
             // The others bring data.
@@ -120,18 +126,19 @@ impl Ingest {
 
     /// Lets the owners answer a batch of reports.
     pub async fn polls(&self, batch: PollBatch) -> Result<PollReplies, RequestError> {
-        let most = limits::POLLS_PER_BATCH;
-        if batch.polls.len() > most {
+        let limit = limits::POLLS_PER_BATCH;
+        if batch.polls.len() > limit {
             return Err(RequestError::invalid(format!(
-                "the batch has over {most} reports; split it"
+                "the batch has over {limit} reports; split it"
             )));
         }
+
         let replies = batch.polls.into_iter().map(async |(set, report)| {
             let reply = async {
                 if self.router.is_local(&set) {
                     return self.poll_here(&set, report).await;
                 }
-                let _turn = self.forwards.acquire().await;
+                let _permit = self.forwards.acquire().await;
                 self.poll(&set, report).await
             };
             tokio::time::timeout(BATCH_WITHIN, reply).await.ok()?.ok()
@@ -147,9 +154,13 @@ impl Ingest {
         mut request: PollRequest,
     ) -> Result<PollReply, RequestError> {
         let arrived = self.peers.heartbeats().earliest_arrival();
-        let (owned, compared) = (self.ownership.owned(set).await?, request.compared.take());
+        let owned = self.ownership.owned(set).await?;
+        let compared = request.compared.take();
+
         let mut reply = owned.set.poll(request, arrived).await?;
-        if let Some(report) = compared.filter(|_| !reply.reopen) {
+        if let Some(report) = compared
+            && !reply.reopen
+        {
             reply.compare = owned.source_reported(report).await;
         }
         Ok(reply)
@@ -160,11 +171,13 @@ impl Ingest {
         if self.router.is_local(set) {
             return self.poll_here(set, request).await;
         }
-        // An owner takes a report for the present state. It allows for its own pauses, but cannot know those of this node.
+
+        // The owner assumes that a report is fresh. It corrects for pauses of its own process, but cannot see those of this one.
         if self.peers.heartbeats().earliest_arrival().elapsed() > health::REPORTS_WITHIN {
             let message = "this node stood still, so the report may be outdated; send a new one";
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
+
         let call = PeerRequest::Poll(set.clone(), request);
         self.router.call_owner(set, call, Bytes::new(), SHORT).await
     }
@@ -180,6 +193,7 @@ impl Ingest {
                 format!("deployment {} is stopped", set.deployment()),
             ));
         }
+
         source_guard::check_source(
             set.set(),
             &request.members,
@@ -187,11 +201,12 @@ impl Ingest {
             &self.ctx.tuning.backing_sets,
         )?;
         sharding::check_belongs(&state, deployment, set)?;
-        let known = state.replica_sets.get(set).map(|record| &record.source_version);
+
+        let known_version = state.replica_sets.get(set).map(|record| &record.source_version);
         // A source can be upgraded in place. For a replica set that is known, the command changes only the version.
-        if known != Some(&request.server_version) {
-            let looks = self.peers.health();
-            let node = placement::choose(&state, &looks, self.ctx.tuning.node_timeouts);
+        if known_version != Some(&request.server_version) {
+            let node_health = self.peers.health();
+            let node = placement::choose(&state, &node_health, self.ctx.tuning.node_timeouts);
             let command = Command::RegisterReplicaSet {
                 set: set.clone(),
                 node: node.unwrap_or(self.ctx.node),
@@ -199,7 +214,7 @@ impl Ingest {
             };
             let submitted = submit(&self.ctx.control, command).await;
             // Without a leader, a known replica set is still backed up. The next stream reports its version again.
-            if known.is_none() {
+            if known_version.is_none() {
                 submitted?;
                 tracing::info!(%set, server = %request.server_version, "a replica set is protected from now on");
             }

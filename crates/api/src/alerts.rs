@@ -32,35 +32,40 @@ fn pending(state: &State, problem: &Problem, now_ms: i64) -> AlertView {
 impl StatusViews {
     /// Like [`Alerts::alerts`], from a survey that was already made.
     pub(crate) fn all_alerts(&self, state: &State, survey: &Survey) -> Vec<AlertView> {
-        let (sights, now_ms) = (survey.alert_inputs(self), self.ctx.now_ms());
+        let inputs = survey.alert_inputs(self);
+        let now_ms = self.ctx.now_ms();
         let is_open = |id: &str| state.alerts.get(id).is_some_and(|alert| alert.ended_ms.is_none());
-        let mut problems = self.problems_now(state, &sights);
-        // An alert that is over is shown as ended, although the leader records that only within seconds.
-        let planned = alerts::plan(state, &sights, &problems, now_ms).into_iter();
-        let over: BTreeSet<String> = planned
+        let mut problems = self.problems_now(state, &inputs);
+
+        // An alert whose problem is gone is shown as ended at once, although the leader takes some seconds to record that.
+        let planned = alerts::plan(state, &inputs, &problems, now_ms).into_iter();
+        let ended_ids: BTreeSet<String> = planned
             .filter_map(|command| match command {
                 Command::EndAlert { id, .. } => Some(id),
                 _ => None,
             })
             .collect();
+
         problems.retain(|problem| !is_open(&problem.id()));
         let new = problems.iter().map(|problem| pending(state, problem, now_ms));
-        // A trouble that has returned is listed once.
+
+        // A problem that has returned is listed as pending, and its earlier alert is left out.
         let is_new = |id: &str| problems.iter().any(|problem| problem.id() == id);
         let known = state.alerts.iter().filter(|(id, _)| !is_new(id));
         let mut known: Vec<(&String, Alert)> = known.map(|(id, alert)| (id, alert.clone())).collect();
-        for (_, alert) in known.iter_mut().filter(|(id, _)| over.contains(*id)) {
+        for (_, alert) in known.iter_mut().filter(|(id, _)| ended_ids.contains(*id)) {
             alert.ended_ms = Some(now_ms);
         }
         known.sort_by_key(|(_, alert)| (alert.ended_ms.is_some(), std::cmp::Reverse(alert.begun_ms)));
+
         new.chain(known.iter().map(|(id, alert)| view(state, id, alert)))
             .collect()
     }
 
     /// All present troubles, however short they have lasted.
-    fn problems_now(&self, state: &State, sights: &AlertInputs) -> Vec<Problem> {
+    fn problems_now(&self, state: &State, inputs: &AlertInputs) -> Vec<Problem> {
         let limits = self.ctx.tuning.thresholds.at_once();
-        alerts::evaluate(state, sights, &limits, self.ctx.now_ms())
+        alerts::evaluate(state, inputs, &limits, self.ctx.now_ms())
     }
 }
 
@@ -85,6 +90,7 @@ impl Alerts {
         let missing = || RequestError::new(RequestErrorKind::NotFound, format!("there is no alert {id}"));
         let state = control.state();
         let survey = self.status.survey(&state, None).await.require_complete()?;
+
         let found = self
             .status
             .all_alerts(&state, &survey)
@@ -100,11 +106,13 @@ impl Alerts {
                 }
             }
         }
+
         let command = Command::AcknowledgeAlert {
             id: id.to_owned(),
             message: message.to_owned(),
         };
         submit(control, command).await?;
+
         let state = control.state();
         let alert = state.alerts.get(id).map(|alert| view(&state, id, alert));
         alert.ok_or_else(missing)
@@ -124,10 +132,11 @@ impl Alerts {
             async move {
                 ChannelTest {
                     channel: channel.name().to_owned(),
-                    error: sending.await.err().map(|unsent| unsent.why),
+                    error: sending.await.err().map(|error| error.why),
                 }
             }
         });
+
         // Each address of `alerts.email` is a channel here, and users see one with the first error.
         let mut results = join_all(tests).await;
         results.dedup_by(|next, first| {
@@ -143,10 +152,8 @@ impl Alerts {
 
 /// The notification that shows users whether a channel works.
 fn test_alert(cluster: &str, now_ms: i64) -> AlertView {
-    let (subject, reason) = (
-        "notifications",
-        "this is a test from `headwater alerts test`; no action is needed",
-    );
+    let subject = "notifications";
+    let reason = "this is a test from `headwater alerts test`; no action is needed";
     AlertView {
         id: AlertKind::Test.to_string(),
         event: AlertEvent::Begin,

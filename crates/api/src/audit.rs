@@ -57,15 +57,15 @@ impl Access {
     }
 
     /// Records the outcome of an action. If this fails, the entry stays without an outcome, and the log of this process has it.
-    pub async fn end_audit(&self, begun: AuditTicket, became: AuditOutcome) {
+    pub async fn end_audit(&self, ticket: AuditTicket, result: AuditOutcome) {
         let command = Command::EndAudit {
-            token: begun.0,
-            deployment: became.deployment,
-            restore: became.restore,
-            outcome: redact::text(&became.outcome),
+            token: ticket.0,
+            deployment: result.deployment,
+            restore: result.restore,
+            outcome: redact::text(&result.outcome),
         };
-        if let Err(refusal) = submit(&self.ctx.control, command).await {
-            tracing::warn!(target: "audit", "an outcome could not be recorded: {}", refusal.message);
+        if let Err(error) = submit(&self.ctx.control, command).await {
+            tracing::warn!(target: "audit", "an outcome could not be recorded: {}", error.message);
         }
     }
 

@@ -26,13 +26,13 @@ impl Snapshots {
         self.snapshot(name, &id).await
     }
 
-    /// The refusal for a snapshot that is not there, with the reason if its checkpoint failed.
+    /// The error for a snapshot that is not there, with the reason if its checkpoint failed.
     pub(crate) fn checkpoint_failed(&self, name: &DeploymentName, id: &SnapshotId) -> RequestError {
         let state = self.ctx.control.state();
         let checkpoint = state.checkpoints.get(name).and_then(|all| all.all.get(id));
         match checkpoint.map(|checkpoint| &checkpoint.outcome) {
-            Some(Outcome::Failed(why)) => {
-                let message = format!("snapshot {id} of {name} failed: {why}");
+            Some(Outcome::Failed(reason)) => {
+                let message = format!("snapshot {id} of {name} failed: {reason}");
                 RequestError::new(RequestErrorKind::Conflict, message)
             }
             _ => not_found("snapshot", id),
@@ -91,34 +91,37 @@ pub fn problems(state: &State) -> Vec<String> {
     let newest = state.checkpoints.iter().filter_map(|(name, all)| {
         let (id, newest) = all.all.iter().max_by_key(|(_, checkpoint)| checkpoint.sequence())?;
         match &newest.outcome {
-            Outcome::Failed(why) => Some(format!("{name}: snapshot {id} failed: {why}")),
+            Outcome::Failed(reason) => Some(format!("{name}: snapshot {id} failed: {reason}")),
             Outcome::Sealed => {
-                let why = newest.doubt.as_ref()?;
-                Some(format!("{name}: snapshot {id} is possibly inconsistent: {why}"))
+                let reason = newest.doubt.as_ref()?;
+                Some(format!("{name}: snapshot {id} is possibly inconsistent: {reason}"))
             }
             Outcome::Open => None,
         }
     });
-    let owed = state.deployments.iter().filter_map(|(name, deployment)| {
+
+    let stopped_balancers = state.deployments.iter().filter_map(|(name, deployment)| {
         let mode = deployment.balancer.owed.as_ref()?;
         let is_over = checkpoints::open_of(state, name).is_none();
         let text = format!("{name}: the balancer was stopped for a checkpoint and is not yet set back to {mode}");
         is_over.then_some(text)
     });
-    newest.chain(owed).collect()
+
+    newest.chain(stopped_balancers).collect()
 }
 
 /// Joins the snapshots of a cluster's members at one checkpoint into one.
 pub fn joined(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, SnapshotView)> {
-    let mut all: Vec<(i64, SnapshotView)> = Vec::new();
+    let mut merged: Vec<(i64, SnapshotView)> = Vec::new();
     for (asked_ms, view) in views {
         let snapshot = state.snapshots.get(&(view.replica_set.clone(), view.id.clone()));
         let Some(at) = snapshot.and_then(|snapshot: &Snapshot| snapshot.checkpoint) else {
-            all.push((asked_ms, view));
+            merged.push((asked_ms, view));
             continue;
         };
-        let spokesman = checkpoints::config_server_set(state, view.replica_set.deployment());
-        let mut known = all.iter_mut().map(|(_, other)| other);
+
+        let config_set = checkpoints::config_server_set(state, view.replica_set.deployment());
+        let mut known = merged.iter_mut().map(|(_, other)| other);
         match known.find(|other| other.id == view.id && !other.members.is_empty()) {
             Some(whole) => {
                 whole.logical_bytes += view.logical_bytes;
@@ -134,16 +137,16 @@ pub fn joined(views: Vec<(i64, SnapshotView)>, state: &State) -> Vec<(i64, Snaps
                 }
                 whole.members.push(view.replica_set);
             }
-            None => all.push((
+            None => merged.push((
                 asked_ms,
                 SnapshotView {
                     at: Some(at.into()),
                     members: vec![view.replica_set.clone()],
-                    replica_set: spokesman.unwrap_or(view.replica_set),
+                    replica_set: config_set.unwrap_or(view.replica_set),
                     ..view
                 },
             )),
         }
     }
-    all
+    merged
 }

@@ -33,8 +33,11 @@ impl Verification {
     pub async fn start_check(&self, name: &DeploymentName, request: &CheckRequest) -> Result<CheckView, RequestError> {
         let set = self.chosen_set(name, request.replica_set.as_deref())?;
         if let Some(copy) = &request.copy {
-            return self.ask_for(set, self.of_copy(copy, request)?, None).await;
+            return self
+                .request_check(set, self.copy_check_kind(copy, request)?, None)
+                .await;
         }
+
         let kind = match (request.source, request.data) {
             (true, full) => state::CheckKind::Source {
                 full,
@@ -43,10 +46,10 @@ impl Verification {
             (false, true) => state::CheckKind::Data,
             (false, false) => state::CheckKind::Structure,
         };
-        self.ask_for(set, kind, request.snapshot.clone()).await
+        self.request_check(set, kind, request.snapshot.clone()).await
     }
 
-    fn of_copy(&self, name: &str, request: &CheckRequest) -> Result<state::CheckKind, RequestError> {
+    fn copy_check_kind(&self, name: &str, request: &CheckRequest) -> Result<state::CheckKind, RequestError> {
         if request.source || request.snapshot.is_some() {
             return Err(RequestError::invalid(
                 "a copy is checked as a whole: omit `source` and `snapshot`",
@@ -56,6 +59,7 @@ impl Verification {
             let message = format!("there is no copy {name:?}; `headwater status` shows the copies");
             return Err(RequestError::new(RequestErrorKind::NotFound, message));
         }
+
         Ok(state::CheckKind::Copy {
             name: name.to_owned(),
             full: request.data,
@@ -78,7 +82,8 @@ impl Verification {
                 Some(planned.view.at.into())
             }
         };
-        self.ask_for(set, state::CheckKind::RestoreVerification(at), None).await
+        self.request_check(set, state::CheckKind::RestoreVerification(at), None)
+            .await
     }
 
     /// One check.
@@ -90,21 +95,24 @@ impl Verification {
     ) -> Result<CheckView, RequestError> {
         let set = self.chosen_set(name, set)?;
         let state = self.ctx.control.state();
-        let known = state.integrity_of(&set).and_then(|known| known.checks.get(&number));
-        let check = known.ok_or_else(|| not_found("check", number))?;
+        let check = state
+            .integrity_of(&set)
+            .and_then(|integrity| integrity.checks.get(&number));
+        let check = check.ok_or_else(|| not_found("check", number))?;
         Ok(view(&set, number, check))
     }
 
     /// The integrity of a replica set: its checks and its damage.
     pub async fn check_status(&self, name: &DeploymentName, set: Option<&str>) -> Result<CheckStatus, RequestError> {
         let id = self.chosen_set(name, set)?;
-        let stored = match self.ownership.to_read(&id).await {
+        let stored_bytes = match self.ownership.to_read(&id).await {
             Ok(set) => set.repository.blocks().stats().stored_bytes,
             Err(_) => 0,
         };
+
         let state = self.ctx.control.state();
-        let known = state.integrity_of(&id).cloned().unwrap_or_default();
-        let checks: Vec<CheckView> = known
+        let integrity = state.integrity_of(&id).cloned().unwrap_or_default();
+        let checks: Vec<CheckView> = integrity
             .checks
             .iter()
             .rev()
@@ -116,20 +124,24 @@ impl Verification {
                 .as_ref()
                 .is_some_and(|verification| verification.agree)
         });
+
         let verification_due =
-            scrub::verification_due(&known, self.ctx.tuning.verification_interval_s, self.ctx.now_ms()).map(rfc3339);
-        let (cycle, rhythm) = (known.scrub_cycle.as_ref(), self.ctx.tuning.scrub_schedule);
+            scrub::verification_due(&integrity, self.ctx.tuning.verification_interval_s, self.ctx.now_ms())
+                .map(rfc3339);
+        let cycle = integrity.scrub_cycle.as_ref();
+        let schedule = self.ctx.tuning.scrub_schedule;
+
         Ok(CheckStatus {
-            scrub: scrub(cycle, stored, rhythm, self.ctx.now_ms()),
-            scrub_progress: describe_scrub(cycle, stored, rhythm, self.ctx.now_ms()),
+            scrub: scrub(cycle, stored_bytes, schedule, self.ctx.now_ms()),
+            scrub_progress: describe_scrub(cycle, stored_bytes, schedule, self.ctx.now_ms()),
             next_verification: match &verification_due {
                 Some(due) => format!("the next is due at {due}"),
                 None => "none is scheduled".to_owned(),
             },
             next_verification_due: verification_due,
             last_verification: last_verification.cloned(),
-            last_verified_restore: known.verified_restore.as_ref().map(verified_restore_view),
-            damage: known
+            last_verified_restore: integrity.verified_restore.as_ref().map(verified_restore_view),
+            damage: integrity
                 .damage
                 .iter()
                 .map(|(object, damage)| damage_view(object, damage))
@@ -139,7 +151,7 @@ impl Verification {
         })
     }
 
-    async fn ask_for(
+    async fn request_check(
         &self,
         set: ReplicaSetId,
         kind: state::CheckKind,
@@ -162,53 +174,56 @@ impl Verification {
     }
 
     fn chosen_set(&self, name: &DeploymentName, set: Option<&str>) -> Result<ReplicaSetId, RequestError> {
-        match set {
-            None => self.ctx.only_set(name),
-            Some(set) => {
-                let id = ReplicaSetId::new(name.clone(), set);
-                let id = id.map_err(RequestError::invalid)?;
-                if self.ctx.control.state().replica_sets.contains_key(&id) {
-                    Ok(id)
-                } else {
-                    Err(not_found("replica set", id))
-                }
-            }
+        let Some(set) = set else {
+            return self.ctx.only_set(name);
+        };
+
+        let id = ReplicaSetId::new(name.clone(), set).map_err(RequestError::invalid)?;
+        if !self.ctx.control.state().replica_sets.contains_key(&id) {
+            return Err(not_found("replica set", id));
         }
+        Ok(id)
     }
 }
 
 /// The progress of the daily scrub; `None` if it is switched off.
 fn scrub(
     cycle: Option<&state::ScrubCycle>,
-    stored: u64,
-    rhythm: scrub::ScrubSchedule,
+    stored_bytes: u64,
+    schedule: scrub::ScrubSchedule,
     now_ms: i64,
 ) -> Option<ScrubView> {
-    let next = match scrub::due(cycle, stored, rhythm, now_ms) {
+    let next = match scrub::due(cycle, stored_bytes, schedule, now_ms) {
         ScrubStep::Off => return None,
         ScrubStep::Wait { until_ms } => Some(rfc3339(until_ms)),
         ScrubStep::Begin | ScrubStep::Read { .. } => None,
     };
     Some(ScrubView {
-        cycle_days: rhythm.cycle_days,
+        cycle_days: schedule.cycle_days,
         began: cycle.map(|cycle| rfc3339(cycle.begun_ms)),
         bytes_read: cycle.map_or(0, |cycle| cycle.bytes),
-        bytes_total: stored,
+        bytes_total: stored_bytes,
         complete: cycle.is_some_and(|cycle| cycle.whole),
         next,
     })
 }
 
-fn describe_scrub(cycle: Option<&state::ScrubCycle>, stored: u64, rhythm: scrub::ScrubSchedule, now_ms: i64) -> String {
+fn describe_scrub(
+    cycle: Option<&state::ScrubCycle>,
+    stored_bytes: u64,
+    schedule: scrub::ScrubSchedule,
+    now_ms: i64,
+) -> String {
     let so_far = cycle.map_or_else(String::new, |cycle| {
         let read = if cycle.whole {
             "everything".to_owned()
         } else {
-            format!("{} of {}", bytes(cycle.bytes), bytes(stored.max(cycle.bytes)))
+            format!("{} of {}", bytes(cycle.bytes), bytes(stored_bytes.max(cycle.bytes)))
         };
         format!("; {read} read since {}", rfc3339(cycle.begun_ms))
     });
-    let plan = match scrub::due(cycle, stored, rhythm, now_ms) {
+
+    let plan = match scrub::due(cycle, stored_bytes, schedule, now_ms) {
         ScrubStep::Off => return "the daily scrub is off: checks.fullScanInterval is 0".to_owned(),
         ScrubStep::Begin => "a new cycle begins".to_owned(),
         ScrubStep::Read { bytes: due } => format!("{} are due now", bytes(due)),
@@ -216,18 +231,19 @@ fn describe_scrub(cycle: Option<&state::ScrubCycle>, stored: u64, rhythm: scrub:
     };
     format!(
         "everything within {} days, a part every day; {plan}{so_far}",
-        rhythm.cycle_days
+        schedule.cycle_days
     )
 }
 
 /// A check as users see it.
 fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
-    let standing = &check.standing;
-    let counts = standing.counts;
-    let disagrees = standing
+    let progress = &check.standing;
+    let counts = progress.counts;
+    let disagrees = progress
         .verification
         .as_ref()
         .is_some_and(|verification| !verification.agree);
+
     CheckView {
         number,
         replica_set: set.clone(),
@@ -240,15 +256,15 @@ fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
         },
         snapshot: check.snapshot.clone(),
         copy: check.kind.copy().map(str::to_owned),
-        state: match standing.state {
+        state: match progress.state {
             state::CheckState::Running => CheckState::Running,
-            state::CheckState::Finished if standing.faults == 0 && !disagrees => CheckState::Sound,
+            state::CheckState::Finished if progress.faults == 0 && !disagrees => CheckState::Sound,
             state::CheckState::Finished => CheckState::Damaged,
             state::CheckState::Failed => CheckState::Failed,
         },
         asked: rfc3339(check.asked_ms),
-        ended: standing.ended_ms.map(rfc3339),
-        seconds: standing.took_ms as f64 / 1000.0,
+        ended: progress.ended_ms.map(rfc3339),
+        seconds: progress.took_ms as f64 / 1000.0,
         images: counts.images,
         nodes: counts.nodes,
         leaves: counts.leaves,
@@ -257,10 +273,10 @@ fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
         bytes: counts.bytes,
         bytes_total: counts.bytes_total.max(counts.bytes),
         entries: counts.entries,
-        faults: standing.faults,
-        repaired: standing.repaired,
-        findings: standing.findings.clone(),
-        verification: standing.verification.as_ref().map(|verification| VerificationView {
+        faults: progress.faults,
+        repaired: progress.repaired,
+        findings: progress.findings.clone(),
+        verification: progress.verification.as_ref().map(|verification| VerificationView {
             at: verification.at.into(),
             ways: verification.ways.clone(),
             bases: verification.bases.iter().map(base_view).collect(),
@@ -268,8 +284,8 @@ fn view(set: &ReplicaSetId, number: u64, check: &state::Check) -> CheckView {
             documents: verification.documents,
             bytes: verification.bytes,
         }),
-        documents: standing.comparison.as_ref().map(|comparison| comparison.documents),
-        error: standing.error.clone(),
+        documents: progress.comparison.as_ref().map(|comparison| comparison.documents),
+        error: progress.error.clone(),
     }
 }
 
@@ -306,23 +322,23 @@ pub(crate) fn damage_kind_text(kind: DamageKind) -> &'static str {
 }
 
 /// When the last of the wanted checks ended.
-fn last_ended_ms(known: &state::Integrity, wanted: impl Fn(&state::Check) -> bool) -> Option<i64> {
-    let all = known.checks.values().filter(|check| wanted(check));
+fn last_ended_ms(integrity: &state::Integrity, wanted: impl Fn(&state::Check) -> bool) -> Option<i64> {
+    let all = integrity.checks.values().filter(|check| wanted(check));
     all.rev().find_map(|check| check.standing.ended_ms)
 }
 
 /// When the last check of the whole backup ended that found no fault.
-pub(crate) fn last_sound_ms(known: &state::Integrity) -> Option<i64> {
-    last_ended_ms(known, |check| {
-        // These read other things than what is stored, or not all of it.
-        let is_verification = matches!(
+pub(crate) fn last_sound_ms(integrity: &state::Integrity) -> Option<i64> {
+    last_ended_ms(integrity, |check| {
+        // These kinds read the source, a second copy or only a part of the store, so they do not vouch for the whole backup.
+        let is_other_kind = matches!(
             check.kind,
             state::CheckKind::RestoreVerification(_) | state::CheckKind::Source { .. } | state::CheckKind::Copy { .. }
         );
         check.standing.state == state::CheckState::Finished
             && check.standing.faults == 0
             && check.snapshot.is_none()
-            && !is_verification
+            && !is_other_kind
     })
 }
 
@@ -342,8 +358,8 @@ fn verified_restore_view(restore: &VerifiedRestore) -> VerifiedRestoreView {
 }
 
 /// When the last successful replay check ended.
-pub(crate) fn last_verification_ms(known: &state::Integrity) -> Option<i64> {
-    last_ended_ms(known, |check| {
+pub(crate) fn last_verification_ms(integrity: &state::Integrity) -> Option<i64> {
+    last_ended_ms(integrity, |check| {
         let verification = check.standing.verification.as_ref();
         verification.is_some_and(|verification| verification.agree)
     })
@@ -351,25 +367,27 @@ pub(crate) fn last_verification_ms(known: &state::Integrity) -> Option<i64> {
 
 /// The summary of integrity in the status of a replica set.
 pub(crate) fn integrity_status(state: &State, set: &ReplicaSetId, now_ms: i64) -> IntegrityStatus {
-    let Some(known) = state.integrity_of(set) else {
+    let Some(integrity) = state.integrity_of(set) else {
         return IntegrityStatus::default();
     };
-    let last_sound = last_sound_ms(known);
-    let last_verification = last_verification_ms(known);
-    let snapshots: std::collections::BTreeSet<_> = known
+
+    let last_sound = last_sound_ms(integrity);
+    let last_verification = last_verification_ms(integrity);
+    let snapshots: std::collections::BTreeSet<_> = integrity
         .damage
         .values()
         .flat_map(|damage| damage.snapshots.iter().cloned())
         .collect();
-    let compared = scrub::last_comparison(known).and_then(|comparison| comparison.complete_ms);
+    let compared = scrub::last_comparison(integrity).and_then(|comparison| comparison.complete_ms);
     let age = |at_ms: i64| u64::try_from((now_ms - at_ms) / 1000).unwrap_or(0);
+
     IntegrityStatus {
         last_sound_check: last_sound.map(rfc3339),
         last_verification: last_verification.map(rfc3339),
         last_verification_age_seconds: last_verification.map(age),
         compared_since: compared.map(rfc3339),
         compared_age_seconds: compared.map(age),
-        damaged_objects: known.damage.len() as u64,
+        damaged_objects: integrity.damage.len() as u64,
         damaged_snapshots: snapshots.into_iter().collect(),
     }
 }

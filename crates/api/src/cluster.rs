@@ -38,7 +38,7 @@ impl Cluster {
             let from_ms = self.ctx.control.state().expiry_time_ms;
             let to_ms = self.peers.leader_now_ms();
             match submit(&self.ctx.control, Command::SetExpiryTime { from_ms, to_ms }).await {
-                // The leader has just made one of its own steps.
+                // The leader has just advanced the expiry time itself, so read it again.
                 Err(error) if error.kind == RequestErrorKind::Stale => {}
                 outcome => return outcome.map(|_| self.cluster()),
             }
@@ -48,29 +48,31 @@ impl Cluster {
     /// The nodes, as this one sees them.
     pub fn cluster(&self) -> ClusterView {
         let state = self.ctx.control.state();
-        let (voters, leader) = (self.ctx.control.voters(), self.ctx.control.leader());
+        let voters = self.ctx.control.voters();
+        let mut leader = self.ctx.control.leader();
         // A former leader that restarts alone resumes its term, but leads nobody.
-        let leader = leader.filter(|_| self.member.is_registered() || !self.lacks_majority());
-        let (looks, programs, said) = (
-            self.peers.health(),
-            self.peers.programs(),
-            self.peers.heartbeats().programs(),
-        );
-        let nodes = state.nodes.iter().map(|(id, known)| {
-            let sight = looks.get(id).copied().unwrap_or_default();
+        if leader.is_some() && !self.member.is_registered() && self.lacks_majority() {
+            leader = None;
+        }
+
+        let node_health = self.peers.health();
+        let programs = self.peers.programs();
+        let heartbeat_programs = self.peers.heartbeats().programs();
+        let nodes = state.nodes.iter().map(|(id, node)| {
+            let health = node_health.get(id).copied().unwrap_or_default();
             NodeView {
                 id: id.0,
-                address: known.address.clone(),
-                answers: !sight.is_lost(self.ctx.tuning.node_timeouts),
-                silent_ms: sight.silent_ms,
+                address: node.address.clone(),
+                answers: !health.is_lost(self.ctx.tuning.node_timeouts),
+                silent_ms: health.silent_ms,
                 voter: voters.contains(id),
                 leader: leader == Some(*id),
-                draining: known.draining,
+                draining: node.draining,
                 version: programs
                     .get(id)
-                    .or(said.get(id))
+                    .or(heartbeat_programs.get(id))
                     .map(|program| program.version.to_string()),
-                leaving: sight.leaving,
+                leaving: health.leaving,
                 replica_sets: state
                     .replica_sets
                     .iter()
@@ -79,16 +81,17 @@ impl Cluster {
                     .collect(),
             }
         });
-        // A node whose folder and program were restored from an earlier day answers pings, but does not follow the control state.
+
+        // A node whose directory and program were set back to an earlier day answers pings, but ignores the control state.
         let is_left_behind = programs.values().any(|program| program.level < state.level);
-        let is_under_way = state.level < Level::OWN || is_left_behind;
+        let is_upgrading = state.level < Level::OWN || is_left_behind;
         ClusterView {
             cluster: state.cluster.clone(),
             node: self.ctx.node.0,
             leader: leader.map(|id| id.0),
             nodes: nodes.collect(),
             level: state.level.0,
-            upgrade: is_under_way.then(|| UpgradeView {
+            upgrade: is_upgrading.then(|| UpgradeView {
                 version: Level::OWN.first_release(),
                 waits_for: levels::behind(&state, &programs, Level::OWN)
                     .into_iter()
@@ -125,7 +128,9 @@ impl Cluster {
     /// Fails if this process is stuck, so that it should be started again.
     pub fn live(&self) -> Result<(), RequestError> {
         let live = self.tree.check_live();
-        live.map_err(|why| RequestError::new(RequestErrorKind::Unavailable, format!("{why}; restart this daemon")))
+        live.map_err(|reason| {
+            RequestError::new(RequestErrorKind::Unavailable, format!("{reason}; restart this daemon"))
+        })
     }
 
     /// Lets [`Cluster::live`] depend on the caller's thread, until the result is dropped.
@@ -136,15 +141,16 @@ impl Cluster {
     /// The actors of every node.
     pub async fn actors(&self, only: Option<DeploymentName>) -> Result<Vec<NodeActors>, RequestError> {
         only.iter().try_for_each(|name| self.ctx.known(name))?;
+
         let state = self.ctx.control.state();
-        let asked = state.nodes.keys().map(async |id| {
+        let requests = state.nodes.keys().map(async |id| {
             let answer = self
                 .router
                 .call_node(*id, PeerRequest::Actors(only.clone()), SHORT)
                 .await;
-            let error = answer.as_ref().err().map(|refusal| match refusal.kind {
+            let error = answer.as_ref().err().map(|error| match error.kind {
                 RequestErrorKind::Invalid => "it runs an earlier release".to_owned(),
-                _ => refusal.message.clone(),
+                _ => error.message.clone(),
             });
             NodeActors {
                 node: id.0,
@@ -152,7 +158,7 @@ impl Cluster {
                 error,
             }
         });
-        Ok(join_all(asked).await)
+        Ok(join_all(requests).await)
     }
 
     /// Starts or ends draining a node: its replica sets move away, and it gets no new ones.
@@ -174,6 +180,7 @@ impl Cluster {
         if known.is_none() && !self.ctx.control.members().contains_key(&NodeId(node)) {
             return Err(not_found("node", node));
         }
+
         if let Some(known) = known.filter(|known| known.answers && !known.replica_sets.is_empty()) {
             if view.nodes.len() == 1 {
                 let message =
@@ -188,6 +195,7 @@ impl Cluster {
             );
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let Accepted {} = self
             .router
             .call_leader_with_retry(PeerRequest::Expel(NodeId(node)), Duration::from_secs(20))

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use headwater_cluster::State;
 use headwater_cluster::copies::StoreCopy;
-use headwater_model::ReplicaSetId;
+use headwater_model::{MasterKeyId, ReplicaSetId};
 use headwater_protocol::copies::{CopiedSet, CopyView};
 
 /// Every copy, with what it has of every replica set. `now_ms` is of the leader's clock, as the recorded times are.
 pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
-    let of_set = |copy: &StoreCopy, set: &ReplicaSetId| {
+    let set_view = |copy: &StoreCopy, set: &ReplicaSetId| {
         let reach = copy.reach(state, set).cloned().unwrap_or_default();
         CopiedSet {
             name: set.clone(),
@@ -21,18 +21,24 @@ pub(crate) fn views(state: &State, now_ms: i64) -> Vec<CopyView> {
             problem: copy.lack(state, set, 0, now_ms),
         }
     };
+
     let view = |(name, copy): (&String, &StoreCopy)| CopyView {
         name: name.clone(),
         store: copy.store.clone(),
-        problem: copy.problem.clone().map(|(_, why)| why),
+        problem: copy.problem.clone().map(|(_, reason)| reason),
         warning: copy.sets.values().find_map(|reach| reach.rejection.clone()),
-        master_keys: Vec::from_iter(
-            copy.sets
-                .values()
-                .filter_map(|reach| reach.master_key.clone())
-                .collect::<BTreeSet<_>>(),
-        ),
-        replica_sets: state.replica_sets.keys().map(|set| of_set(copy, set)).collect(),
+        master_keys: master_keys(copy),
+        replica_sets: state.replica_sets.keys().map(|set| set_view(copy, set)).collect(),
     };
     state.copies.iter().map(view).collect()
+}
+
+/// The master keys that a copy needs, sorted and without duplicates.
+fn master_keys(copy: &StoreCopy) -> Vec<MasterKeyId> {
+    let keys: BTreeSet<_> = copy
+        .sets
+        .values()
+        .filter_map(|reach| reach.master_key.clone())
+        .collect();
+    keys.into_iter().collect()
 }

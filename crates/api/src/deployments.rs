@@ -23,7 +23,7 @@ use crate::source_guard;
 use crate::status::StatusViews;
 
 /// The shortest interval between snapshots that users can set.
-const SNAPSHOT_INTERVAL_LEAST_S: u64 = 60;
+const SNAPSHOT_INTERVAL_MIN_S: u64 = 60;
 
 /// Sets whether the balancer of a sharded cluster is stopped for checkpoints.
 pub(crate) async fn set_stop_balancer(
@@ -68,10 +68,11 @@ impl Deployments {
                 "the URI must begin with mongodb:// or mongodb+srv://",
             ));
         }
+
         headwater_mongo::check(uri)
-            .map_err(|fault| RequestError::invalid(format!("the connection string cannot be used: {fault}")))?;
-        if let Some(why) = lookalikes::by_hosts(&source_guard::hosts_of(uri)) {
-            return Err(RequestError::invalid(format!("{why}; {}", lookalikes::FIX)));
+            .map_err(|error| RequestError::invalid(format!("the connection string cannot be used: {error}")))?;
+        if let Some(reason) = lookalikes::by_hosts(&source_guard::hosts_of(uri)) {
+            return Err(RequestError::invalid(format!("{reason}; {}", lookalikes::FIX)));
         }
         source_guard::check_uri(uri, &self.ctx.tuning.backing_sets)?;
         Ok(uri.to_owned())
@@ -81,34 +82,36 @@ impl Deployments {
     /// string, as by [`Deployments::change_source`].
     pub async fn add_deployment(&self, request: AddDeployment, by: &KeyName) -> Result<DeploymentView, RequestError> {
         let uri = self.checked_uri(&request.uri)?;
-        request
-            .filter
-            .iter()
-            .try_for_each(NamespaceFilter::check)
-            .map_err(RequestError::invalid)?;
-        let state = self.ctx.control.state();
-        let known = state.deployments.get(&request.name);
-        // A deployment that was recovered from a store has no secrets, and waits for its connection string.
-        if let Some(known) = known.filter(|known| known.uri != uri && !redact::is_withheld(&known.uri)) {
-            return self.add_again(known, request).await;
+        if let Some(filter) = &request.filter {
+            filter.check().map_err(RequestError::invalid)?;
         }
+
+        let state = self.ctx.control.state();
+        let existing = state.deployments.get(&request.name);
+        // A deployment that was recovered from a store has no secrets, and waits for its connection string.
+        if let Some(existing) = existing.filter(|existing| existing.uri != uri && !redact::is_withheld(&existing.uri)) {
+            return self.add_again(existing, request).await;
+        }
+
         let interval = request
             .snapshot_interval_seconds
-            .or(known.map(|known| known.schedule.timetable.interval_s))
+            .or(existing.map(|existing| existing.schedule.timetable.interval_s))
             .unwrap_or(self.ctx.tuning.snapshot_interval_s);
-        if interval < SNAPSHOT_INTERVAL_LEAST_S {
-            let message = format!("the snapshot interval must be at least {SNAPSHOT_INTERVAL_LEAST_S} seconds");
+        if interval < SNAPSHOT_INTERVAL_MIN_S {
+            let message = format!("the snapshot interval must be at least {SNAPSHOT_INTERVAL_MIN_S} seconds");
             return Err(RequestError::new(RequestErrorKind::Invalid, message));
         }
+
         let name = request.name.clone();
-        let encrypt = request.encrypt.or(known.map(|known| known.key.is_some()));
-        let directory = match known {
-            Some(known) => known.directory.clone(),
+        let encrypt = request.encrypt.or(existing.map(|existing| existing.key.is_some()));
+        let directory = match existing {
+            Some(existing) => existing.directory.clone(),
             None => self.free_directory(&state, &name)?,
         };
         let key = self
-            .key_for(directory.as_ref().unwrap_or(&name), known, encrypt)
+            .key_for(directory.as_ref().unwrap_or(&name), existing, encrypt)
             .await?;
+
         let command = Command::AddDeployment {
             name: request.name,
             uri,
@@ -120,14 +123,16 @@ impl Deployments {
             filter: request
                 .filter
                 .clone()
-                .filter(|filter| !filter.is_empty() && known.is_none()),
+                .filter(|filter| !filter.is_empty() && existing.is_none()),
         };
         submit(&self.ctx.control, command).await?;
         if request.stop_balancer {
             set_stop_balancer(&self.ctx, &name, true).await?;
         }
-        let is_change =
-            |filter: &NamespaceFilter| known.is_some_and(|known| known.filter.clone().unwrap_or_default() != *filter);
+
+        let is_change = |filter: &NamespaceFilter| {
+            existing.is_some_and(|existing| existing.filter.clone().unwrap_or_default() != *filter)
+        };
         match request.filter.filter(is_change) {
             Some(filter) => self.set_filter(&name, filter, by).await,
             None => self.deployment(&name).await,
@@ -136,20 +141,21 @@ impl Deployments {
 
     /// Changes the connection string of a deployment that is added again. All other settings in the request must match
     /// the present ones.
-    async fn add_again(&self, known: &Deployment, request: AddDeployment) -> Result<DeploymentView, RequestError> {
+    async fn add_again(&self, existing: &Deployment, request: AddDeployment) -> Result<DeploymentView, RequestError> {
         let name = &request.name;
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
-        if request.encrypt.is_some_and(|encrypt| encrypt != known.key.is_some()) {
-            let is = if known.key.is_some() {
+        if request.encrypt.is_some_and(|encrypt| encrypt != existing.key.is_some()) {
+            let encryption = if existing.key.is_some() {
                 "encrypted"
             } else {
                 "not encrypted"
             };
             return conflict(format!(
-                "{name} already exists, {is}; encryption cannot be changed later: remove the deployment first"
+                "{name} already exists, {encryption}; encryption cannot be changed later: remove the deployment first"
             ));
         }
-        let interval_s = known.schedule.timetable.interval_s;
+
+        let interval_s = existing.schedule.timetable.interval_s;
         if request
             .snapshot_interval_seconds
             .is_some_and(|wanted| wanted != interval_s)
@@ -158,14 +164,16 @@ impl Deployments {
                 "{name} already exists with another interval: `headwater schedule set {name} --interval …` changes it"
             ));
         }
+
         if request
             .filter
-            .is_some_and(|wanted| wanted != known.filter.clone().unwrap_or_default())
+            .is_some_and(|wanted| wanted != existing.filter.clone().unwrap_or_default())
         {
             return conflict(format!(
                 "{name} already exists with another filter: `headwater deployment update {name} --ns-include …` changes it"
             ));
         }
+
         let change = ChangeSource {
             uri: request.uri,
             new_source: false,
@@ -182,6 +190,7 @@ impl Deployments {
         if !state.has(Feature::Trash) || !state.is_directory_taken(name) {
             return Ok(None);
         }
+
         let suffix = format!(".{:08x}", self.ctx.host.entropy.number() >> 32);
         let directory = format!("{:.*}{suffix}", limits::NAME_MAX_BYTES - suffix.len(), name.as_str());
         DeploymentName::new(&directory)
@@ -201,28 +210,37 @@ impl Deployments {
             );
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         submit_by(&self.ctx, by, Command::RemoveDeployment { name: name.clone() }).await?;
+
         let state = self.ctx.control.state();
         if !state.has(Feature::Trash) && !state.deployments.contains_key(name) {
             // During an upgrade the control state cannot record this work for the leader.
-            let mut remains = Remains::of(&pieces_of(&before, name));
-            let key = remains.key.take();
-            let mut eraser = Eraser::new(name.clone(), remains);
-            let (ctx, name) = (self.ctx.clone(), name.clone());
-            let erased = async move {
-                // At this level a deployment that is added again gets the same directory, which ends this work. So the key goes first.
-                if let Some(key) = key {
-                    headwater_store::sealed::record::remove(ctx.objects.as_ref(), &name, key).await?;
-                }
-                while ctx.known(&name).is_err() && !eraser.step(ctx.objects.as_ref()).await? {}
-                Ok(())
-            };
-            self.ctx
-                .host
-                .spawn(async move { tidied("the objects of a removed deployment", erased.await) })
-                .detach();
+            self.erase_in_background(&before, name);
         }
         Ok(())
+    }
+
+    /// Deletes the objects of a removed deployment. `before` is a control state that still has it.
+    fn erase_in_background(&self, before: &State, name: &DeploymentName) {
+        let mut remains = Remains::of(&pieces_of(before, name));
+        let key = remains.key.take();
+        let mut eraser = Eraser::new(name.clone(), remains);
+
+        let ctx = self.ctx.clone();
+        let name = name.clone();
+        let erase = async move {
+            // Without a trash, adding the deployment again reuses its directory, which ends this work. So the key goes first.
+            if let Some(key) = key {
+                headwater_store::sealed::record::remove(ctx.objects.as_ref(), &name, key).await?;
+            }
+            while ctx.known(&name).is_err() && !eraser.step(ctx.objects.as_ref()).await? {}
+            Ok(())
+        };
+        self.ctx
+            .host
+            .spawn(async move { tidied("the objects of a removed deployment", erase.await) })
+            .detach();
     }
 
     /// Changes which collections are backed up. Earlier points in time keep what they have.
@@ -233,6 +251,7 @@ impl Deployments {
         by: &KeyName,
     ) -> Result<DeploymentView, RequestError> {
         filter.check().map_err(RequestError::invalid)?;
+
         let mut agents = self
             .deployment(name)
             .await?
@@ -247,29 +266,33 @@ impl Deployments {
             );
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let leaving = self.leaving(name, &filter).await;
         let has_trash = self.ctx.control.state().has(Feature::FilterTrash);
         let command = Command::SetFilter {
             name: name.clone(),
             filter,
-            leaving: leaving.clone().filter(|_| has_trash),
+            leaving: if has_trash { leaving.clone() } else { None },
         };
         submit_by(&self.ctx, by, command).await?;
+
         let view = self.deployment(name).await?;
         Ok(DeploymentView { leaving, ..view })
     }
 
     /// The collections that would leave the backup with a filter, for people; `None` if none would.
     async fn leaving(&self, name: &DeploymentName, filter: &NamespaceFilter) -> Option<String> {
-        let present = self.ctx.control.state().filter_of(name).cloned().unwrap_or_default();
-        if filter.is_empty() || *filter == present {
+        let current = self.ctx.control.state().filter_of(name).cloned().unwrap_or_default();
+        if filter.is_empty() || *filter == current {
             return None;
         }
+
         let ask = async |set: ReplicaSetId| -> Option<BTreeSet<String>> {
-            let question = PeerRequest::Leaving(set.clone(), filter.clone());
-            self.router.call_owner(&set, question, Bytes::new(), SHORT).await.ok()?
+            let request = PeerRequest::Leaving(set.clone(), filter.clone());
+            self.router.call_owner(&set, request, Bytes::new(), SHORT).await.ok()?
         };
         let answers = join_all(self.ctx.sets_of(name).into_iter().map(ask)).await;
+
         let names: BTreeSet<&String> = answers.iter().flatten().flatten().collect();
         match names.len() {
             0 if answers.contains(&None) => Some("any that the new filter does not keep".to_owned()),

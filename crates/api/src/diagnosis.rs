@@ -42,30 +42,31 @@ impl Doctor {
         let state = self.ctx.control.state();
         let nodes = state.nodes.keys().map(|id| async move {
             let answer = self.router.call_node(*id, PeerRequest::Diagnose, PATIENCE).await;
-            answer.unwrap_or_else(|refusal| {
+            answer.unwrap_or_else(|error| {
                 let help = format!("start or upgrade it; if it is gone, run `headwater cluster remove {id}`");
-                vec![Diagnosis::new("service", format!("node {id}"), refusal.message).failed(help)]
+                vec![Diagnosis::new("service", format!("node {id}"), error.message).failed(help)]
             })
         });
         let deployments = state
             .deployments
             .iter()
-            .map(|(name, known)| self.diagnose_deployment(name, known));
+            .map(|(name, deployment)| self.diagnose_deployment(name, deployment));
         let (nodes, deployments) = futures::future::join(join_all(nodes), join_all(deployments)).await;
-        let mut found = vec![of_cluster(&self.cluster.cluster()), of_trash(&state.deletions)];
-        found.extend(nodes.into_iter().chain(deployments).flatten());
-        found.extend(self.diagnose_settings().await);
+
+        let mut findings = vec![of_cluster(&self.cluster.cluster()), of_trash(&state.deletions)];
+        findings.extend(nodes.into_iter().chain(deployments).flatten());
+        findings.extend(self.diagnose_settings().await);
         if state.deployments.is_empty() {
             let nothing = Diagnosis::new("backup", "cluster", "no deployment is backed up");
-            found.push(nothing.warning("run `headwater deployment add NAME --uri …`"));
+            findings.push(nothing.warning("run `headwater deployment add NAME --uri …`"));
         }
         for (id, alert) in state.alerts.iter().filter(|(_, alert)| alert.ended_ms.is_none()) {
-            found.push(
+            findings.push(
                 Diagnosis::new("alert", "cluster", format!("{id}: {}", alert.text))
                     .warning("see `headwater alerts list`"),
             );
         }
-        found
+        findings
     }
 
     /// Compares the settings of the daemons that answer.
@@ -73,12 +74,17 @@ impl Doctor {
         let others = SharedSettings::of_others(&self.ctx).await.into_iter();
         let mut all = BTreeMap::from_iter(others.filter_map(|(node, settings)| Some((node, settings?))));
         all.insert(self.ctx.node, SharedSettings::of(&self.ctx.tuning));
-        let found = |text: String| Diagnosis::new("settings", "cluster", text);
+
+        let finding = |text: String| Diagnosis::new("settings", "cluster", text);
         let help = "give every daemon the same value, or a failover changes it";
-        match SharedSettings::differences(&all) {
-            none if none.is_empty() && all.len() > 1 => vec![found(format!("{} daemons agree", all.len()))],
-            differences => differences.into_iter().map(|text| found(text).warning(help)).collect(),
+        let differences = SharedSettings::differences(&all);
+        if differences.is_empty() && all.len() > 1 {
+            return vec![finding(format!("{} daemons agree", all.len()))];
         }
+        differences
+            .into_iter()
+            .map(|text| finding(text).warning(help))
+            .collect()
     }
 
     /// The report of every node.
@@ -86,9 +92,9 @@ impl Doctor {
         let state = self.ctx.control.state();
         let nodes = state.nodes.keys().map(|id| async move {
             let answer = self.router.call_node(*id, PeerRequest::Report, PATIENCE).await;
-            answer.unwrap_or_else(|refusal| NodeReport {
+            answer.unwrap_or_else(|error| NodeReport {
                 node: id.0,
-                error: Some(refusal.message),
+                error: Some(error.message),
                 ..NodeReport::default()
             })
         });
@@ -113,25 +119,27 @@ impl Doctor {
                 links.push(self.diagnose_link(&subject, *id, &peer.address));
             }
         }
-        let mut found = join_all(links).await.concat();
+        let mut findings = join_all(links).await.concat();
+
         if let Some(machine) = &self.ctx.tuning.machine {
             let listed = state
                 .deployments
                 .iter()
-                .filter_map(|(name, known)| Some((state.directory_of(name)?.clone(), known.key.clone()?)));
+                .filter_map(|(name, deployment)| Some((state.directory_of(name)?.clone(), deployment.key.clone()?)));
             let trashed = state
                 .trash
                 .values()
                 .filter_map(|entry| Some((entry.directory.clone(), entry.item.key()?.clone())));
             let data_keys: Vec<_> = listed.chain(trashed).collect();
-            found.extend(machine.diagnose(&subject, &data_keys).await);
+            findings.extend(machine.diagnose(&subject, &data_keys).await);
         }
-        found
+        findings
     }
 
     async fn diagnose_link(&self, subject: &str, peer: NodeId, address: &str) -> Vec<Diagnosis> {
         let transport = self.ctx.control.transport();
-        let (began, sent_ms) = (Instant::now(), self.ctx.now_ms());
+        let began = Instant::now();
+        let sent_ms = self.ctx.now_ms();
         match rpc::ask::<i64>(transport.as_ref(), peer, &PeerRequest::Clock, &[], SHORT).await {
             Ok(peer_ms) => {
                 let text = format!("node {peer} at {address} answers in {} ms", began.elapsed().as_millis());
@@ -141,38 +149,39 @@ impl Doctor {
                     of_clock(subject, &format!("node {peer}"), ahead_ms / 1000),
                 ]
             }
-            Err(refusal) => {
+            Err(error) => {
                 let help = format!("check that node {peer} runs this version, and that no firewall blocks {address}");
-                vec![Diagnosis::new("link", subject, refusal.message).failed(help)]
+                vec![Diagnosis::new("link", subject, error.message).failed(help)]
             }
         }
     }
 
-    async fn diagnose_deployment(&self, name: &DeploymentName, known: &Deployment) -> Vec<Diagnosis> {
-        if redact::is_withheld(&known.uri) {
+    async fn diagnose_deployment(&self, name: &DeploymentName, deployment: &Deployment) -> Vec<Diagnosis> {
+        if redact::is_withheld(&deployment.uri) {
             let lost = Diagnosis::new("source", name, "the password of the source was not recovered");
             return vec![lost.failed(format!("run `headwater deployment add {name} --uri …`"))];
         }
-        let untested = |test, refusal: RequestError| {
-            Diagnosis::new(test, name, refusal.message).failed("see `headwater cluster status`")
+
+        let untested = |test, error: RequestError| {
+            Diagnosis::new(test, name, error.message).failed("see `headwater cluster status`")
         };
         let tried: Result<Option<SourceTried>, RequestError> =
-            match self.deployments.trial(name, known, &known.uri).await {
+            match self.deployments.trial(name, deployment, &deployment.uri).await {
                 Ok((order, _)) => self.router.call_leader(PeerRequest::TrySource(order), PATIENCE).await,
-                Err(refusal) => Err(refusal),
+                Err(error) => Err(error),
             };
         let location = match &tried {
             Ok(Some(tried)) => self.diagnose_location(name, tried).await,
             _ => None,
         };
 
-        let mut found = vec![tried.map_or_else(|refusal| untested("source", refusal), |tried| of_source(name, tried))];
-        found.extend(location);
+        let mut findings = vec![tried.map_or_else(|error| untested("source", error), |tried| of_source(name, tried))];
+        findings.extend(location);
         match self.deployments.deployment(name).await {
-            Ok(view) => found.extend(of_backup(&view)),
-            Err(refusal) => found.push(untested("backup", refusal)),
+            Ok(view) => findings.extend(of_backup(&view)),
+            Err(error) => findings.push(untested("backup", error)),
         }
-        found
+        findings
     }
 
     /// The warning for a source that shares its machine with its backups.
@@ -187,32 +196,37 @@ impl Doctor {
 }
 
 fn of_cluster(view: &ClusterView) -> Diagnosis {
-    let found = |text: String| Diagnosis::new("cluster", "cluster", text);
+    let finding = |text: String| Diagnosis::new("cluster", "cluster", text);
     let voters = view.nodes.iter().filter(|node| node.voter);
-    let (all, answering) = (voters.clone().count(), voters.filter(|node| node.answers).count());
-    let counted = format!("{answering} of {all} voting nodes answer");
-    match (view.leader.filter(|_| answering * 2 > all), &view.upgrade) {
-        (None, _) => found(format!("{counted}, and there is no leader")).failed("start a majority of the daemons"),
-        _ if answering < all => found(counted).warning("start the other daemons"),
-        (_, Some(upgrade)) => found(format!("the upgrade to {} is not complete", upgrade.version))
+    let total = voters.clone().count();
+    let answering = voters.filter(|node| node.answers).count();
+    let counted = format!("{answering} of {total} voting nodes answer");
+
+    let leader = if answering * 2 > total { view.leader } else { None };
+    match (leader, &view.upgrade) {
+        (None, _) => finding(format!("{counted}, and there is no leader")).failed("start a majority of the daemons"),
+        _ if answering < total => finding(counted).warning("start the other daemons"),
+        (_, Some(upgrade)) => finding(format!("the upgrade to {} is not complete", upgrade.version))
             .warning("`headwater cluster status` shows what it waits for"),
-        _ if all == 2 => found("a cluster of two nodes stops if either fails".to_owned()).warning("add a third daemon"),
-        (Some(leader), None) => found(format!("{counted}, and node {leader} is the leader")),
+        _ if total == 2 => {
+            finding("a cluster of two nodes stops if either fails".to_owned()).warning("add a third daemon")
+        }
+        (Some(leader), None) => finding(format!("{counted}, and node {leader} is the leader")),
     }
 }
 
 fn of_trash(deletions: &Deletions) -> Diagnosis {
-    let found = |text: &str| Diagnosis::new("trash", "cluster", text);
+    let finding = |text: &str| Diagnosis::new("trash", "cluster", text);
     match (deletions.delay_s, deletions.lowering) {
-        (None, _) => found("one API key can delete all backups at once")
+        (None, _) => finding("one API key can delete all backups at once")
             .warning("set `store.deletionDelay: 7d` for every daemon"),
-        (_, Some((seconds, _))) => found(&format!(
+        (_, Some((seconds, _))) => finding(&format!(
             "the deletion delay will drop to {}",
             readable::seconds(seconds)
         ))
         .warning("if that is not intended, correct `store.deletionDelay` for every daemon"),
-        (Some(0), None) => found("deletions are immediately permanent, as set in `store.deletionDelay`"),
-        (Some(seconds), None) => found(&format!("deletions can be reverted for {}", readable::seconds(seconds))),
+        (Some(0), None) => finding("deletions are immediately permanent, as set in `store.deletionDelay`"),
+        (Some(seconds), None) => finding(&format!("deletions can be reverted for {}", readable::seconds(seconds))),
     }
 }
 
@@ -221,6 +235,7 @@ fn of_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
     if skew_s < CLOCK_SKEW_WARNING_S {
         return Diagnosis::new("clock", subject, format!("the clock of {other} is in sync"));
     }
+
     let direction = if ahead_s > 0 { "ahead" } else { "behind" };
     Diagnosis::new(
         "clock",
@@ -231,15 +246,15 @@ fn of_clock(subject: &str, other: &str, ahead_s: i64) -> Diagnosis {
 }
 
 fn of_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
-    let found = |text: &str| Diagnosis::new("source", name, text);
+    let finding = |text: &str| Diagnosis::new("source", name, text);
     match tried.map(|tried| tried.fault) {
-        None => found("no agent answered")
+        None => finding("no agent answered")
             .failed("start `headwater agent --key-file AGENT_KEY_FILE`, with a key for this deployment"),
-        Some(None) => found("an agent opened a new connection, and has permission to read the source"),
-        Some(Some(StreamProblem::Refused { detail, cure })) => found(&detail).failed(cure),
-        Some(Some(StreamProblem::OplogLost { detail })) => found(&detail)
+        Some(None) => finding("an agent opened a new connection, and has permission to read the source"),
+        Some(Some(StreamProblem::Refused { detail, cure })) => finding(&detail).failed(cure),
+        Some(Some(StreamProblem::OplogLost { detail })) => finding(&detail)
             .failed("a new initial sync is needed; enlarge the oplog of the source to prevent the next one"),
-        Some(Some(StreamProblem::Unreachable { detail })) => found(&detail).failed(format!(
+        Some(Some(StreamProblem::Unreachable { detail })) => finding(&detail).failed(format!(
             "start the source, or correct its address with `headwater deployment update {name} --uri …`"
         )),
     }
@@ -247,36 +262,37 @@ fn of_source(name: &DeploymentName, tried: Option<SourceTried>) -> Diagnosis {
 
 fn of_backup(view: &DeploymentView) -> Vec<Diagnosis> {
     let troubles = view.backup.iter().flat_map(|health| &health.troubles);
-    let mut found: Vec<_> = troubles
+    let mut findings: Vec<_> = troubles
         .map(|trouble| {
-            let found = Diagnosis::new("backup", &view.name, &trouble.reason);
+            let finding = Diagnosis::new("backup", &view.name, &trouble.reason);
             match trouble.state {
-                BackupState::Copying => found.warning("wait; `headwater status` shows the progress"),
-                _ => found.failed("see `headwater status`"),
+                BackupState::Copying => finding.warning("wait; `headwater status` shows the progress"),
+                _ => finding.failed("see `headwater status`"),
             }
         })
         .collect();
+
     if view
         .backup
         .as_ref()
         .is_some_and(|health| health.state == BackupState::Protected)
     {
-        found.push(Diagnosis::new("backup", &view.name, "the deployment is protected"));
+        findings.push(Diagnosis::new("backup", &view.name, "the deployment is protected"));
     }
-    let warned = view
+
+    let warnings = view
         .warnings
         .iter()
         .map(|text| Diagnosis::new("backup", &view.name, text));
-    found.extend(warned.map(|found| found.warning(format!("see `headwater deployment show {}`", view.name))));
+    findings.extend(warnings.map(|finding| finding.warning(format!("see `headwater deployment show {}`", view.name))));
+
     for set in &view.replica_sets {
         let Some(clocks) = &set.clocks else { continue };
         let subject = set.name.to_string();
-        found.push(of_clock(&subject, "the agent", clocks.agent_ahead_seconds));
-        found.extend(
-            clocks
-                .source_ahead_seconds
-                .map(|ahead_s| of_clock(&subject, "the source", ahead_s)),
-        );
+        findings.push(of_clock(&subject, "the agent", clocks.agent_ahead_seconds));
+        if let Some(ahead_s) = clocks.source_ahead_seconds {
+            findings.push(of_clock(&subject, "the source", ahead_s));
+        }
     }
-    found
+    findings
 }

@@ -35,10 +35,8 @@ impl Restores {
         name: &DeploymentName,
         request: &PromotionRequest,
     ) -> Result<PromotionPlan, RequestError> {
-        Ok(promotions::prepare(&self.orders(name), self, request)
-            .boxed()
-            .await?
-            .plan)
+        let prepared = promotions::prepare(&self.orders(name), self, request).boxed().await?;
+        Ok(prepared.plan)
     }
 
     /// Orders a promotion, and returns the restore that carries it out.
@@ -49,13 +47,16 @@ impl Restores {
     ) -> Result<RestoreView, RequestError> {
         let prepared = promotions::prepare(&self.orders(name), self, request).boxed().await?;
 
+        // Without a daemon or without a majority, this process carries the promotion out in a private control state.
         let local = match prepared.done_by() {
             None if self.present.member.only_reads() => Some(self.clone()),
             None if self.peers.lack_majority() => Some(self.over(self.local.fork().await?)),
             _ => None,
         };
         let id = prepared.order(&local.as_ref().unwrap_or(self).orders(name)).await?;
-        if let Some(local) = local.filter(|_| self.local.by_id(id).is_none()) {
+        if let Some(local) = local
+            && self.local.by_id(id).is_none()
+        {
             local.carry_out_here(id, None).await?;
         }
 
@@ -72,11 +73,11 @@ impl Sources for Restores {
     }
 
     async fn watched(&self, set: &ReplicaSetId) -> Result<Option<Ts>, RequestError> {
-        let question = PeerRequest::Standing(set.clone());
+        let request = PeerRequest::Standing(set.clone());
         let position: BackupPosition = self
             .present
             .router
-            .call_owner(set, question, Bytes::new(), SHORT)
+            .call_owner(set, request, Bytes::new(), SHORT)
             .await?;
         Ok(position.watched.map(|until| until.ts))
     }

@@ -52,10 +52,15 @@ impl Holds {
         let (mut at, is_present) = self.held_instant(name, &request.at).await?;
         let mut behind = None;
         if is_present {
+            // Let the backup catch up with the source, and then resolve the point in time again.
             let present = self.present.present(name, None, Patience::Brief).await;
             let (reached, is_present) = self.held_instant(name, &request.at).await?;
-            (at, behind) = (reached, present.behind(reached).filter(|_| is_present));
+            at = reached;
+            if is_present {
+                behind = present.behind(reached);
+            }
         }
+
         let reason = request.reason.filter(|reason| !reason.trim().is_empty());
         let hold = Hold {
             at,
@@ -70,6 +75,7 @@ impl Holds {
             hold,
         };
         submit(&self.ctx.control, command).await?;
+
         Ok(HoldsView {
             behind,
             ..self.holds(name).await?
@@ -97,6 +103,7 @@ impl Holds {
         for pattern in &patterns {
             Pattern::new(pattern).map_err(RequestError::invalid)?;
         }
+
         let command = Command::ExpectPurges {
             name: name.clone(),
             patterns: patterns.into_iter().collect(),
@@ -105,7 +112,7 @@ impl Holds {
         self.holds(name).await
     }
 
-    /// The position of an instant that can be restored, and whether it only stands for the present or a later instant.
+    /// Resolves `at` to a restorable position. The flag is set if `at` is `latest`, or lies after the end of the backup.
     async fn held_instant(&self, name: &DeploymentName, at: &At) -> Result<(Ts, bool), RequestError> {
         let timeline = self.status.timeline(name).await?;
         let latest = timeline.ranges.iter().map(|range| range.range.to).max();
@@ -113,6 +120,7 @@ impl Holds {
             let message = format!("nothing of {name} can be restored yet, so there is nothing to hold");
             RequestError::new(RequestErrorKind::NotRestorable, message)
         })?;
+
         let wanted = match at {
             At::Latest => latest,
             At::Position(position) => *position,
@@ -131,18 +139,19 @@ impl Holds {
                 snapshot.at.ok_or_else(|| not_found("complete snapshot", id))?
             }
         };
+
         let is_after_begin = timeline.ranges.iter().any(|range| range.range.from <= wanted);
-        // An instant after the newest entry means that entry, since the source may write nothing more.
-        match is_after_begin {
-            true if wanted > latest || *at == At::Latest => Ok((latest.into(), true)),
-            true => Ok((wanted.into(), false)),
-            false => {
-                let message = format!(
-                    "nothing of {name} can be restored up to that point in time: see `headwater timeline {name}`"
-                );
-                Err(RequestError::new(RequestErrorKind::NotRestorable, message))
-            }
+        if !is_after_begin {
+            let message =
+                format!("nothing of {name} can be restored up to that point in time: see `headwater timeline {name}`");
+            return Err(RequestError::new(RequestErrorKind::NotRestorable, message));
         }
+
+        // A point in time after the newest entry means that entry, since the source may write nothing more.
+        if wanted > latest || *at == At::Latest {
+            return Ok((latest.into(), true));
+        }
+        Ok((wanted.into(), false))
     }
 }
 

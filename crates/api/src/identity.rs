@@ -41,10 +41,14 @@ fn witness(state: &State, name: &DeploymentName, server: &Server) -> Option<Repl
     let set = match &server.set {
         Some(set) => deployment.stored_as.get(set).unwrap_or(set),
         None => {
-            let members = deployment.sharding.as_ref().filter(|_| server.is_router)?.present();
+            if !server.is_router {
+                return None;
+            }
+            let members = deployment.sharding.as_ref()?.present();
             members.min_by_key(|(_, member)| member.role == Role::ConfigServers)?.0
         }
     };
+
     let set = ReplicaSetId::new(name.clone(), set).ok()?;
     state.replica_sets.contains_key(&set).then_some(set)
 }
@@ -61,11 +65,12 @@ impl SourceIdentity {
         if self.present.member.only_reads() || !server.is_writable {
             return None;
         }
-        let (mut member, mut misses) = (None, 0);
-        while misses < SEARCHES {
-            let question = PeerRequest::FindSession(set.clone(), target.use_session(member.as_deref()).await?);
+
+        let mut member = None;
+        for _ in 0..SEARCHES {
+            let request = PeerRequest::FindSession(set.clone(), target.use_session(member.as_deref()).await?);
             let patience = Patience::Brief.limit() + SHORT;
-            let search = self.router.call_owner(set, question, Bytes::new(), patience).await;
+            let search = self.router.call_owner(set, request, Bytes::new(), patience).await;
             let SessionSearch {
                 is_known,
                 only_secondary,
@@ -73,13 +78,15 @@ impl SourceIdentity {
             if is_known? {
                 return Some(true);
             }
+
+            // If the agent sees only one secondary, the next session must be used on that member.
             let is_reachable = |only: &String| {
                 server.is_whole_set && server.members.iter().any(|member| member.eq_ignore_ascii_case(only))
             };
             if only_secondary.as_ref().is_some_and(|only| !is_reachable(only)) {
                 return None;
             }
-            (member, misses) = (only_secondary, misses + 1);
+            member = only_secondary;
         }
         Some(false)
     }
@@ -88,18 +95,21 @@ impl SourceIdentity {
     pub(crate) async fn compare(&self, target: &Target, server: &Server, first: &DeploymentName) -> Likeness {
         let state = self.ctx.control.state();
         let others = state.deployments.keys().filter(|name| *name != first);
-        let alike: Vec<_> = std::iter::once(first)
+        let candidates: Vec<_> = std::iter::once(first)
             .chain(others)
             .filter_map(|name| witness(&state, name, server))
             .filter(|set| !has_other_members(&state, set, server))
             .collect();
 
-        let asked = &alike[..alike.len().min(limits::SOURCES_ASKED_MAX)];
+        let asked = &candidates[..candidates.len().min(limits::SOURCES_ASKED_MAX)];
         let mut answers = join_all(asked.iter().map(|set| self.is_source(set, target, server))).await;
-        answers.resize(alike.len(), None);
+        answers.resize(candidates.len(), None);
 
         let with_answer = |wanted: Option<bool>| {
-            let sets = alike.iter().zip(&answers).filter(move |(_, answer)| **answer == wanted);
+            let sets = candidates
+                .iter()
+                .zip(&answers)
+                .filter(move |(_, answer)| **answer == wanted);
             sets.map(|(set, _)| set.deployment().clone())
         };
         Likeness {
@@ -114,15 +124,17 @@ impl SourceIdentity {
         let Ok(server) = target.server().await else {
             return Some(plan.replica_set.deployment().clone());
         };
+
         let Likeness { source_of, undecided } = self.compare(target, &server, plan.replica_set.deployment()).await;
         if let (None, Some(name)) = (&source_of, undecided.first()) {
             let unchecked =
                 format!("whether the target is the source of {name}: it looks alike, and no agent can tell");
             plan.unchecked.push(unchecked);
         }
+
         let pinned = server.pinned.as_ref();
         plan.remarks
-            .extend(pinned.map(|why| format!("only the server in the connection string is used: {why}")));
+            .extend(pinned.map(|reason| format!("only the server in the connection string is used: {reason}")));
         plan.server = Some(ServerView {
             source_of,
             ..server.view()
@@ -164,6 +176,7 @@ impl SourceIdentity {
                 out.warn(remark).await?;
             }
         }
+
         let view = ServerView {
             source_of: is_source.then(|| name.clone()),
             ..server.view()
@@ -185,7 +198,8 @@ impl SourceIdentity {
         live: &LiveDatabase,
         server: &Server,
     ) -> Result<bool, RequestError> {
-        let (state, name) = (self.ctx.control.state(), set.deployment());
+        let state = self.ctx.control.state();
+        let name = set.deployment();
         if let Some(sharding) = state.deployments.get(name).and_then(|known| known.sharding.as_ref()) {
             let id = live.target().cluster_id().await.ok().flatten();
             return Ok(id.is_none_or(|id| id == sharding.cluster));
@@ -193,14 +207,19 @@ impl SourceIdentity {
         if has_other_members(&state, set, server) {
             return Ok(false);
         }
+
         let present = self.present.present(name, None, Patience::Long).await;
         if let Some(behind) = present.behind(present.stored) {
             let message = format!("the server cannot be compared with the source: {}", behind.reason);
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
-        let question = PeerRequest::Standing(set.clone());
-        let backup: BackupPosition = self.router.call_owner(set, question, Bytes::new(), SHORT).await?;
-        let terms = server.terms.zip(live.server().await?.terms).zip(backup.tip);
-        Ok(terms.is_some_and(|(((before, _), (_, after)), tip)| (before..=after).contains(&tip.term)))
+
+        let request = PeerRequest::Standing(set.clone());
+        let backup: BackupPosition = self.router.call_owner(set, request, Bytes::new(), SHORT).await?;
+        let terms_now = live.server().await?.terms;
+        match (server.terms, terms_now, backup.tip) {
+            (Some((before, _)), Some((_, after)), Some(tip)) => Ok((before..=after).contains(&tip.term)),
+            _ => Ok(false),
+        }
     }
 }

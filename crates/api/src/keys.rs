@@ -20,13 +20,14 @@ impl Deployments {
         wanted: Option<bool>,
     ) -> Result<Option<WrappedKey>, RequestError> {
         let ctx = &self.ctx;
-        let known = known.and_then(|known| known.key.clone());
+        let existing_key = known.and_then(|deployment| deployment.key.clone());
         if !wanted.unwrap_or(ctx.tuning.encrypt) {
             return Ok(None);
         }
-        if known.is_some() {
-            return Ok(known);
+        if existing_key.is_some() {
+            return Ok(existing_key);
         }
+
         let created = ctx.tuning.keyring.create(directory, ctx.host.entropy.as_ref()).await;
         created.map(Some).map_err(RequestError::invalid)
     }
@@ -38,6 +39,7 @@ impl Deployments {
         let wrapped = state.deployments.get(name).and_then(|known| known.key.as_ref());
         let found = state.directory_of(name).zip(wrapped);
         let (directory, wrapped) = found.ok_or_else(|| not_found("data key of deployment", name))?;
+
         let name = name.clone();
         rewrap(&self.ctx, directory, wrapped, |key| Command::RewrapKey { name, key }).await
     }
@@ -55,11 +57,12 @@ pub(crate) async fn rewrap(
         .keyring
         .rewrap(directory, wrapped, ctx.host.entropy.as_ref())
         .await;
-    let rewrapped = rewrapped.map_err(|fault| RequestError::new(RequestErrorKind::Conflict, fault.to_string()))?;
+    let rewrapped = rewrapped.map_err(|error| RequestError::new(RequestErrorKind::Conflict, error.to_string()))?;
     if let Some(key) = &rewrapped {
         submit(&ctx.control, command(key.clone())).await?;
         tracing::info!(deployment = %directory, master = %key.master, "the data key is wrapped by another master key");
     }
+
     // Also without a change, since an earlier attempt may have ended before it wrote the key to the store.
     let key = rewrapped.as_ref().unwrap_or(wrapped);
     record::store_wrapped(ctx.objects.as_ref(), directory, key).await?;

@@ -1,7 +1,7 @@
 //! Starts a daemon ([`start()`]), and answers the requests of users, agents and other daemons.
 //!
 //! Each subject has a service: a struct with plain async functions, usable from any thread, that holds only the handles that
-//! it needs. [`Api`] is the list of them.
+//! it needs. [`Api`] is the list of them: begin there.
 
 pub mod access;
 mod agents;
@@ -129,6 +129,7 @@ impl Api {
             tree,
             ..
         } = node;
+
         let router = Arc::new(Router { ctx: ctx.clone(), own });
         let access = Arc::new(Access { ctx: ctx.clone() });
         let present = Arc::new(Presence {
@@ -156,6 +157,7 @@ impl Api {
             peers: peers.clone(),
             status: status.clone(),
         });
+
         let snapshots = Arc::new(Snapshots {
             ctx: ctx.clone(),
             present: present.clone(),
@@ -173,6 +175,7 @@ impl Api {
             router: router.clone(),
             status: status.clone(),
         });
+
         let identity = Arc::new(SourceIdentity {
             ctx: ctx.clone(),
             router: router.clone(),
@@ -203,6 +206,7 @@ impl Api {
             restores: restores.clone(),
             identity,
         });
+
         let verification = Arc::new(Verification {
             ctx: ctx.clone(),
             ownership: ownership.clone(),
@@ -232,6 +236,7 @@ impl Api {
             orders: Default::default(),
             forwards: tokio::sync::Semaphore::new(headwater_model::limits::SERVICE_CALLS_AT_ONCE),
         });
+
         Api {
             access,
             present,

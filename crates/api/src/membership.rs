@@ -18,6 +18,7 @@ use crate::router::COURTESY;
 const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Cluster {
+    /// Records a node that asks to join, and gives it its number. It gets its vote later, in [`Cluster::grant_vote`].
     pub(crate) async fn admit_node(
         &self,
         token: u64,
@@ -27,9 +28,10 @@ impl Cluster {
         if let Some(reason) = unshareable(&self.ctx.tuning.probed_stores) {
             return Err(RequestError::new(RequestErrorKind::Conflict, reason));
         }
+
         let control = &self.ctx.control;
         let program: Program = serde_json::from_slice(program).unwrap_or(Program::FIRST);
-        let fits = || match control.state().level {
+        let check_level = || match control.state().level {
             level if level > program.level => {
                 let message = format!(
                     "the node at {address} runs Headwater {}, and this cluster needs {} or newer: upgrade it",
@@ -40,7 +42,8 @@ impl Cluster {
             }
             _ => Ok(()),
         };
-        fits()?;
+        check_level()?;
+
         let add = Command::AddNode {
             token,
             address: address.clone(),
@@ -51,9 +54,11 @@ impl Cluster {
                 "the node was not given a number",
             ));
         };
+
         // The level may have risen since the first check, or this daemon's state was stale. The record stays: the node may
         // have been upgraded and admitted with the same token meanwhile. If not, it never learns its number, and gets no vote.
-        fits()?;
+        check_level()?;
+
         let state = control.state();
         Ok(JoinReply {
             cluster: state.cluster.clone(),
@@ -75,17 +80,20 @@ impl Cluster {
                 .call_remote_leader(PeerRequest::Enter(id), Duration::from_secs(20))
                 .await;
         }
+
         let _one_at_a_time = self.leadership.voters.lock().await;
         let state = control.state();
-        let known = state.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
+        let record = state.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
+
         // A node whose removal was interrupted is still a member of the Raft group, and no status shows its vote.
         let mut addresses = control.members();
         addresses.extend(state.nodes.iter().map(|(other, node)| (*other, node.address.clone())));
         // A node that has started before replaces none: it has moved, and the other one has yet to report its new address.
-        addresses.retain(|other, address| known.start == 0 && *other != id && *address == known.address);
+        addresses.retain(|other, address| record.start == 0 && *other != id && *address == record.address);
         let former = addresses.into_keys().collect();
+
         let voters = control
-            .add_voter(id, &known.address, &former)
+            .add_voter(id, &record.address, &former)
             .await
             .map_err(unavailable)?;
         tracing::info!(node = %id, ?voters, "a node votes from now on");
@@ -105,6 +113,7 @@ impl Cluster {
         if !control.state().nodes.contains_key(&id) && !control.members().contains_key(&id) {
             return Ok(Accepted {});
         }
+
         if id == self.ctx.node {
             // A leader without a vote would get no more log entries.
             control.step_down().await;
@@ -113,14 +122,16 @@ impl Cluster {
             let message = "this node is not the leader; try again";
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
+
         let _one_at_a_time = self.leadership.voters.lock().await;
         forget(control, id).await?;
         control.remove_voter(id).await.map_err(unavailable)?;
+
         // A node that this does not reach learns it at its next start.
         let notified: Result<Accepted, RequestError> =
             rpc::ask(control.transport().as_ref(), id, &PeerRequest::Removed, &[], COURTESY).await;
-        if let Err(refusal) = notified {
-            tracing::info!(node = %id, "the removed node could not be notified: {}", refusal.message);
+        if let Err(error) = notified {
+            tracing::info!(node = %id, "the removed node could not be notified: {}", error.message);
         }
         Ok(Accepted {})
     }
@@ -133,9 +144,11 @@ impl Cluster {
         if state.nodes.len() < 2 {
             return;
         }
-        let mut sights = self.peers.health();
-        sights.remove(&self.ctx.node);
-        for command in placement::plan(&state, &sights, self.ctx.tuning.node_timeouts) {
+
+        // Plan the placement as if this node were gone.
+        let mut node_health = self.peers.health();
+        node_health.remove(&self.ctx.node);
+        for command in placement::plan(&state, &node_health, self.ctx.tuning.node_timeouts) {
             if let Command::Assign { set, .. } = &command
                 && state
                     .replica_sets
@@ -148,6 +161,7 @@ impl Cluster {
                 }
             }
         }
+
         self.ctx.control.disable_elections().await;
     }
 }
@@ -155,7 +169,7 @@ impl Cluster {
 /// Removes a node from the control state; succeeds if that is done already.
 async fn forget(control: &Control, node: NodeId) -> Result<(), RequestError> {
     match submit(control, Command::RemoveNode { node }).await {
-        Err(refusal) if refusal.kind == RequestErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind == RequestErrorKind::NotFound => Ok(()),
         answer => answer.map(drop),
     }
 }
@@ -208,7 +222,7 @@ mod tests {
         submit(&control, Command::RaiseLevel { level, nodes }).await.unwrap();
 
         assert_eq!(
-            late.await.err().map(|refusal| refusal.kind),
+            late.await.err().map(|error| error.kind),
             Some(RequestErrorKind::Conflict)
         );
         assert!(control.state().nodes.contains_key(&upgraded));

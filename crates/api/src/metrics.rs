@@ -29,7 +29,9 @@ struct Page {
 fn metric<B: MetricVecBuilder + 'static>(
     registry: &Registry,
     families: &mut BTreeMap<&'static str, MetricVec<B>>,
-    (name, help, labels): (&'static str, &'static str, &[(&str, &str)]),
+    name: &'static str,
+    help: &'static str,
+    labels: &[(&str, &str)],
     new: fn(Opts, &[&str]) -> prometheus::Result<MetricVec<B>>,
 ) -> Option<B::M> {
     let (names, values): (Vec<&str>, Vec<&str>) = labels.iter().copied().unzip();
@@ -43,18 +45,13 @@ fn metric<B: MetricVecBuilder + 'static>(
 
 impl Page {
     fn gauge(&mut self, name: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
-        if let Some(gauge) = metric(&self.registry, &mut self.gauges, (name, help, labels), GaugeVec::new) {
+        if let Some(gauge) = metric(&self.registry, &mut self.gauges, name, help, labels, GaugeVec::new) {
             gauge.set(value);
         }
     }
 
     fn counter(&mut self, name: &'static str, help: &'static str, labels: &[(&str, &str)], value: f64) {
-        if let Some(counter) = metric(
-            &self.registry,
-            &mut self.counters,
-            (name, help, labels),
-            CounterVec::new,
-        ) {
+        if let Some(counter) = metric(&self.registry, &mut self.counters, name, help, labels, CounterVec::new) {
             counter.inc_by(value);
         }
     }
@@ -86,11 +83,13 @@ impl MetricsPage {
             &version,
             1.0,
         );
-        self.of_cluster(&mut page);
+        self.add_cluster(&mut page);
+        self.add_node(&mut page);
+
         let state = self.ctx.control.state();
         if self.ctx.control.is_leader() {
-            self.of_protection(&mut page);
-            self.of_followers(&mut page);
+            self.add_protection(&mut page);
+            self.add_followers(&mut page);
             let survey = self.status.survey(&state, None).await;
             for name in state.deployments.keys() {
                 let shown = survey.health(&state, name, self.ctx.now_ms()).state;
@@ -104,22 +103,24 @@ impl MetricsPage {
                 }
             }
         }
+
         for (set, record) in &state.replica_sets {
             if self.ownership.owns(record) {
-                self.of_set(&mut page, set).await;
+                self.add_replica_set(&mut page, set).await;
             }
         }
+
         page.text(&self.ctx.tuning.metrics.registry)
     }
 
-    fn of_followers(&self, page: &mut Page) {
+    fn add_followers(&self, page: &mut Page) {
         let state = self.ctx.control.state();
         for (id, restore, _) in headwater_cluster::followers::current(&state) {
             let Some(follower) = headwater_follow::daemon::view::of(&state, id, self.ctx.now_ms()) else {
                 continue;
             };
             let number = id.to_string();
-            let of = [
+            let labels = [
                 ("deployment", restore.replica_set.deployment().as_str()),
                 ("restore", number.as_str()),
             ];
@@ -127,20 +128,20 @@ impl MetricsPage {
             page.gauge(
                 "headwater_follower_held_up",
                 "1 while a follower has an error, is paused or is late; reported by the leader.",
-                &of,
+                &labels,
                 f64::from(follower.held_up_by.is_some()),
             );
             if let Some((at, lag_seconds)) = follower.at.zip(follower.lag_seconds) {
                 page.gauge(
                     "headwater_follower_timestamp_seconds",
                     "The point in time of a follower's target; reported by the leader.",
-                    &of,
+                    &labels,
                     f64::from(at.t),
                 );
                 page.gauge(
                     "headwater_follower_lag_seconds",
                     "The age of that point in time, which includes the delay; reported by the leader.",
-                    &of,
+                    &labels,
                     lag_seconds as f64,
                 );
             }
@@ -148,11 +149,11 @@ impl MetricsPage {
     }
 
     /// The second copies and the object locks.
-    fn of_protection(&self, page: &mut Page) {
+    fn add_protection(&self, page: &mut Page) {
         let state = self.ctx.control.state();
         for copy in crate::copies::views(&state, self.peers.leader_now_ms()) {
             for set in &copy.replica_sets {
-                let of = [
+                let labels = [
                     ("copy", copy.name.as_str()),
                     ("deployment", set.name.deployment().as_str()),
                     ("replica_set", set.name.set()),
@@ -160,17 +161,18 @@ impl MetricsPage {
                 page.gauge(
                     "headwater_copy_snapshots",
                     "Snapshots in a second copy; reported by the leader.",
-                    &of,
+                    &labels,
                     set.snapshots as f64,
                 );
                 page.gauge(
                     "headwater_copy_restorable_timestamp_seconds",
                     "The newest point in time in a second copy, 0 for none; reported by the leader.",
-                    &of,
+                    &labels,
                     set.restorable_to.map_or(0.0, |at| f64::from(at.t)),
                 );
             }
         }
+
         if let Some(until_ms) = state.locks.iter().map(|locks| locks.until_ms().unwrap_or(0)).min() {
             page.gauge(
                 "headwater_locked_until_timestamp_seconds",
@@ -181,10 +183,13 @@ impl MetricsPage {
         }
     }
 
-    fn of_cluster(&self, page: &mut Page) {
-        let control = &self.ctx.control;
-        let state = control.state();
-        let snapshots = state.snapshots.values().filter(|s| s.image.is_some()).count();
+    fn add_cluster(&self, page: &mut Page) {
+        let state = self.ctx.control.state();
+        let snapshots = state
+            .snapshots
+            .values()
+            .filter(|snapshot| snapshot.image.is_some())
+            .count();
         let count = |n: usize| n as f64;
         page.gauge(
             "headwater_deployments",
@@ -205,6 +210,7 @@ impl MetricsPage {
             &[],
             count(state.nodes.len()),
         );
+
         let help = "Recorded restores, by state.";
         for (name, wanted) in [
             ("running", RestoreState::Running),
@@ -219,6 +225,7 @@ impl MetricsPage {
                 .count();
             page.gauge("headwater_restores", help, &[("state", name)], count(found));
         }
+
         let help = "Open alerts, by kind.";
         for (kind, _) in AlertKind::ALL.iter().filter(|(kind, _)| kind.is_stored()) {
             let open = state
@@ -227,21 +234,27 @@ impl MetricsPage {
                 .filter(|alert| alert.kind == *kind && alert.ended_ms.is_none());
             page.gauge("headwater_alerts", help, &[("kind", kind.name())], count(open.count()));
         }
+    }
+
+    /// The free space of this node, and its part in Raft.
+    fn add_node(&self, page: &mut Page) {
+        let control = &self.ctx.control;
         for directory in self.peers.directories().remove(&self.ctx.node).unwrap_or_default() {
-            let of = [("directory", directory.path.as_str())];
+            let labels = [("directory", directory.path.as_str())];
             page.gauge(
                 "headwater_directory_free_bytes",
                 "Bytes that may still be written to the file system of a directory of this node.",
-                &of,
+                &labels,
                 directory.free_bytes as f64,
             );
             page.gauge(
                 "headwater_directory_bytes",
                 "All bytes of that file system.",
-                &of,
+                &labels,
                 directory.total_bytes as f64,
             );
         }
+
         let raft = control.figures();
         page.gauge(
             "headwater_raft_is_leader",
@@ -270,14 +283,16 @@ impl MetricsPage {
         );
     }
 
-    async fn of_set(&self, page: &mut Page, set: &ReplicaSetId) {
+    async fn add_replica_set(&self, page: &mut Page, set: &ReplicaSetId) {
         let (Ok(status), Ok(open)) = (self.status.local_status(set).await, self.ownership.set(set).await) else {
             return;
         };
+
         let deployment = set.deployment().to_string();
-        let of = [("deployment", deployment.as_str()), ("replica_set", set.set())];
-        let mut gauge = |name, help, value: f64| page.gauge(name, help, &of, value);
-        let last = |status: Option<headwater_protocol::admin::Position>| status.map(|at| f64::from(at.t));
+        let labels = [("deployment", deployment.as_str()), ("replica_set", set.set())];
+        let mut gauge = |name, help, value: f64| page.gauge(name, help, &labels, value);
+        let timestamp = |position: Option<headwater_protocol::admin::Position>| position.map(|at| f64::from(at.t));
+
         gauge(
             "headwater_incarnation",
             "Number of the current incarnation.",
@@ -295,6 +310,7 @@ impl MetricsPage {
             "1 while the backup is blocked.",
             f64::from(status.problem.is_some()),
         );
+
         let seconds = [
             (
                 "headwater_lag_seconds",
@@ -304,27 +320,27 @@ impl MetricsPage {
             (
                 "headwater_oplog_received_timestamp_seconds",
                 "Time of the last oplog entry stored.",
-                last(status.tip),
+                timestamp(status.tip),
             ),
             (
                 "headwater_tip_timestamp_seconds",
                 "Former name of headwater_oplog_received_timestamp_seconds.",
-                last(status.tip),
+                timestamp(status.tip),
             ),
             (
                 "headwater_applied_timestamp_seconds",
                 "Time of the last oplog entry in the head.",
-                last(status.applied),
+                timestamp(status.applied),
             ),
             (
                 "headwater_restorable_from_timestamp_seconds",
                 "First point in time that can be restored.",
-                last(status.restorable.map(|r| r.from)),
+                timestamp(status.restorable.map(|r| r.from)),
             ),
             (
                 "headwater_restorable_to_timestamp_seconds",
                 "Last point in time that can be restored.",
-                last(status.restorable.map(|r| r.to)),
+                timestamp(status.restorable.map(|r| r.to)),
             ),
         ];
         for (name, help, value) in seconds {
@@ -332,22 +348,23 @@ impl MetricsPage {
                 gauge(name, help, value);
             }
         }
+
         let state = self.ctx.control.state();
-        let of_set = || state.snapshots_of(set).filter(|(_, snapshot)| snapshot.image.is_some());
+        let snapshots = || state.snapshots_of(set).filter(|(_, snapshot)| snapshot.image.is_some());
         gauge(
             "headwater_set_snapshots",
             "Complete snapshots of the replica set.",
-            of_set().count() as f64,
+            snapshots().count() as f64,
         );
-        let shown = of_set().filter_map(|(_, snapshot)| snapshot.image.as_ref());
-        if let Some(at) = shown.map(|image| image.at.ts.seconds()).max() {
+        let images = snapshots().filter_map(|(_, snapshot)| snapshot.image.as_ref());
+        if let Some(at) = images.map(|image| image.at.ts.seconds()).max() {
             gauge(
                 "headwater_last_snapshot_instant_timestamp_seconds",
                 "The point in time that the newest snapshot shows.",
                 f64::from(at),
             );
         }
-        let completions = of_set().filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
+        let completions = snapshots().filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
         if let Some((_, ms)) = completions.max() {
             gauge(
                 "headwater_last_snapshot_timestamp_seconds",
@@ -355,6 +372,7 @@ impl MetricsPage {
                 ms as f64 / 1000.0,
             );
         }
+
         if let Some(storage) = &status.storage {
             gauge(
                 "headwater_oplog_bytes",
@@ -396,17 +414,19 @@ impl MetricsPage {
             "Changes that the head holds in memory, in bytes.",
             open.live_status.memtable_bytes() as f64,
         );
-        let glance = &status.integrity;
+
+        let integrity = &status.integrity;
         gauge(
             "headwater_damaged_objects",
             "Stored objects known to be damaged.",
-            glance.damaged_objects as f64,
+            integrity.damaged_objects as f64,
         );
         gauge(
             "headwater_damaged_snapshots",
             "Snapshots that cannot be restored completely.",
-            glance.damaged_snapshots.len() as f64,
+            integrity.damaged_snapshots.len() as f64,
         );
+
         let known = state.integrity_of(set);
         if let Some(ms) = known.and_then(last_sound_ms) {
             for name in [
@@ -431,11 +451,12 @@ impl MetricsPage {
                 ms as f64 / 1000.0,
             );
         }
+
         let written = blocks.stored_bytes_written as f64;
         page.counter(
             "headwater_written_bytes_total",
             "Bytes of blocks made durable since this node owns the replica set.",
-            &of,
+            &labels,
             written,
         );
     }

@@ -21,8 +21,9 @@ impl Restores {
             ..RestoreRequest::everything(request.at.clone(), Destination::Archive)
         };
         let plan = self.orders(name).contents(&restore).await?;
+
         let all = listed(&plan.namespaces, request);
-        let (namespaces, matching) = request.page.of(all, |one| one.name.as_str())?;
+        let (namespaces, matching) = request.page.of(all, |view| view.name.as_str())?;
         Ok(Namespaces {
             at: plan.at,
             behind: plan.behind,
@@ -39,13 +40,15 @@ fn listed(collections: &[PlannedNamespace], request: &NamespacesRequest) -> Vec<
         if request.database.as_ref().is_some_and(|only| only != database) {
             continue;
         }
-        // Users choose from this list, and a state collection cannot be chosen apart from its owner.
+
+        // Users choose from this list, and a state collection of Queryable Encryption is only restored with its owner.
         let owner = Namespace::parse(&collection.from).and_then(|name| name.encrypted_owner());
         let name = match owner {
             _ if request.databases => database.to_owned(),
             Some(owner) => owner.to_string(),
             None => collection.from.clone(),
         };
+
         let view = views.entry(name.clone()).or_insert_with(|| NamespaceView {
             name,
             ..NamespaceView::default()

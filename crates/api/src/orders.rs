@@ -25,24 +25,26 @@ struct Leased {
 }
 
 impl Orders {
-    /// The deployments of an agent in this state, unless the request knows them.
+    /// The orders for an agent. They are left out if the digest in the request shows that the agent has them already.
     pub(crate) fn reply(&mut self, state: Arc<State>, request: &OrdersRequest) -> OrdersReply {
         self.follow(state);
+
         // The digest must tell nothing of the passwords outside the scope, and must change with the scope.
-        let is_own = |one: &&Leased| one.agent == request.agent && request.covers(&one.order.deployment);
+        let is_own = |leased: &&Leased| leased.agent == request.agent && request.covers(&leased.order.deployment);
         let own = || self.leased.values().filter(is_own);
-        let digest = Some(digest(Vec::from_iter(own().map(|one| one.digest))));
+        let digest = Some(digest(Vec::from_iter(own().map(|leased| leased.digest))));
         OrdersReply {
             deployments: if digest == request.known {
                 Vec::new()
             } else {
-                own().map(|one| one.order.clone()).collect()
+                own().map(|leased| leased.order.clone()).collect()
             },
             trials: Vec::new(),
             digest,
         }
     }
 
+    /// Builds the orders of those deployments again that have changed since the last state.
     fn follow(&mut self, state: Arc<State>) {
         let mut changed = state.changed_since(&self.state);
         changed.extend(state.leases.differing(&self.state.leases).into_iter().cloned());
@@ -85,6 +87,7 @@ pub(crate) fn seeds(state: &State, name: &DeploymentName, deployment: &Deploymen
             .into_iter()
             .find(|member| member.set == config.set());
     }
+
     let mut sets = state.replica_sets.range(ReplicaSetId::all_of(name));
     let (stored, record) = sets.find(|(_, record)| !record.members.is_empty())?;
     let renamed = deployment.stored_as.iter().find(|(_, former)| *former == stored.set());

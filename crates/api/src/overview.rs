@@ -30,17 +30,22 @@ impl StatusViews {
             let parts = parts.entry(deployment_of_subject(&alert.subject)).or_default();
             parts.alerts.push(alert);
         }
-        let mut all = Vec::new();
+
+        let mut summaries = Vec::new();
         for deployment in &status.deployments {
             let active = state.deployments.get(&deployment.name).filter(|record| record.active);
             let next_ms = active.and_then(|record| record.schedule.timetable.after(self.ctx.now_ms()).next());
             let parts = parts.remove(deployment.name.as_str()).unwrap_or_default();
-            all.push(summary(deployment, parts, next_ms));
+            summaries.push(summary(deployment, parts, next_ms));
         }
-        all.sort_by_cached_key(|one| (one.state, Reverse(one.open_alerts), one.name.clone()));
-        let protected = all.iter().filter(|one| one.state == BackupState::Protected).count();
-        let storage = all.iter().filter_map(|one| one.storage).reduce(sum);
-        let (deployments, matching) = page.of(all, |one| one.name.as_str())?;
+        summaries.sort_by_cached_key(|summary| (summary.state, Reverse(summary.open_alerts), summary.name.clone()));
+
+        let protected = summaries
+            .iter()
+            .filter(|summary| summary.state == BackupState::Protected)
+            .count();
+        let storage = summaries.iter().filter_map(|summary| summary.storage).reduce(sum);
+        let (deployments, matching) = page.of(summaries, |summary| summary.name.as_str())?;
         Ok(Overview {
             total: status.deployments.len(),
             protected,
@@ -79,8 +84,10 @@ fn summary(deployment: &DeploymentStatus, parts: Parts<'_>, next_snapshot_ms: Op
 }
 
 fn overlap(a: Option<Range>, b: Option<Range>) -> Option<Range> {
-    let (a, b) = (a?, b?);
-    let (from, to) = (a.from.max(b.from), a.to.min(b.to));
+    let a = a?;
+    let b = b?;
+    let from = a.from.max(b.from);
+    let to = a.to.min(b.to);
     (from <= to).then_some(Range { from, to })
 }
 

@@ -48,7 +48,8 @@ pub struct Past {
 impl Past {
     /// Finds documents at an instant.
     pub async fn query(&self, name: &DeploymentName, request: QueryRequest) -> Result<ArchiveStream, RequestError> {
-        let (at, options) = (request.at.clone(), request.options.clone());
+        let at = request.at.clone();
+        let options = request.options.clone();
         self.read_instant(name, at, &options, Query::new(request)?).await
     }
 
@@ -91,6 +92,7 @@ impl Past {
         let selector = Selector::new(&request.selection())?;
         request.since = self.since(name, request.since.as_ref(), &selector)?;
         let runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
+
         let options = request.options.clone();
         let subject = self
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
@@ -107,7 +109,8 @@ impl Past {
         name: &DeploymentName,
         request: VersionsRequest,
     ) -> Result<ArchiveStream, RequestError> {
-        let (collection, key) = (namespace(&request.namespace)?, versions::key(&request.id)?);
+        let collection = namespace(&request.namespace)?;
+        let key = versions::key(&request.id)?;
         let options = request.options.clone();
         let subject = self
             .subject_until(name, &options, request.until.as_ref().unwrap_or(&At::Latest))
@@ -130,9 +133,17 @@ impl Past {
             &request.to
         };
         let subject = self.subject_until(name, &request.options, newer).await?;
-        let (source, is_cluster) = (self.compared_source(name, &request)?, subject.0.is_cluster());
-        let last_seen = self.last_seen_members(name).filter(|_| request.uri.is_none());
-        let (name, options) = (name.clone(), request.options.clone());
+
+        let source = self.compared_source(name, &request)?;
+        let is_cluster = subject.0.is_cluster();
+        let last_seen = if request.uri.is_none() {
+            self.last_seen_members(name)
+        } else {
+            None
+        };
+
+        let name = name.clone();
+        let options = request.options.clone();
         answer(&self.past_reads, subject, &options, |reading, out| async move {
             if let Some(uri) = source {
                 let live = connect_live(&name, &uri, is_cluster, last_seen).await?;
@@ -163,16 +174,16 @@ impl Past {
             (true, Some(uri)) => Ok(Some(uri.clone())),
             (true, None) => {
                 let is_member = request.options.replica_set.is_some() && Names::of(&state, name).is_some();
-                let own = state.deployments.get(name).map(|deployment| deployment.uri.clone());
-                let own = own.filter(|uri| !is_member && !redact::is_withheld(uri));
-                own.map(Some).ok_or_else(|| {
+                let stored_uri = state.deployments.get(name).map(|deployment| deployment.uri.clone());
+                let stored_uri = stored_uri.filter(|uri| !is_member && !redact::is_withheld(uri));
+                stored_uri.map(Some).ok_or_else(|| {
                     RequestError::invalid("the daemon has no connection string for this source; pass --to-uri")
                 })
             }
         }
     }
 
-    /// The subject of a request that reads up to `at`, and what it lacks if that means the present.
+    /// Opens the backup for a request that reads up to `at`. For `latest`, also returns how far it is behind the source.
     async fn subject_until(
         &self,
         name: &DeploymentName,
@@ -181,6 +192,7 @@ impl Past {
     ) -> Result<(Subject, Option<Behind>), RequestError> {
         let present = self.present.present_for(name, options.replica_set.as_deref(), at).await;
         let subject = self.subject(name, options).await?;
+
         // If nothing can be read, the request itself says so.
         let latest = match at {
             At::Latest => subject.latest().await.ok(),
@@ -215,16 +227,18 @@ async fn connect_live(
     is_cluster: bool,
     last_seen: Option<String>,
 ) -> Result<LiveDatabase, RequestError> {
-    let mut named = std::pin::pin!(LiveDatabase::connect(name, uri, is_cluster, "backup"));
-    let Some(last_seen) = last_seen else { return named.await };
-    let other = || LiveDatabase::connect(name, &last_seen, is_cluster, "backup");
-    match tokio::time::timeout(LAST_SEEN_AFTER, &mut named).await {
+    let mut by_uri = std::pin::pin!(LiveDatabase::connect(name, uri, is_cluster, "backup"));
+    let Some(last_seen) = last_seen else {
+        return by_uri.await;
+    };
+    let by_members = || LiveDatabase::connect(name, &last_seen, is_cluster, "backup");
+    match tokio::time::timeout(LAST_SEEN_AFTER, &mut by_uri).await {
         Ok(Ok(live)) => Ok(live),
-        Ok(Err(error)) => other().await.or(Err(error)),
+        Ok(Err(error)) => by_members().await.or(Err(error)),
         Err(_) => tokio::select! {
             biased;
-            live = named => live,
-            Ok(live) = other() => Ok(live),
+            live = by_uri => live,
+            Ok(live) = by_members() => Ok(live),
         },
     }
 }

@@ -69,8 +69,8 @@ impl Presence {
     }
 
     async fn status_of(&self, set: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
-        let question = PeerRequest::Status(set.clone());
-        self.router.call_owner(set, question, Bytes::new(), ANSWER_WITHIN).await
+        let request = PeerRequest::Status(set.clone());
+        self.router.call_owner(set, request, Bytes::new(), ANSWER_WITHIN).await
     }
 
     /// Lets the backup of a deployment, or of one of its members, catch up with the source.
@@ -80,16 +80,18 @@ impl Presence {
             Some(member) => set.set() == member,
             None => headwater_cluster::sharding::member_of(&state, set).is_none_or(|member| !member.removed),
         };
-        let asked = state.sets_of(name).filter(is_wanted);
-        let asked = asked.map(async |set| (set.clone(), self.caught_up_at(set, Ts::ZERO, patience).await));
-        let mut members = join_all(asked).await;
+        let sets = state.sets_of(name).filter(is_wanted);
+        let requests = sets.map(async |set| (set.clone(), self.caught_up_at(set, Ts::ZERO, patience).await));
+        let mut members = join_all(requests).await;
         let mut present = Present::of(&members, self.ctx.now_ms());
+
         // A cluster can be restored only as far as its idlest member has entries, so those get a no-op entry.
         if let (Some(confirmed), None) = (present.confirmed, &present.obstacle) {
             let idle = members
                 .iter_mut()
-                .filter(|(_, one)| one.stored.is_some_and(|stored| stored < confirmed));
-            join_all(idle.map(async |(set, one)| *one = self.caught_up_at(set, confirmed, patience).await)).await;
+                .filter(|(_, progress)| progress.stored.is_some_and(|stored| stored < confirmed));
+            join_all(idle.map(async |(set, progress)| *progress = self.caught_up_at(set, confirmed, patience).await))
+                .await;
             present = Present::of(&members, self.ctx.now_ms());
             present.confirmed = Some(confirmed);
         }
@@ -115,41 +117,44 @@ impl Presence {
         })
     }
 
+    /// Asks the owner of a replica set to catch up. A failure becomes the `obstacle` of the result.
     async fn caught_up_at(&self, set: &ReplicaSetId, at_least: Ts, patience: Patience) -> CaughtUp {
-        let unknown = |why: String| CaughtUp {
-            obstacle: Some(why),
+        let unknown = |reason: String| CaughtUp {
+            obstacle: Some(reason),
             ..CaughtUp::default()
         };
         if self.member.only_reads() {
             return unknown("the source is not contacted when the store is read without a daemon".to_owned());
         }
+
         let deadline = Instant::now() + patience.limit();
         let answer = loop {
-            let question = PeerRequest::CatchUp(set.clone(), at_least, patience);
-            let left = deadline.saturating_duration_since(Instant::now());
+            let request = PeerRequest::CatchUp(set.clone(), at_least, patience);
+            let remaining = deadline.saturating_duration_since(Instant::now());
             match self
                 .router
-                .call_owner(set, question, Bytes::new(), left + ANSWER_WITHIN)
+                .call_owner(set, request, Bytes::new(), remaining + ANSWER_WITHIN)
                 .await
             {
                 // Another daemon may be taking the replica set over.
-                Err(refusal) if refusal.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
+                Err(error) if error.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
                     sleep(ASK_AGAIN_AFTER).await
                 }
                 answer => break answer,
             }
         };
+
         match answer {
             Ok(caught_up) => caught_up,
-            Err(refusal)
-                if refusal.kind == RequestErrorKind::Invalid && !self.ctx.control.state().has(Feature::CatchingUp) =>
+            Err(error)
+                if error.kind == RequestErrorKind::Invalid && !self.ctx.control.state().has(Feature::CatchingUp) =>
             {
-                let judged = self.caught_up_by_lag(set, deadline).await;
-                judged.unwrap_or_else(|| {
+                let estimate = self.caught_up_by_lag(set, deadline).await;
+                estimate.unwrap_or_else(|| {
                     unknown("the backup lags, or no agent reports; see `headwater status`".to_owned())
                 })
             }
-            Err(refusal) => unknown(refusal.message),
+            Err(error) => unknown(error.message),
         }
     }
 

@@ -18,23 +18,24 @@ const RECLAIMED_WITHIN: Duration = Duration::from_secs(40);
 impl Cluster {
     /// Asks the leader to continue with a store as it is, and waits until it has done that.
     pub async fn reclaim(&self, request: ReclaimRequest) -> Result<Reclaimed, RequestError> {
-        let (ctx, state) = (&self.ctx, self.ctx.control.state());
+        let ctx = &self.ctx;
+        let state = self.ctx.control.state();
         let target = request.copy.as_ref().map(|name| {
             let target = ctx.tuning.copies.iter().find(|copy| copy.name == *name);
             target.ok_or_else(|| not_found("copy", name))
         });
-        let (target, store) = (
-            target.transpose()?,
-            request.copy.map_or(StoreName::First, StoreName::Copy),
-        );
-        let Some(found) = state.history.disagreement(&store) else {
+        let target = target.transpose()?;
+        let store = request.copy.map_or(StoreName::First, StoreName::Copy);
+
+        let Some(disagreement) = state.history.disagreement(&store) else {
             return Ok(Reclaimed { changed: false });
         };
+
         let conflict = |message: String| Err(RequestError::new(RequestErrorKind::Conflict, message));
         match target {
-            _ if found.kind == DisagreementKind::StoreBehind => {}
+            _ if disagreement.kind == DisagreementKind::StoreBehind => {}
             // The groom would delete every snapshot that the control state does not know.
-            None => return conflict(describe(&state, &store, found.kind)),
+            None => return conflict(describe(&state, &store, disagreement.kind)),
             Some(target) if !request.force && has_writer(ctx, target).await? => {
                 let name = &target.name;
                 return conflict(format!(
@@ -44,6 +45,7 @@ impl Cluster {
             }
             Some(_) => {}
         }
+
         submit(&ctx.control, Command::History(store.clone(), HistoryCommand::Reclaim)).await?;
         let mut states = ctx.control.watch();
         let settled = states.wait_for(|state| state.history.disagreement(&store).is_none());

@@ -79,13 +79,14 @@ impl Restores {
         let token = order.token;
         let is_repeated = ordered_before(&self.ctx.control.state(), name, &order).is_some();
 
+        // Without a majority nothing can be recorded, so the restore runs in a private copy of the control state.
         let local = match self.local.by_token(name, token) {
             Some(ctx) => self.over(ctx),
             None if !is_repeated && self.peers.lack_majority() => {
                 tracing::trace!(target: "mark", "restore: begun without a majority");
                 self.over(self.local.fork().await?)
             }
-            // The control state of a command is its own already.
+            // A command that reads the store without a daemon already has a private control state.
             None if self.present.member.only_reads() => self.clone(),
             None => return self.orders(name).start(order).await,
         };
@@ -142,19 +143,18 @@ impl Restores {
     /// All restores known: the local ones, then those of the cluster, each newest first.
     pub async fn restores(&self) -> Result<Vec<RestoreView>, RequestError> {
         let state = self.ctx.control.state();
-        self.local
+        let local = self
+            .local
             .states()
             .into_iter()
             .filter(|(id, _)| !state.restores.contains_key(id))
-            .map(|(id, own)| view_in(&own, id, self.ctx.now_ms()))
-            .chain(
-                state
-                    .restores
-                    .iter()
-                    .rev()
-                    .map(|(id, _)| view_in(&state, *id, self.ctx.now_ms())),
-            )
-            .collect()
+            .map(|(id, private_state)| view_in(&private_state, id, self.ctx.now_ms()));
+        let of_cluster = state
+            .restores
+            .iter()
+            .rev()
+            .map(|(id, _)| view_in(&state, *id, self.ctx.now_ms()));
+        local.chain(of_cluster).collect()
     }
 
     /// One restore.
@@ -236,19 +236,18 @@ fn view_in(state: &State, id: u64, now_ms: i64) -> Result<RestoreView, RequestEr
     let mut view = restores::view_of(id, restore)?;
     view.waits_for = restores::waits_for(state, id);
     view.follower = followers::view::of(state, id, now_ms);
-    if let Some(at) = view
-        .follower
-        .as_ref()
-        .and_then(|follower| follower.at)
-        .filter(|at| *at != view.plan.at)
+
+    if let Some(follower) = &view.follower
+        && let Some(at) = follower.at
+        && at != view.plan.at
     {
         // The warnings of the plan were about another point in time.
         view.plan.at = at;
         view.plan.behind = None;
         view.plan.time_doubt = None;
     }
-    view.plan
-        .remarks
-        .extend(node_of(id).map(|_| WITHOUT_MAJORITY.to_owned()));
+    if node_of(id).is_some() {
+        view.plan.remarks.push(WITHOUT_MAJORITY.to_owned());
+    }
     Ok(view)
 }

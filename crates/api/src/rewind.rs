@@ -38,9 +38,11 @@ impl Past {
         if !request.only.iter().all(|operation| operation.is_of_document()) {
             return Err(RequestError::invalid("a rewind undoes only insert, update and delete"));
         }
+
         let options = request.options.clone();
         let subject = self.subject_to_write(name, &options).await?;
-        let (past, name) = (self.clone(), name.clone());
+        let past = self.clone();
+        let name = name.clone();
         answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
             past.run_rewind(&name, collection, request, author, &reading, &out)
                 .await
@@ -64,13 +66,15 @@ impl Past {
             .await?;
         let is_source = server.source_of.is_some();
         let uuid = live.uuid(&namespace).await?;
-        // The backup never gets the writes of a copy.
+
+        // If the server is only a copy of the source, its writes never reach the backup, so there is nothing to wait for.
         let last_write = if is_source {
             live.last_write(&namespace).await?
         } else {
             Ts::ZERO
         };
         let reading = reading.of(self.caught_up(name, &request.options, last_write).await?);
+
         let names = Namespaces::One(namespace.clone());
         let planned = reading.despite_grooms(|| async {
             let rewind = Rewind {
@@ -92,6 +96,7 @@ impl Past {
         });
         let (since, until, remarks, (mut view, writes)) = Box::pin(planned).await?;
         view.server = Some(server);
+
         for remark in remarks.iter().chain(&writes.remarks) {
             out.warn(remark.clone()).await?;
         }
@@ -101,9 +106,11 @@ impl Past {
         if request.dry_run || view.insert + view.replace + view.delete == 0 {
             return Ok(());
         }
+
         if is_source {
             view.snapshot = Some(self.complete_snapshot(name).await?.to_string());
         }
+
         let mut session = Session::start(&live).await?;
         view.run = Some(session.run.to_string());
         let run = Run {
@@ -122,7 +129,8 @@ impl Past {
                 view.written, view.skipped, view.refused
             )
         };
-        let mut running = author.begin_run((name, "rewind"), run, view, summary).await?;
+
+        let mut running = author.begin_run(name, "rewind", run, view, summary).await?;
         rewind::write(&writes, &mut session, &mut running.view, out).await?;
         let has_failed = running.view.refused > 0;
         running.finish(has_failed).await;

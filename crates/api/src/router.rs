@@ -29,33 +29,33 @@ const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 /// Sends requests to the node that must answer them.
 pub(crate) struct Router {
     pub ctx: NodeContext,
-    /// It has the services, which have this router.
+    /// The server of this node. The reference is weak, because the server owns the services, which own this router.
     pub own: Weak<Server>,
 }
 
 impl Router {
     /// Lets this node answer. Answers send requests in turn, and a recursive future needs a named type.
-    fn answer(&self, question: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Vec<u8>, RequestError>> {
+    fn answer(&self, request: PeerRequest, frame: Bytes) -> BoxFuture<'static, Result<Vec<u8>, RequestError>> {
         let own = self.own.upgrade();
         let gone = || RequestError::new(RequestErrorKind::Unavailable, "this node is shutting down");
-        async move { own.ok_or_else(gone)?.answer(question, frame).await }.boxed()
+        async move { own.ok_or_else(gone)?.answer(request, frame).await }.boxed()
     }
 
-    async fn call_self<T: DeserializeOwned>(&self, question: PeerRequest, frame: Bytes) -> Result<T, RequestError> {
-        rpc::decode(self.ctx.node, &self.answer(question, frame).await?)
+    async fn call_self<T: DeserializeOwned>(&self, request: PeerRequest, frame: Bytes) -> Result<T, RequestError> {
+        rpc::decode(self.ctx.node, &self.answer(request, frame).await?)
     }
 
     /// Sends a request to a node, which may be this one.
     pub async fn call_node<T: DeserializeOwned>(
         &self,
         id: NodeId,
-        question: PeerRequest,
+        request: PeerRequest,
         patience: Duration,
     ) -> Result<T, RequestError> {
         if id == self.ctx.node {
-            self.call_self(question, Bytes::new()).await
+            self.call_self(request, Bytes::new()).await
         } else {
-            rpc::ask(self.ctx.control.transport().as_ref(), id, &question, &[], patience).await
+            rpc::ask(self.ctx.control.transport().as_ref(), id, &request, &[], patience).await
         }
     }
 
@@ -73,7 +73,7 @@ impl Router {
     pub async fn call_owner<T: DeserializeOwned>(
         &self,
         set: &ReplicaSetId,
-        question: PeerRequest,
+        request: PeerRequest,
         frame: Bytes,
         patience: Duration,
     ) -> Result<T, RequestError> {
@@ -83,16 +83,18 @@ impl Router {
             .replica_sets
             .get(set)
             .ok_or_else(|| not_found("replica set", set))?;
-        let (owner, epoch) = (record.node, record.epoch);
+        let owner = record.node;
+        let epoch = record.epoch;
         if owner == self.ctx.node {
-            return self.call_self(question, frame).await;
+            return self.call_self(request, frame).await;
         }
+
         let mut changes = control.watch();
         let moved = changes.wait_for(|state| state.replica_sets.get(set).is_none_or(|record| record.epoch != epoch));
         let transport = control.transport();
         tokio::select! {
             biased;
-            answer = rpc::ask(transport.as_ref(), owner, &question, &frame, patience) => answer,
+            answer = rpc::ask(transport.as_ref(), owner, &request, &frame, patience) => answer,
             _ = moved => {
                 let message = format!("{set} moved from node {owner} to another node; try again");
                 Err(RequestError::new(RequestErrorKind::Unavailable, message))
@@ -103,13 +105,13 @@ impl Router {
     /// Sends a request to the leader, which may be this node.
     pub async fn call_leader<T: DeserializeOwned>(
         &self,
-        question: PeerRequest,
+        request: PeerRequest,
         patience: Duration,
     ) -> Result<T, RequestError> {
         if self.ctx.control.is_leader() {
-            self.call_self(question, Bytes::new()).await
+            self.call_self(request, Bytes::new()).await
         } else {
-            self.call_remote_leader(question, patience).await
+            self.call_remote_leader(request, patience).await
         }
     }
 
@@ -117,13 +119,13 @@ impl Router {
     /// that are safe to repeat.
     pub async fn call_leader_with_retry<T: DeserializeOwned>(
         &self,
-        question: PeerRequest,
+        request: PeerRequest,
         patience: Duration,
     ) -> Result<T, RequestError> {
         let deadline = Instant::now() + patience;
         loop {
-            match self.call_leader(question.clone(), patience).await {
-                Err(refusal) if refusal.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
+            match self.call_leader(request.clone(), patience).await {
+                Err(error) if error.kind == RequestErrorKind::Unavailable && Instant::now() < deadline => {
                     sleep(ELECTION_PAUSE).await;
                 }
                 answer => return answer,
@@ -133,7 +135,7 @@ impl Router {
 
     pub async fn call_remote_leader<T: DeserializeOwned>(
         &self,
-        question: PeerRequest,
+        request: PeerRequest,
         patience: Duration,
     ) -> Result<T, RequestError> {
         let control = &self.ctx.control;
@@ -141,11 +143,11 @@ impl Router {
             let message = headwater_cluster::ControlError::NoLeader.to_string();
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         };
-        rpc::ask(control.transport().as_ref(), leader, &question, &[], patience).await
+        rpc::ask(control.transport().as_ref(), leader, &request, &[], patience).await
     }
 
     /// Like [`Router::call_leader`], but waits only briefly. For answers that are only displayed, or that this node can estimate.
-    pub async fn try_call_leader<T: DeserializeOwned>(&self, question: PeerRequest) -> Result<T, RequestError> {
-        self.call_leader(question, COURTESY).await
+    pub async fn try_call_leader<T: DeserializeOwned>(&self, request: PeerRequest) -> Result<T, RequestError> {
+        self.call_leader(request, COURTESY).await
     }
 }

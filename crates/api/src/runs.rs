@@ -35,12 +35,14 @@ impl Author {
     /// Records a run. If this fails, it must not write.
     pub(crate) async fn begin_run<V>(
         self,
-        (name, what): (&DeploymentName, &str),
+        name: &DeploymentName,
+        what: &str,
         run: Run,
         view: V,
         summary: fn(&V) -> String,
     ) -> Result<Running<V>, RequestError> {
-        let (what, path) = (format!("{what} run {}", run.id), run.path());
+        let what = format!("{what} run {}", run.id);
+        let path = run.path();
         let begun = self.access.begin_audit(&self.caller, &what, &path, Some(name.clone()));
         let ticket = begun.await?;
         Ok(Running {
@@ -57,25 +59,29 @@ impl Author {
 impl Past {
     /// The recorded runs of a deployment, each with its age in seconds if it may still be writing.
     pub(crate) fn runs(&self, name: &DeploymentName) -> Vec<(Run, Option<u64>)> {
-        let (state, now) = (self.ctx.control.state(), self.ctx.now_ms());
+        let state = self.ctx.control.state();
+        let now = self.ctx.now_ms();
         let entries = state
             .audit
             .values()
             .filter(|entry| entry.deployment.as_ref() == Some(name));
+
         let runs = entries.filter_map(|entry| {
-            let (mut run, age) = (Run::of_path(&entry.path)?, now.abs_diff(entry.at_ms) / 1000);
-            run.is_complete = entry.outcome.as_deref().is_some_and(|outcome| {
-                outcome.starts_with("finished")
-                    && outcome
-                        .split_once(", conflicts ")
-                        .is_none_or(|(_, rest)| rest.starts_with("0,"))
-            });
+            let mut run = Run::of_path(&entry.path)?;
+            let age = now.abs_diff(entry.at_ms) / 1000;
+            run.is_complete = entry.outcome.as_deref().is_some_and(is_finished_without_conflicts);
             let has_died = run.node == Some(self.ctx.node.0) && entry.at_ms < self.started_ms;
             let may_write = entry.outcome.is_none() && age < limits::PAST_MAX_SECONDS && !has_died;
             Some((run, may_write.then_some(age)))
         });
         runs.collect()
     }
+}
+
+/// Reads the outcome of a run in the audit log. Only that of an undo counts conflicts.
+fn is_finished_without_conflicts(outcome: &str) -> bool {
+    let conflicts = outcome.split_once(", conflicts ");
+    outcome.starts_with("finished") && conflicts.is_none_or(|(_, count)| count.starts_with("0,"))
 }
 
 impl<V> Running<V> {
@@ -100,7 +106,9 @@ impl<V> Running<V> {
 impl<V> Drop for Running<V> {
     fn drop(&mut self) {
         if !self.is_finished {
-            let (access, ticket, outcome) = (self.access.clone(), self.ticket, self.outcome("stopped"));
+            let access = self.access.clone();
+            let ticket = self.ticket;
+            let outcome = self.outcome("stopped");
             self.access
                 .host()
                 .spawn(async move { access.end_audit(ticket, outcome).await })

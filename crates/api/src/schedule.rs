@@ -65,6 +65,7 @@ impl Schedules {
         let timetable = &deployment.schedule.timetable;
         let (reference, zone) = reference_text(&timetable.reference);
         let retention = deployment.schedule.retention;
+
         Ok(ScheduleView {
             deployment: name.clone(),
             interval_seconds: timetable.interval_s,
@@ -109,6 +110,7 @@ impl Schedules {
         let state = self.ctx.control.state();
         let snapshot = state.snapshots.get(&(set.clone(), id.clone()));
         let snapshot = snapshot.ok_or_else(|| not_found("snapshot", id))?;
+
         let command = Command::UpdateSnapshot {
             set,
             id: id.clone(),
@@ -126,8 +128,9 @@ impl Schedules {
         for set in self.ctx.sets_of(name) {
             let decision = match self.groom_decision(&set).await {
                 Ok(decision) => decision,
-                Err(refusal) => refusal.message,
+                Err(error) => error.message,
             };
+
             let state = self.ctx.control.state();
             let grooming = state.grooms.get(&set).cloned().unwrap_or_default();
             let asked_ms = grooming.asked.map(|asked| asked.at_ms);
@@ -138,7 +141,7 @@ impl Schedules {
                 asked_ms,
                 asked: asked_ms.map(rfc3339),
                 condemned: grooming.condemned.len() as u64,
-                last: grooming.last.map(done),
+                last: grooming.last.map(report_view),
             });
         }
         Ok(views)
@@ -151,18 +154,19 @@ impl Schedules {
         if record.phase != Phase::Complete {
             return None;
         }
+
         let rules = &self.ctx.tuning.groom;
-        let seen = GroomInputs {
+        let inputs = GroomInputs {
             asked: grooming.asked.is_some(),
             last: grooming.last.as_ref(),
             packs_bytes: set.repository.blocks().stats().stored_bytes,
             is_full: self.ctx.store_health.is_full(),
             now_ms: self.ctx.now_ms(),
         };
-        let figures = when::figures(rules, &seen);
+        let figures = when::figures(rules, &inputs);
         Some(NextGroom {
-            due: matches!(when::decide(rules, &seen), Decision::Run { .. }),
-            stored_bytes: seen.packs_bytes,
+            due: matches!(when::decide(rules, &inputs), Decision::Run { .. }),
+            stored_bytes: inputs.packs_bytes,
             dead_bytes_max: figures.dead_bytes_max,
             dead_bytes_threshold: figures.dead_bytes_threshold,
             dead_percent_threshold: figures.dead_percent_threshold,
@@ -171,9 +175,9 @@ impl Schedules {
     }
 
     async fn groom_decision(&self, set: &ReplicaSetId) -> Result<String, RequestError> {
-        let question = PeerRequest::GroomDecision(set.clone());
+        let request = PeerRequest::GroomDecision(set.clone());
         self.router
-            .call_owner(set, question, bytes::Bytes::new(), crate::router::SHORT)
+            .call_owner(set, request, bytes::Bytes::new(), crate::router::SHORT)
             .await
     }
 
@@ -211,9 +215,10 @@ pub fn check_schedule(name: &DeploymentName, change: &ScheduleChange) -> Result<
         directory: None,
         filter: None,
     };
+
     let mut state = State::default();
     run(&mut state, placeholder)?;
-    let command = change_command(&state, name, change, 0).map_err(|refusal| refusal.message)?;
+    let command = change_command(&state, name, change, 0).map_err(|error| error.message)?;
     run(&mut state, command)
 }
 
@@ -235,7 +240,7 @@ fn change_command(
     })
 }
 
-fn done(report: GroomReport) -> GroomDone {
+fn report_view(report: GroomReport) -> GroomDone {
     GroomDone {
         asked_ms: report.asked_ms,
         asked: report.asked_ms.map(rfc3339),
@@ -280,8 +285,15 @@ fn reference_text(reference: &ReferenceTime) -> (String, String) {
 /// The minutes of `HH:MM`, with hours up to 23.
 fn minutes(text: &str) -> Option<u16> {
     let (hours, minutes) = text.split_once(':')?;
-    let two_digits = |text: &str| (text.len() == 2).then(|| text.parse::<u16>().ok()).flatten();
-    let (hours, minutes) = (two_digits(hours)?, two_digits(minutes)?);
+    let two_digits = |text: &str| {
+        if text.len() == 2 {
+            text.parse::<u16>().ok()
+        } else {
+            None
+        }
+    };
+    let hours = two_digits(hours)?;
+    let minutes = two_digits(minutes)?;
     (hours < 24 && minutes < 60).then_some(hours * 60 + minutes)
 }
 
@@ -292,10 +304,12 @@ fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Resul
     if change.reference.is_none() && change.zone.is_none() {
         return Ok(old.clone());
     }
+
     let minute = match &change.reference {
         None => old.minute,
         Some(text) => minutes(text).ok_or_else(|| invalid(format!("{text:?} is not a time of day such as 04:30")))?,
     };
+
     let zone = change.zone.as_deref().or(old.zone.as_deref());
     let (offset_minutes, zone) = match zone {
         None => (old.offset_minutes, None),
@@ -311,6 +325,7 @@ fn reference(old: &ReferenceTime, change: &ScheduleChange, now_ms: i64) -> Resul
             })?
         }
     };
+
     Ok(ReferenceTime {
         minute,
         offset_minutes,

@@ -27,11 +27,14 @@ impl Serve for Server {
         if kind != KIND && kind != KIND_JOIN {
             return self.node.ctx.control.server().serve(kind, body);
         }
+
         let own = self.own.upgrade();
         async move {
-            let parsed = parse(body).filter(|(ask, _)| matches!(ask, PeerRequest::Join(..)) == (kind == KIND_JOIN));
+            // A request to join must come as `KIND_JOIN`, and no other request may.
+            let parsed =
+                parse(body).filter(|(request, _)| matches!(request, PeerRequest::Join(..)) == (kind == KIND_JOIN));
             let answer = match (own, parsed) {
-                (Some(own), Some((question, frame))) => own.answer(question, frame).await,
+                (Some(own), Some((request, frame))) => own.answer(request, frame).await,
                 (None, _) => Err(RequestError::new(
                     RequestErrorKind::Unavailable,
                     "this node is shutting down",
@@ -41,7 +44,7 @@ impl Serve for Server {
                     "this request cannot be read",
                 )),
             };
-            answer.unwrap_or_else(|refusal| serde_json::to_vec(&Answer::<()>::Refused(refusal)).unwrap_or_default())
+            answer.unwrap_or_else(|error| serde_json::to_vec(&Answer::<()>::Refused(error)).unwrap_or_default())
         }
         .boxed()
     }
@@ -58,84 +61,84 @@ impl Server {
     }
 
     /// Answers a request of another node or of this one, with an [`Answer`] as JSON.
-    pub async fn answer(&self, question: PeerRequest, frame: Bytes) -> Result<Vec<u8>, RequestError> {
-        let (
-            api,
-            Node {
-                ctx, ownership, agents, ..
-            },
-        ) = (&self.api, &self.node);
-        match question {
-            PeerRequest::Ping(from) => value(self.node.peers.pong(from)),
-            PeerRequest::Open(set, request) => value(ownership.set(&set).await?.open_stream(request).await?),
-            PeerRequest::SyncBegin(set) => value(ownership.set(&set).await?.sync_begin(frame).await?),
+    pub async fn answer(&self, request: PeerRequest, frame: Bytes) -> Result<Vec<u8>, RequestError> {
+        let api = &self.api;
+        let Node {
+            ctx, ownership, agents, ..
+        } = &self.node;
+
+        match request {
+            PeerRequest::Ping(from) => encode(self.node.peers.pong(from)),
+            PeerRequest::Open(set, request) => encode(ownership.set(&set).await?.open_stream(request).await?),
+            PeerRequest::SyncBegin(set) => encode(ownership.set(&set).await?.sync_begin(frame).await?),
             PeerRequest::SyncSlice(set) => {
                 let owned = ownership.owned(&set).await?;
-                value(owned.set.sync_slice(frame).await.inspect(|_| owned.slice_stored())?)
+                encode(owned.set.sync_slice(frame).await.inspect(|_| owned.slice_stored())?)
             }
-            PeerRequest::SyncEnd(set, end) => value(ownership.set(&set).await?.sync_end(end).await?),
+            PeerRequest::SyncEnd(set, end) => encode(ownership.set(&set).await?.sync_end(end).await?),
             PeerRequest::Oplog(set) => {
                 let owned = ownership.owned(&set).await?;
-                value(owned.set.oplog_slice(frame).await.inspect(|_| owned.slice_stored())?)
+                encode(owned.set.oplog_slice(frame).await.inspect(|_| owned.slice_stored())?)
             }
             PeerRequest::Documents(set) => {
                 let owned = ownership.owned(&set).await?;
-                value(owned.documents_fetched(owned.set.documents(frame).await?).await?)
+                encode(owned.documents_fetched(owned.set.documents(frame).await?).await?)
             }
-            PeerRequest::Poll(set, request) => value(api.ingest.poll_here(&set, request).await?),
+            PeerRequest::Poll(set, request) => encode(api.ingest.poll_here(&set, request).await?),
             PeerRequest::Status(set) => {
-                let (state, status) = (ctx.control.state(), api.status.local_status(&set).await?);
-                value(api.status.with_last_snapshot(&state, status))
+                let state = ctx.control.state();
+                let status = api.status.local_status(&set).await?;
+                encode(api.status.with_last_snapshot(&state, status))
             }
-            PeerRequest::GroomDecision(set) => value(ownership.set(&set).await?.live_status.groom_decision()),
-            PeerRequest::Standing(set) => value(ownership.set(&set).await?.progress().await?),
+            PeerRequest::GroomDecision(set) => encode(ownership.set(&set).await?.live_status.groom_decision()),
+            PeerRequest::Standing(set) => encode(ownership.set(&set).await?.progress().await?),
             PeerRequest::CatchUp(set, at_least, patience) => {
-                value(api.present.catch_up_here(&set, at_least, patience).await?)
+                encode(api.present.catch_up_here(&set, at_least, patience).await?)
             }
-            PeerRequest::FindSession(set, id) => value(ownership.set(&set).await?.find_session(id).await),
+            PeerRequest::FindSession(set, id) => encode(ownership.set(&set).await?.find_session(id).await),
             PeerRequest::TrySource(_) | PeerRequest::TestChannels if !ctx.control.is_leader() => {
                 let message = "this node is not the leader; try again";
                 Err(RequestError::new(RequestErrorKind::Unavailable, message))
             }
-            PeerRequest::TrySource(order) => value(agents.try_source(order).await),
-            PeerRequest::TestChannels => value(api.alerts.test_channels_here().await),
+            PeerRequest::TrySource(order) => encode(agents.try_source(order).await),
+            PeerRequest::TestChannels => encode(api.alerts.test_channels_here().await),
             PeerRequest::Leaving(set, next) => {
-                let present = ctx
+                let current = ctx
                     .control
                     .state()
                     .filter_of(set.deployment())
                     .cloned()
                     .unwrap_or_default();
                 let names = ownership.set(&set).await?.live_status.collections();
-                value(names.map(|names| present.leaving(&next, &names)))
+                encode(names.map(|names| current.leaving(&next, &names)))
             }
-            PeerRequest::Settings => value(SharedSettings::of(&ctx.tuning)),
-            PeerRequest::Diagnose => value(api.diagnosis.diagnose_here().await),
-            PeerRequest::Report => value(api.diagnosis.report_here().await),
-            PeerRequest::Actors(only) => value(self.node.tree.views(only.as_ref())),
-            PeerRequest::Identify => value((ctx.node, &ctx.tuning.address)),
-            PeerRequest::Clock => value(ctx.now_ms()),
-            PeerRequest::Orders(request) => value(api.ingest.orders_here(request).await),
-            PeerRequest::Faults => value(agents.known().deployment_problems(&ctx.control.state())),
+            PeerRequest::Settings => encode(SharedSettings::of(&ctx.tuning)),
+            PeerRequest::Diagnose => encode(api.diagnosis.diagnose_here().await),
+            PeerRequest::Report => encode(api.diagnosis.report_here().await),
+            PeerRequest::Actors(only) => encode(self.node.tree.views(only.as_ref())),
+            PeerRequest::Identify => encode((ctx.node, &ctx.tuning.address)),
+            PeerRequest::Clock => encode(ctx.now_ms()),
+            PeerRequest::Orders(request) => encode(api.ingest.orders_here(request).await),
+            PeerRequest::Faults => encode(agents.known().deployment_problems(&ctx.control.state())),
             PeerRequest::Unopened => {
                 let views = agents
                     .unopened()
                     .into_iter()
                     .map(|(name, found)| (name, health::views(found, ctx.now_ms())));
-                value(views.collect::<Vec<_>>())
+                encode(views.collect::<Vec<_>>())
             }
-            PeerRequest::Join(token, address) => value(api.cluster.admit_node(token, address, &frame).await?),
-            PeerRequest::Enter(id) => value(api.cluster.grant_vote(id).await?),
-            PeerRequest::Expel(id) => value(api.cluster.remove_member(id).await?),
+            PeerRequest::Join(token, address) => encode(api.cluster.admit_node(token, address, &frame).await?),
+            PeerRequest::Enter(id) => encode(api.cluster.grant_vote(id).await?),
+            PeerRequest::Expel(id) => encode(api.cluster.remove_member(id).await?),
             PeerRequest::Removed => {
                 tracing::error!(node = %ctx.node, "this node was removed from its cluster; stop it, and delete its directory");
                 self.node.member.remove();
-                value(Accepted {})
+                encode(Accepted {})
             }
         }
     }
 }
 
-fn value(answer: impl Serialize) -> Result<Vec<u8>, RequestError> {
+fn encode(answer: impl Serialize) -> Result<Vec<u8>, RequestError> {
     serde_json::to_vec(&Answer::Done(answer)).map_err(RequestError::internal)
 }

@@ -36,14 +36,16 @@ impl Snapshots {
         if deployments.get(name).is_some_and(|known| known.sharding.is_some()) {
             return self.take_checkpoint(name).await;
         }
+
         let set = self.ctx.only_set(name)?;
         let behind = self.behind_for_snapshot(&set, current).await;
-        if let (Some(behind), true) = (&behind, current) {
+        if current && let Some(behind) = &behind {
             return Err(RequestError::new(
                 RequestErrorKind::Conflict,
                 format!("no snapshot of {name} was taken: {behind}"),
             ));
         }
+
         let host = &self.ctx.host;
         let id = headwater_backup::tasks::snapshot::new_id(host).map_err(RequestError::internal)?;
         let state = self.ctx.control.state();
@@ -59,6 +61,7 @@ impl Snapshots {
             asked_ms: self.ctx.now_ms(),
         };
         submit(&self.ctx.control, command).await?;
+
         let view = self.snapshot(name, &id).await?;
         Ok(SnapshotView { behind, ..view })
     }
@@ -75,7 +78,11 @@ impl Snapshots {
 
     /// One snapshot.
     pub async fn snapshot(&self, name: &DeploymentName, id: &SnapshotId) -> Result<SnapshotView, RequestError> {
-        let found = self.snapshots(name).await?.into_iter().find(|s| s.id == *id);
+        let found = self
+            .snapshots(name)
+            .await?
+            .into_iter()
+            .find(|snapshot| snapshot.id == *id);
         found.ok_or_else(|| self.checkpoint_failed(name, id))
     }
 
@@ -93,6 +100,7 @@ impl Snapshots {
         // The command checks this too, but not during an upgrade; and `--force` would be the wrong advice.
         holds::check_not_held(&self.ctx.control.state(), &set, id)
             .map_err(|message| RequestError::new(RequestErrorKind::Conflict, message))?;
+
         let is_sound = |snapshot: &SnapshotView| snapshot.complete && snapshot.damaged.is_none();
         if is_sound(&snapshot) && !force {
             let others = self.snapshots(name).await?;
@@ -104,10 +112,12 @@ impl Snapshots {
                 return Err(RequestError::new(RequestErrorKind::Conflict, message));
             }
         }
+
         if !snapshot.complete && !snapshot.members.is_empty() {
             let message = format!("snapshot {id} of {name} is being taken; wait until it is complete or has failed");
             return Err(RequestError::new(RequestErrorKind::Conflict, message));
         }
+
         let command = Command::DropSnapshot { set, id: id.clone() };
         submit_by(&self.ctx, by, command).await.map(drop)
     }

@@ -37,6 +37,7 @@ impl Deployments {
     ) -> Result<SourceChanged, RequestError> {
         let uri = self.checked_uri(&change.uri)?;
         let control = &self.ctx.control;
+
         // After an upgrade it takes the daemons a moment to agree that all of them know the command.
         let mut states = control.watch();
         let _ = tokio::time::timeout(AGREED_WITHIN, states.wait_for(|state| state.has(Feature::SourceChange))).await;
@@ -51,26 +52,32 @@ impl Deployments {
                 ControlError::TooNew(Feature::SourceChange).to_string(),
             ));
         }
+
         let (order, sets) = self.trial(name, known, &uri).await?;
-        let stored = sets.last().filter(|_| known.sharding.is_none());
+        let stored = if known.sharding.is_none() { sets.last() } else { None };
         let tried: Option<SourceTried> = self
             .router
             .call_leader_with_retry(PeerRequest::TrySource(order), LEADER_WITHIN)
             .await?;
         let hosts = source_guard::hosts_of(&uri);
+
         // Read again after the trial: if the trial could not reach the source while the backup still streams, the new
         // string is wrong.
-        let standings = self.standings(&sets).await?;
+        let positions = self.positions(&sets).await?;
         let source = Source {
             name,
             known,
             stored,
-            is_same_place: !hosts.is_empty() && source_guard::hosts_of(&known.uri) == hosts,
-            is_streamed: !standings.is_empty() && standings.iter().all(|standing| standing.is_streamed),
+            has_same_hosts: !hosts.is_empty() && source_guard::hosts_of(&known.uri) == hosts,
+            is_streamed: !positions.is_empty() && positions.iter().all(|position| position.is_streamed),
         };
         let decision = source.decide(tried, change.new_source)?;
-        let of_deployment = state.replica_sets.iter().filter(|(set, _)| set.deployment() == name);
-        let ending = of_deployment.filter(|_| decision.resync);
+
+        // A new initial sync ends the current incarnation of every replica set.
+        let ending = state
+            .replica_sets
+            .iter()
+            .filter(|(set, _)| decision.resync && set.deployment() == name);
         let command = Command::SetSource {
             name: name.clone(),
             uri,
@@ -78,6 +85,7 @@ impl Deployments {
             ending: ending.map(|(set, record)| (set.clone(), record.incarnation)).collect(),
         };
         submit(control, command).await?;
+
         Ok(SourceChanged {
             resync: decision.resync,
             untried: decision.untried,
@@ -94,14 +102,18 @@ impl Deployments {
     ) -> Result<(SourceTrial, Vec<ReplicaSetId>), RequestError> {
         let mut sets = self.ctx.sets_of(name);
         let members = known.sharding.as_ref().map(|sharding| &sharding.members);
-        let has_left = |set: &ReplicaSetId| members.is_some_and(|of| of.get(set.set()).is_some_and(|m| m.removed));
+        let has_left = |set: &ReplicaSetId| {
+            members.is_some_and(|members| members.get(set.set()).is_some_and(|member| member.removed))
+        };
         sets.retain(|set| !has_left(set));
-        let standings = self.standings(&sets).await?;
-        let tips = sets.iter().zip(&standings);
-        let tips = tips.filter_map(|(set, standing)| Some((set.set().to_owned(), standing.tip?)));
+
+        let positions = self.positions(&sets).await?;
+        let tips = sets.iter().zip(&positions);
+        let tips = tips.filter_map(|(set, position)| Some((set.set().to_owned(), position.tip?)));
         let mut members: BTreeMap<String, Optime> = tips.collect();
         let stored = if known.sharding.is_none() { sets.last() } else { None };
         let after = stored.and_then(|set| members.remove(set.set()));
+
         let order = SourceTrial {
             trial: self.ctx.host.entropy.number(),
             deployment: name.clone(),
@@ -113,7 +125,7 @@ impl Deployments {
         Ok((order, sets))
     }
 
-    async fn standings(&self, sets: &[ReplicaSetId]) -> Result<Vec<BackupPosition>, RequestError> {
+    async fn positions(&self, sets: &[ReplicaSetId]) -> Result<Vec<BackupPosition>, RequestError> {
         let ask = |set: &ReplicaSetId| {
             let set = set.clone();
             async move {
@@ -133,7 +145,7 @@ struct Source<'a> {
     /// The replica set whose data are stored; `None` for a sharded cluster, and if no agent has reached the source yet.
     stored: Option<&'a ReplicaSetId>,
     /// Whether the new string names the same hosts, so that only login and options differ.
-    is_same_place: bool,
+    has_same_hosts: bool,
     /// Whether the source answers under its present connection string.
     is_streamed: bool,
 }
@@ -147,34 +159,36 @@ struct Decision {
 }
 
 impl Source<'_> {
-    fn refused(&self, why: &str) -> RequestError {
-        let message = format!("{why}. Nothing was changed: {} is backed up as before", self.name);
+    fn rejection(&self, reason: &str) -> RequestError {
+        let message = format!("{reason}. Nothing was changed: {} is backed up as before", self.name);
         RequestError::new(RequestErrorKind::Conflict, message)
     }
 
     fn decide(&self, tried: Option<SourceTried>, new_source: bool) -> Result<Decision, RequestError> {
-        let untried = |why: String| {
-            if self.is_same_place && !new_source {
+        let untried = |reason: String| {
+            if self.has_same_hosts && !new_source {
                 // With the same hosts the new string is accepted untried. The agent then finds out whether the backup can
                 // go on, as after every lost connection.
                 Ok(Decision {
                     stored_as: self.known.stored_as.clone(),
-                    untried: Some(why),
+                    untried: Some(reason),
                     ..Decision::default()
                 })
             } else {
-                Err(self.refused(&why))
+                Err(self.rejection(&reason))
             }
         };
+
         let Some(tried) = tried else {
-            let why = "no agent tested the connection string: start one with `headwater agent --key-file AGENT_KEY_FILE`, \
+            let reason = "no agent tested the connection string: start one with `headwater agent --key-file AGENT_KEY_FILE`, \
                        or upgrade the running agent";
-            return untried(why.to_owned());
+            return untried(reason.to_owned());
         };
+
         let is_lost = match &tried.fault {
             None => false,
             Some(StreamProblem::OplogLost { detail }) if !new_source => {
-                return Err(self.refused(&format!(
+                return Err(self.rejection(&format!(
                     "the source does not hold the last stored oplog entry, so the backup cannot continue there: \
                      {detail}. If it is intended, `headwater deployment update {} --new-source --uri URI` starts a new \
                      initial sync, and the snapshots stay",
@@ -182,8 +196,8 @@ impl Source<'_> {
                 )));
             }
             Some(StreamProblem::OplogLost { .. }) => true,
-            Some(StreamProblem::Unreachable { detail }) if self.is_same_place && self.is_streamed => {
-                return Err(self.refused(&format!(
+            Some(StreamProblem::Unreachable { detail }) if self.has_same_hosts && self.is_streamed => {
+                return Err(self.rejection(&format!(
                     "the source is reachable with its current connection string, but not with the new one: {detail}"
                 )));
             }
@@ -191,24 +205,28 @@ impl Source<'_> {
                 return untried(format!("the source is not reachable: {detail}"));
             }
             Some(StreamProblem::Refused { detail, cure }) => {
-                return Err(self.refused(&format!(
+                return Err(self.rejection(&format!(
                     "cannot back up the source: {}; {cure}",
                     detail.trim_end_matches('.')
                 )));
             }
         };
-        let another = |what: &str| {
+
+        let other_deployment = |what: &str| {
             let message = format!("{what}: add it as a separate deployment, and stop {}", self.name);
-            Err(self.refused(&message))
+            Err(self.rejection(&message))
         };
         match (&self.known.sharding, &tried.cluster) {
             (Some(known), Some(found)) if known.cluster != *found => {
-                return another(&format!("it is the sharded cluster {found}, not {}", known.cluster));
+                return other_deployment(&format!("it is the sharded cluster {found}, not {}", known.cluster));
             }
-            (Some(_), None) => return another("it is a replica set, not the sharded cluster"),
-            (None, Some(_)) if self.stored.is_some() => return another("it is a sharded cluster, not the replica set"),
+            (Some(_), None) => return other_deployment("it is a replica set, not the sharded cluster"),
+            (None, Some(_)) if self.stored.is_some() => {
+                return other_deployment("it is a sharded cluster, not the replica set");
+            }
             _ => {}
         }
+
         let renamed = self.stored.zip(tried.set).filter(|(stored, set)| stored.set() != set);
         Ok(Decision {
             stored_as: renamed
@@ -255,7 +273,7 @@ mod tests {
     }
 
     struct Case {
-        is_same_place: bool,
+        has_same_hosts: bool,
         is_streamed: bool,
         is_cluster: bool,
         new_source: bool,
@@ -273,14 +291,14 @@ mod tests {
             name: &name,
             known: &known,
             stored: (!case.is_cluster).then_some(&stored),
-            is_same_place: case.is_same_place,
+            has_same_hosts: case.has_same_hosts,
             is_streamed: case.is_streamed,
         };
         source.decide(tried, case.new_source).map_err(|refusal| refusal.message)
     }
 
     const MOVED: Case = Case {
-        is_same_place: false,
+        has_same_hosts: false,
         is_streamed: false,
         is_cluster: false,
         new_source: false,
@@ -324,7 +342,7 @@ mod tests {
     #[test]
     fn a_new_password_for_the_same_hosts_does_not_need_them_to_answer_but_to_accept_it() {
         let same = Case {
-            is_same_place: true,
+            has_same_hosts: true,
             ..MOVED
         };
         let down = || {

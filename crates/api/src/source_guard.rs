@@ -1,4 +1,4 @@
-//! Refuses to protect a replica set that is itself a backing store of this cluster. Every byte written to it would be
+//! Rejects as a source a replica set that is itself a backing store of this cluster. Every byte written to it would be
 //! an oplog entry that must be stored in turn, and one failure would destroy source and backup together. This file only
 //! decides; it has no side effects.
 
@@ -10,7 +10,7 @@ use headwater_store::backend::mongodb::BackingSet;
 
 const DEFAULT_PORT: &str = "27017";
 
-fn refusal(set: &BackingSet) -> RequestError {
+fn backing_store_error(set: &BackingSet) -> RequestError {
     let message = format!(
         "replica set {} holds the store of this cluster: it would be backed up into itself. Back it up with a cluster \
          that uses another store",
@@ -20,7 +20,7 @@ fn refusal(set: &BackingSet) -> RequestError {
 }
 
 /// The host in lower case, with a port.
-fn normal(host: &str) -> String {
+fn normalize(host: &str) -> String {
     let host = host.trim().to_lowercase();
     match host.rsplit_once(':') {
         Some((_, port)) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => host,
@@ -28,8 +28,8 @@ fn normal(host: &str) -> String {
     }
 }
 
-fn meets(set: &BackingSet, mut hosts: impl Iterator<Item = String>) -> bool {
-    let own: Vec<String> = set.hosts.iter().map(|host| normal(host)).collect();
+fn has_any_host(set: &BackingSet, mut hosts: impl Iterator<Item = String>) -> bool {
+    let own: Vec<String> = set.hosts.iter().map(|host| normalize(host)).collect();
     hosts.any(|host| own.contains(&host))
 }
 
@@ -37,28 +37,31 @@ fn meets(set: &BackingSet, mut hosts: impl Iterator<Item = String>) -> bool {
 pub fn hosts_of(uri: &str) -> BTreeSet<String> {
     ConnectionString::parse(uri).map_or(BTreeSet::new(), |parsed| {
         // An SRV name has no port, so it never equals a host.
-        let spelled = |host: &String| if parsed.is_srv() { host.clone() } else { normal(host) };
+        let spelled = |host: &String| if parsed.is_srv() { host.clone() } else { normalize(host) };
         parsed.hosts().iter().map(spelled).collect()
     })
 }
 
-/// Refuses a connection string that names a member of a backing store.
+/// Rejects a connection string that names a member of a backing store.
 pub fn check_uri(uri: &str, sets: &[BackingSet]) -> Result<(), RequestError> {
     let hosts = hosts_of(uri);
     sets.iter()
-        .find(|set| meets(set, hosts.iter().cloned()))
-        .map_or(Ok(()), |set| Err(refusal(set)))
+        .find(|set| has_any_host(set, hosts.iter().cloned()))
+        .map_or(Ok(()), |set| Err(backing_store_error(set)))
 }
 
-/// Refuses a source that turns out to be a backing store, whichever addresses were used to reach it.
+/// Rejects a source that turns out to be a backing store, whichever addresses were used to reach it.
 ///
 /// Names such as `localhost:27017` repeat between machines, so another `replicaSetId` clears a source. The same one alone proves
 /// nothing, since a clone has it too.
 pub fn check_source(name: &str, hosts: &[String], id: Option<&str>, sets: &[BackingSet]) -> Result<(), RequestError> {
     let has_other_id = |set: &BackingSet| set.id.as_deref().zip(id).is_some_and(|(own, found)| own != found);
-    let is_it =
-        |set: &&BackingSet| set.name == name && !has_other_id(set) && meets(set, hosts.iter().map(|host| normal(host)));
-    sets.iter().find(is_it).map_or(Ok(()), |set| Err(refusal(set)))
+    let is_same_set = |set: &&BackingSet| {
+        set.name == name && !has_other_id(set) && has_any_host(set, hosts.iter().map(|host| normalize(host)))
+    };
+    sets.iter()
+        .find(is_same_set)
+        .map_or(Ok(()), |set| Err(backing_store_error(set)))
 }
 
 #[cfg(test)]

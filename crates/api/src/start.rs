@@ -106,10 +106,11 @@ pub async fn start(
     options: StartOptions,
     complete: impl FnOnce(Tuning) -> Tuning,
 ) -> Result<Daemon, StartError> {
-    let mut tuning = complete(tuned(settings));
+    let mut tuning = complete(tuning_from(settings));
     let NodeIdentity { identity, node, voters } = enrol(&env, settings, &options, &mut tuning).await?;
     env.network.at_home(&identity.cluster, node.0);
-    let mut raft = timed(
+
+    let mut raft = with_timeouts(
         settings,
         headwater_cluster::Settings::among(voters, env.network.clone()),
     );
@@ -119,9 +120,11 @@ pub async fn start(
     let control = Control::start(&env.host, env.disk, node, raft)
         .await
         .map_err(StartError::Control)?;
+
     if let Some(leftovers) = env.scratch.clone() {
         env.host.blocking(move || std::fs::remove_dir_all(leftovers).ok()).await;
     }
+
     let separate_stores = env.stores.separate_stores().cloned().collect();
     let tuning = Tuning {
         scratch: env.scratch,
@@ -132,14 +135,17 @@ pub async fn start(
     };
     let node = Node::new(NodeContext::new(env.host, control.clone(), env.stores.objects, tuning));
     let server = Server::of(node.clone());
-    let (access, status) = (server.api.access.clone(), server.api.status.clone());
+
+    let access = server.api.access.clone();
+    let status = server.api.status.clone();
     let duties = Duties {
         addresses: env.network.addresses().clone(),
         separate_stores,
         tls: env.tls,
         sources: server.api.restores.clone(),
         admit_keys: Arc::new(move || {
-            let (access, keys) = (access.clone(), options.keys.clone());
+            let access = access.clone();
+            let keys = options.keys.clone();
             let admitted = async move {
                 for (role, key) in keys {
                     access
@@ -161,12 +167,14 @@ pub async fn start(
             .boxed()
         }),
     };
+
     // Only a node without peers can register before it serves. Counting voters would not show that: in the middle of a change
     // of the members, the only voter already needs the answer of the next one.
     if control.is_leader() && control.members().len() == 1 {
         let joined = node.member.join(&duties).await;
-        joined.map_err(|refusal| StartError::Rejected(refusal.message))?;
+        joined.map_err(|error| StartError::Rejected(error.message))?;
     }
+
     Ok(Daemon {
         api: server.api.clone(),
         server,
@@ -183,18 +191,66 @@ async fn enrol(
     options: &StartOptions,
     tuning: &mut Tuning,
 ) -> Result<NodeIdentity, StartError> {
-    let (address, objects) = (&options.address, env.stores.objects.as_ref());
+    let address = &options.address;
+    let objects = env.stores.objects.as_ref();
+    // The numbers of the nodes in `cluster.join` are not known yet, so they get provisional ones.
     let listed = (STRANGERS..).zip(settings.join.iter().cloned());
     let others = listed
         .clone()
         .filter(|(_, other)| !options.bootstrap || other != address);
     tuning.seeds = others.map(|(id, _)| NodeId(id)).collect();
+
     let is_new = Identity::load(&env.disk).map_err(JoinError::Disk)?.is_none();
+    check_locks_and_copies(env, settings, is_new, tuning).await?;
+
+    // If the store has an owner, the first node has lost its disk and joins like any other.
+    let begins_cluster = options.bootstrap
+        && settings.join.first() == Some(address)
+        && is_new
+        && ownership::owner(objects).await.map_err(JoinError::Store)?.is_none();
+    let ask = if begins_cluster {
+        Vec::new()
+    } else {
+        tuning.seeds.clone()
+    };
+    if let Some(reason) = unshareable(&tuning.probed_stores)
+        && is_new
+        && !ask.is_empty()
+    {
+        return Err(StartError::Rejected(reason));
+    }
+
+    let addresses = env.network.addresses();
+    addresses.know(listed);
+    let joining = JoinOptions {
+        address: address.clone(),
+        ask,
+        program: tuning.program,
+    };
+    let enrolled = join(&env.host, &env.disk, objects, &joining, &*env.network, addresses).await?;
+
+    match env.stores.require_not_moved(&env.places).await {
+        // A store that does not answer must not keep the node from taking part in Raft.
+        Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store is not checked yet: {error}"),
+        result => result.map_err(JoinError::Store)?,
+    }
+    claim_separate_stores(&env.disk, objects, env.stores.separate_stores(), &enrolled.identity).await?;
+    Ok(enrolled)
+}
+
+/// Finds the buckets whose object locks this daemon extends, and rejects a copy that is the primary store.
+async fn check_locks_and_copies(
+    env: &Environment,
+    settings: &Settings,
+    is_new: bool,
+    tuning: &mut Tuning,
+) -> Result<(), StartError> {
     if settings.extend_locks {
         let buckets = lockable(&env.host, &env.places, !is_new).await;
         tuning.locked_buckets =
             buckets.map_err(|reason| StartError::Rejected(format!("store.extendLocks is on, but {reason}")))?;
     }
+
     for copy in &settings.copies {
         if env.stores.stores.iter().any(|(uri, _)| *uri == copy.uri) {
             let reason = format!(
@@ -206,39 +262,15 @@ async fn enrol(
         if copy.extend_locks {
             // The bucket is not asked, since a lost copy must not keep a daemon from starting.
             let buckets = lockable(&env.host, &StoreUris::one(copy.uri.clone()), true).await;
-            tuning
-                .locked_buckets
-                .extend(buckets.map_err(|reason| StartError::Rejected(format!("copy {}: {reason}", copy.name)))?);
+            let buckets = buckets.map_err(|reason| StartError::Rejected(format!("copy {}: {reason}", copy.name)))?;
+            tuning.locked_buckets.extend(buckets);
         }
     }
-    // If the store has an owner, the first node has lost its disk and joins like any other.
-    let begins = options.bootstrap
-        && settings.join.first() == Some(address)
-        && is_new
-        && ownership::owner(objects).await.map_err(JoinError::Store)?.is_none();
-    let ask = if begins { Vec::new() } else { tuning.seeds.clone() };
-    if let Some(reason) = unshareable(&tuning.probed_stores).filter(|_| is_new && !ask.is_empty()) {
-        return Err(StartError::Rejected(reason));
-    }
-    let addresses = env.network.addresses();
-    addresses.know(listed);
-    let joining = JoinOptions {
-        address: address.clone(),
-        ask,
-        program: tuning.program,
-    };
-    let enrolled = join(&env.host, &env.disk, objects, &joining, &*env.network, addresses).await?;
-    match env.stores.require_not_moved(&env.places).await {
-        // A store that does not answer must not keep the node from taking part in Raft.
-        Err(error @ StoreError::Unavailable { .. }) => tracing::warn!("the store is not checked yet: {error}"),
-        looked => looked.map_err(JoinError::Store)?,
-    }
-    claim_separate_stores(&env.disk, objects, env.stores.separate_stores(), &enrolled.identity).await?;
-    Ok(enrolled)
+    Ok(())
 }
 
 /// Translates the settings for the actors.
-fn tuned(settings: &Settings) -> Tuning {
+fn tuning_from(settings: &Settings) -> Tuning {
     Tuning {
         store_uris: (
             settings.store.to_string(),
@@ -289,7 +321,7 @@ fn copy_target(copy: &CopySettings) -> CopyTarget {
 
 /// Raft's timeouts. A follower starts an election after four to seven heartbeats without the leader: by default 500 to 800
 /// ms, with which a cluster has no leader for 1.7 s at most.
-fn timed(settings: &Settings, raft: headwater_cluster::Settings) -> headwater_cluster::Settings {
+fn with_timeouts(settings: &Settings, raft: headwater_cluster::Settings) -> headwater_cluster::Settings {
     headwater_cluster::Settings {
         heartbeat_ms: settings.heartbeat_ms,
         election_min_ms: settings.heartbeat_ms * 25 / 6,
@@ -315,12 +347,12 @@ mod tests {
             file: Some(("headwater.yaml", text)),
         };
         let settings = Settings::resolve(&sources).unwrap();
-        let raft = timed(&settings, headwater_cluster::Settings::single(NodeId(1)));
+        let raft = with_timeouts(&settings, headwater_cluster::Settings::single(NodeId(1)));
         assert_eq!(
             (raft.heartbeat_ms, raft.election_min_ms, raft.election_max_ms),
             (300, 1250, 2000)
         );
-        let tuning = tuned(&settings);
+        let tuning = tuning_from(&settings);
         assert_eq!(tuning.thresholds.node_down_s, 20 * 60);
         assert_eq!(tuning.thresholds.free_space_percent, 3);
         assert_eq!(tuning.thresholds.oplog_behind_s, 90 * 60);

@@ -46,7 +46,8 @@ impl StatusViews {
             .ok_or_else(|| not_found("deployment", name))?;
         let (replica_sets, health) = self.health_of(name).await?;
         let is_unreached = replica_sets.is_empty() && deployment.active;
-        let unreached = health.troubles.first().filter(|_| is_unreached);
+        let unreached = if is_unreached { health.troubles.first() } else { None };
+
         Ok(DeploymentView {
             unreached: unreached.map(|trouble| trouble.reason.clone()),
             name: name.clone(),
@@ -83,14 +84,15 @@ impl StatusViews {
             .into_iter()
             .filter_map(|set| Some((set.clone(), retention::plan(state, &set, self.ctx.now_ms())?)))
             .collect();
+
         let views: Vec<_> = of_deployment
-            .map(|((set, id), s)| {
-                let mut view = snapshot_view(state, set, id, s);
+            .map(|((set, id), snapshot)| {
+                let mut view = snapshot_view(state, set, id, snapshot);
                 explain(&mut view, plans.get(set));
                 if self.store.is_emptied() {
                     view.damaged = Some(store_problems::EMPTIED.to_owned());
                 }
-                (s.asked_ms, view)
+                (snapshot.asked_ms, view)
             })
             .collect();
         let mut views = checkpoints::joined(views, state);
@@ -119,7 +121,9 @@ impl StatusViews {
         // Read before the state from which the ranges are made, so that every listed snapshot is in a range.
         let mut snapshots = self.snapshot_views(name);
         let state = self.ctx.control.state();
-        let (mut ranges, mut joined) = (Vec::new(), Vec::new());
+
+        let mut ranges = Vec::new();
+        let mut unsplit_ranges = Vec::new();
         for id in self.ctx.sets_of(name) {
             let set = self.ownership.to_read(&id).await?;
             let (_, record) = set.record()?;
@@ -127,10 +131,11 @@ impl StatusViews {
             for base in bases(&state, &id, &record) {
                 by_incarnation.entry(base.incarnation).or_default().push(base);
             }
+
             for (incarnation, all) in by_incarnation {
                 let oplog = undamaged(&state, &id, oplog_range(&set, &state, incarnation).await?);
-                let whole = all.iter().filter(|base| !base.is_damaged()).cloned().collect();
-                let whole = offered(whole, incarnation, &oplog);
+                let intact = all.iter().filter(|base| !base.is_damaged()).cloned().collect();
+                let intact = offered(intact, incarnation, &oplog);
                 let view = |(range, damaged)| TimelineRange {
                     replica_set: id.clone(),
                     incarnation,
@@ -138,17 +143,18 @@ impl StatusViews {
                     damaged,
                 };
                 for range in offered(all, incarnation, &oplog) {
-                    joined.push(view((range, false)));
-                    ranges.extend(by_damage(range, &whole).into_iter().map(view));
+                    unsplit_ranges.push(view((range, false)));
+                    ranges.extend(by_damage(range, &intact).into_iter().map(view));
                 }
             }
         }
+
         // A snapshot that was removed meanwhile is not offered.
         snapshots.retain(|view| {
-            let of = view.members.first().unwrap_or(&view.replica_set);
-            !view.complete || state.snapshots.contains_key(&(of.clone(), view.id.clone()))
+            let set = view.members.first().unwrap_or(&view.replica_set);
+            !view.complete || state.snapshots.contains_key(&(set.clone(), view.id.clone()))
         });
-        let whole_cluster = self.whole_cluster(&state, name, &joined).await?;
+        let whole_cluster = self.whole_cluster(&state, name, &unsplit_ranges).await?;
         Ok(Timeline {
             ranges,
             snapshots,
@@ -166,20 +172,28 @@ impl StatusViews {
         let Some(id) = headwater_cluster::checkpoints::config_server_set(state, name) else {
             return Ok(Vec::new());
         };
-        let (mut all, mut members) = (Vec::new(), Vec::new());
-        for own in ranges {
-            members.push((own, self.ownership.to_read(&own.replica_set).await?));
+
+        let mut all_eras = Vec::new();
+        let mut members = Vec::new();
+        for member_range in ranges {
+            members.push((member_range, self.ownership.to_read(&member_range.replica_set).await?));
         }
-        let of_config = || members.iter().filter(|(own, _)| own.replica_set == id);
-        for (own, config) in of_config() {
+
+        let of_config = || {
+            members
+                .iter()
+                .filter(|(member_range, _)| member_range.replica_set == id)
+        };
+        for (member_range, config) in of_config() {
             let range = Restorable {
-                incarnation: own.incarnation,
-                from: own.range.from.into(),
-                to: own.range.to.into(),
+                incarnation: member_range.incarnation,
+                from: member_range.range.from.into(),
+                to: member_range.range.to.into(),
             };
-            all.extend(eras::readable_eras(config, range).await?);
+            all_eras.extend(eras::readable_eras(config, range).await?);
         }
-        let whole = eras::cluster_ranges(&all, |set| {
+
+        let whole = eras::cluster_ranges(&all_eras, |set| {
             let own = ranges.iter().filter(|range| range.replica_set.set() == set);
             own.map(|range| range.range).collect()
         });
@@ -209,9 +223,10 @@ pub(crate) fn restorable(
 /// on it alone would be gone.
 fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[ContiguousRange]) -> Vec<Range> {
     bases.retain(|base| base.incarnation == incarnation && base.snapshot.is_some());
-    let begins = |at| oplog_ranges.iter().any(|range| range.start <= at && at <= range.tip);
+    let has_oplog = |at| oplog_ranges.iter().any(|range| range.start <= at && at <= range.tip);
     let newest = bases.iter().map(|base| base.at).max();
-    bases.retain(|base| begins(base.at) || Some(base.at) == newest);
+    bases.retain(|base| has_oplog(base.at) || Some(base.at) == newest);
+
     let ranges = headwater_point::plan::restorable(&bases, oplog_ranges).into_iter();
     ranges
         .map(|range| Range {
@@ -221,23 +236,30 @@ fn offered(mut bases: Vec<Base>, incarnation: Incarnation, oplog_ranges: &[Conti
         .collect()
 }
 
-/// Splits a range into the parts that lie in one of the sorted `whole` ones, and the others, which come with `true`.
-fn by_damage(range: Range, whole: &[Range]) -> Vec<(Range, bool)> {
+/// Splits a range into parts, each with whether it is damaged: a part is damaged if none of the sorted `intact` ranges has it.
+fn by_damage(range: Range, intact: &[Range]) -> Vec<(Range, bool)> {
     let part = |from: u64, to: u64| Range {
         from: Ts(from).into(),
         to: Ts(to).into(),
     };
-    let (mut next, last) = (Ts::from(range.from).0, Ts::from(range.to).0);
+
+    let mut next = Ts::from(range.from).0;
+    let last = Ts::from(range.to).0;
     let mut parts = Vec::new();
-    for within in whole {
-        let (from, to) = (Ts::from(within.from).0.max(next), Ts::from(within.to).0.min(last));
+    for within in intact {
+        let from = Ts::from(within.from).0.max(next);
+        let to = Ts::from(within.to).0.min(last);
         if from <= to {
-            parts.extend((next < from).then(|| (part(next, from - 1), true)));
+            if next < from {
+                parts.push((part(next, from - 1), true));
+            }
             parts.push((part(from, to), false));
             next = to + 1;
         }
     }
-    parts.extend((next <= last).then(|| (part(next, last), true)));
+    if next <= last {
+        parts.push((part(next, last), true));
+    }
     parts
 }
 
@@ -246,8 +268,8 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
     SnapshotView {
         id: id.clone(),
         replica_set: set.clone(),
-        incarnation: image.map_or(Incarnation(0), |i| i.incarnation),
-        at: image.map(|i| Position::from(i.at.ts)),
+        incarnation: image.map_or(Incarnation(0), |image| image.incarnation),
+        at: image.map(|image| Position::from(image.at.ts)),
         created: rfc3339(snapshot.completed_ms.unwrap_or(snapshot.asked_ms)),
         complete: image.is_some(),
         filter: image.and_then(|image| image.coverage.filter.clone()),
@@ -257,10 +279,10 @@ fn snapshot_view(state: &State, set: &ReplicaSetId, id: &SnapshotId, snapshot: &
                 count: image.coverage.missing,
                 names: image.coverage.missing_names.clone(),
             }),
-        logical_bytes: image.map_or(0, |i| i.logical_bytes),
+        logical_bytes: image.map_or(0, |image| image.logical_bytes),
         stored_bytes: snapshot.stored_bytes,
-        documents: image.map_or(0, |i| i.documents),
-        collections: image.map_or(0, |i| i.collections),
+        documents: image.map_or(0, |image| image.documents),
+        collections: image.map_or(0, |image| image.collections),
         reason: snapshot.reason.clone(),
         tiers: snapshot.tiers.iter().map(|tier| tier.name().to_owned()).collect(),
         expires: snapshot.expires_ms.map(rfc3339),

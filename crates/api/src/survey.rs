@@ -36,7 +36,7 @@ use crate::status::{StatusViews, restorable};
 /// How long the owner of a replica set may take to report its state.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// After so many seconds, the status of a replica set does without its stores. Opening them usually takes less than one.
-const LOOKS_WHILE_OPENING: u32 = 5;
+const OPENING_WAIT_SECONDS: u32 = 5;
 /// How long the store may take to show the oplog of a replica set whose owner does not answer.
 const STORE_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -47,14 +47,14 @@ pub(crate) struct Survey {
     /// Why agents cannot open a stream, for the deployments that the leader can judge.
     unopened: BTreeMap<DeploymentName, Vec<Problem>>,
     /// Why the state of a replica set is not known, if there is one.
-    refused: Option<RequestError>,
+    last_error: Option<RequestError>,
 }
 
 impl Survey {
     /// The survey, or an error if any replica set is missing in it.
     pub fn require_complete(self) -> Result<Survey, RequestError> {
-        match self.refused {
-            Some(refusal) => Err(refusal),
+        match self.last_error {
+            Some(error) => Err(error),
             None => Ok(self),
         }
     }
@@ -69,14 +69,15 @@ impl Survey {
 
     /// The facts from which alerts are made.
     pub fn alert_inputs(&self, views: &StatusViews) -> AlertInputs {
-        let answered = self.sets.iter().filter(|(_, (_, is_owners))| *is_owners);
+        let answered = self.sets.iter().filter(|(_, (_, is_from_owner))| *is_from_owner);
         let now_ms = views.ctx.now_ms();
-        let sight = |status: &ReplicaSetStatus| ReplicaSetHealth {
+        let health_of = |status: &ReplicaSetStatus| ReplicaSetHealth {
             tip_s: status.tip.map(|at| at.t),
-            applied_s: status
-                .applied
-                .filter(|_| status.phase == Phase::Complete)
-                .map(|at| at.t),
+            applied_s: if status.phase == Phase::Complete {
+                status.applied.map(|at| at.t)
+            } else {
+                None
+            },
             problems: health::problems(&status.troubles, now_ms),
             clocks: status
                 .clocks
@@ -84,9 +85,10 @@ impl Survey {
             unknown_options: status.unknown_options.clone(),
             reads_accounts: crate::warnings::reads_accounts(status),
         };
+
         AlertInputs {
             sets: answered
-                .map(|(set, (status, _))| (set.clone(), sight(status)))
+                .map(|(set, (status, _))| (set.clone(), health_of(status)))
                 .collect(),
             unreached: self.unopened.clone(),
             nodes: views.peers.health(),
@@ -107,31 +109,29 @@ impl Survey {
             .map(|(_, (status, _))| status)
             .collect();
         let is_complete = !sets.is_empty() && sets.iter().all(|set| set.phase == Phase::Complete);
-        let mut all: Vec<Problem> = Vec::new();
+
+        let mut problems: Vec<Problem> = Vec::new();
         for set in &sets {
-            all.extend(
-                health::problems(&set.troubles, now_ms)
-                    .into_iter()
-                    .map(|problem| match problem.state {
-                        BackupState::Stopped => problem,
-                        _ if sets.len() == 1 => problem,
-                        _ => Problem {
-                            reason: format!("{}: {}", set.name.set(), problem.reason),
-                            ..problem
-                        },
-                    }),
-            );
+            for mut problem in health::problems(&set.troubles, now_ms) {
+                if sets.len() > 1 && problem.state != BackupState::Stopped {
+                    problem.reason = format!("{}: {}", set.name.set(), problem.reason);
+                }
+                problems.push(problem);
+            }
         }
+
         let is_unseen = |set: &ReplicaSetId| is_there(set) && !self.sets.contains_key(set);
-        if let Some(refusal) = self.refused.as_ref().filter(|_| state.sets_of(name).any(is_unseen)) {
-            all.push(Problem::hindered(now_ms, refusal.message.clone()));
+        if let Some(error) = &self.last_error
+            && state.sets_of(name).any(is_unseen)
+        {
+            problems.push(Problem::hindered(now_ms, error.message.clone()));
         }
         if state.deployments.get(name).is_some_and(|deployment| !deployment.active) {
-            all.push(alerts::stopped(state, name));
+            problems.push(alerts::stopped(state, name));
         } else if sets.is_empty() {
-            all.extend(self.unopened.get(name).into_iter().flatten().cloned());
+            problems.extend(self.unopened.get(name).into_iter().flatten().cloned());
         }
-        health::of(all, is_complete, now_ms)
+        health::of(problems, is_complete, now_ms)
     }
 }
 
@@ -141,12 +141,15 @@ fn add_agent_problem(status: &mut ReplicaSetStatus, unopened: &[Problem], now_ms
     if unopened.is_empty() {
         return;
     }
-    let mut all = health::problems(&status.troubles, now_ms);
-    all.retain(|problem| problem.state != BackupState::NoAgent);
-    all.extend(unopened.iter().cloned());
+
+    let mut problems = health::problems(&status.troubles, now_ms);
+    problems.retain(|problem| problem.state != BackupState::NoAgent);
+    problems.extend(unopened.iter().cloned());
     status.problem = unopened.first().map(|problem| problem.reason.clone());
-    let health = health::of(all, status.phase == Phase::Complete, now_ms);
-    (status.state, status.troubles) = (Some(health.state), health.troubles);
+
+    let health = health::of(problems, status.phase == Phase::Complete, now_ms);
+    status.state = Some(health.state);
+    status.troubles = health.troubles;
 }
 
 /// The stored oplog. `None` if its end is damaged: it can still be read, but nobody knows its tip.
@@ -168,35 +171,38 @@ impl StatusViews {
         let unopened: Result<Vec<(DeploymentName, Vec<ProblemView>)>, RequestError> =
             self.router.try_call_leader(PeerRequest::Unopened).await;
         let unopened: BTreeMap<DeploymentName, Vec<Problem>> = match unopened {
-            Ok(said) => said
+            Ok(reported) => reported
                 .into_iter()
                 .map(|(name, troubles)| (name, health::problems(&troubles, now_ms)))
                 .collect(),
             Err(_) => self.agents.unopened(),
         };
+
         let wanted = state.replica_sets.keys();
         let wanted = wanted.filter(|set| only.is_none_or(|name| set.deployment() == name));
-        let asked = wanted.map(|set| async move { (set.clone(), self.replica_set_status(state, set).await) });
-        let (mut sets, mut refused) = (BTreeMap::new(), None);
-        for (set, answer) in join_all(asked).await {
-            let (mut status, is_owners) = match answer {
+        let requests = wanted.map(|set| async move { (set.clone(), self.replica_set_status(state, set).await) });
+        let mut sets = BTreeMap::new();
+        let mut last_error = None;
+        for (set, answer) in join_all(requests).await {
+            let (mut status, is_from_owner) = match answer {
                 Ok(found) => found,
                 // The replica set was removed meanwhile.
-                Err(refusal) if refusal.kind == RequestErrorKind::NotFound => continue,
-                Err(refusal) => {
-                    refused = Some(refusal);
+                Err(error) if error.kind == RequestErrorKind::NotFound => continue,
+                Err(error) => {
+                    last_error = Some(error);
                     continue;
                 }
             };
-            if let Some(said) = unopened.get(set.deployment()) {
-                add_agent_problem(&mut status, said, now_ms);
+            if let Some(reported) = unopened.get(set.deployment()) {
+                add_agent_problem(&mut status, reported, now_ms);
             }
-            sets.insert(set, (status, is_owners));
+            sets.insert(set, (status, is_from_owner));
         }
+
         Survey {
             sets,
             unopened,
-            refused,
+            last_error,
         }
     }
 
@@ -216,6 +222,7 @@ impl StatusViews {
         let control = &self.ctx.control;
         let state = control.state();
         let survey = self.survey(&state, None).await.require_complete()?;
+
         let deployments = state.deployments.keys().map(|name| {
             let health = survey.health(&state, name, self.ctx.now_ms());
             DeploymentStatus {
@@ -228,6 +235,7 @@ impl StatusViews {
             }
         });
         let mut deployments: Vec<_> = deployments.collect();
+
         let open_alerts: Vec<_> = self.all_alerts(&state, &survey);
         let open_alerts: Vec<_> = open_alerts.into_iter().filter(|alert| alert.ended.is_none()).collect();
         let mut messages: Vec<String> = open_alerts.iter().map(|alert| alert.text.clone()).collect();
@@ -235,19 +243,22 @@ impl StatusViews {
         if control.leader().is_none() || self.peers.lack_majority() {
             messages.push(headwater_cluster::ControlError::NoLeader.to_string());
         }
+
         let locks = state.locks.iter().map(|locks| LocksView {
             store: locks.store.clone(),
             mode: locks.mode.clone(),
             days: locks.days,
             until: locks.until_ms().map(headwater_cluster::times::rfc3339),
         });
+
         let replica_sets = survey.into_statuses(self, &state);
         for sets in replica_sets.chunk_by(|a, b| a.name.deployment() == b.name.deployment()) {
             let name = sets[0].name.deployment();
-            if let Ok(at) = deployments.binary_search_by(|one| one.name.cmp(name)) {
-                deployments[at].warnings = crate::warnings::of_deployment(&state, name, sets);
+            if let Ok(index) = deployments.binary_search_by(|deployment| deployment.name.cmp(name)) {
+                deployments[index].warnings = crate::warnings::of_deployment(&state, name, sets);
             }
         }
+
         Ok(Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             deployments,
@@ -285,8 +296,9 @@ impl StatusViews {
                 .call_owner(id, PeerRequest::Status(id.clone()), Bytes::new(), PATIENCE)
                 .await
         };
+
         match answer {
-            Err(refusal) if refusal.kind == RequestErrorKind::Unavailable => {
+            Err(error) if error.kind == RequestErrorKind::Unavailable => {
                 let record = state.replica_sets.get(id).ok_or_else(|| not_found("replica set", id))?;
                 let read = async { range_to_tip(&*self.ownership.to_read(id).await?, state, record.incarnation).await };
                 let oplog_range = match timeout(STORE_PATIENCE, read).await {
@@ -295,10 +307,11 @@ impl StatusViews {
                     Ok(Err(other)) if other.kind != RequestErrorKind::Unavailable => return Err(other),
                     _ => None,
                 };
+
                 let mut problems = alerts::open_problems(state, &id.to_string());
-                problems.push(Problem::hindered(self.ctx.now_ms(), refusal.message.clone()));
+                problems.push(Problem::hindered(self.ctx.now_ms(), error.message.clone()));
                 let mut status = self.status_with(state, id, record, oplog_range, problems);
-                status.problem.get_or_insert(refusal.message);
+                status.problem.get_or_insert(error.message);
                 Ok((status, false))
             }
             answer => Ok((answer?, true)),
@@ -314,7 +327,7 @@ impl StatusViews {
         oplog_range: Option<ContiguousRange>,
         mut problems: Vec<Problem>,
     ) -> ReplicaSetStatus {
-        problems.extend(self.standing_conditions(state, id));
+        problems.extend(self.permanent_problems(state, id));
         let health = health::of(problems, record.phase == Phase::Complete, self.ctx.now_ms());
         ReplicaSetStatus {
             state: Some(health.state),
@@ -324,9 +337,12 @@ impl StatusViews {
     }
 
     /// The conditions that hold even if no task works on the backup: stopped, damage, and a disagreement with a store.
-    fn standing_conditions(&self, state: &State, id: &ReplicaSetId) -> Vec<Problem> {
+    fn permanent_problems(&self, state: &State, id: &ReplicaSetId) -> Vec<Problem> {
         let has_left = member_of(state, id).is_some_and(|member| member.removed);
-        let is_stopped = state.deployments.get(id.deployment()).is_none_or(|d| !d.active);
+        let is_stopped = state
+            .deployments
+            .get(id.deployment())
+            .is_none_or(|deployment| !deployment.active);
         let stopped = match (has_left, is_stopped) {
             (true, _) => {
                 let reason = "the shard left its cluster; its snapshots stay".to_owned();
@@ -335,6 +351,7 @@ impl StatusViews {
             (false, true) => Some(alerts::stopped(state, id.deployment())),
             (false, false) => None,
         };
+
         let disagreements = history::problems(state);
         stopped
             .into_iter()
@@ -354,6 +371,7 @@ impl StatusViews {
         let ranges = restorable(state, id, record, record.incarnation, oplog_range);
         let role = sharding::role(state, id, &AgentReport::default());
         let support = server_version::support(&record.source_version, role.is_some());
+
         ReplicaSetStatus {
             name: id.clone(),
             role,
@@ -383,12 +401,12 @@ impl StatusViews {
         }
     }
 
-    /// Completes a status for users. Alerts do without the last snapshot, whose view takes a retention plan of all of them.
+    /// Completes a status for users. Alerts do without the last snapshot, because its view needs a costly retention plan.
     pub(crate) fn with_last_snapshot(&self, state: &State, mut status: ReplicaSetStatus) -> ReplicaSetStatus {
         let id = &status.name;
         status.last_snapshot = status.last_snapshot.or_else(|| {
             let mut views = self.snapshot_views_in(state, id.deployment()).into_iter();
-            views.rfind(|s| s.complete && (s.replica_set == *id || s.members.contains(id)))
+            views.rfind(|view| view.complete && (view.replica_set == *id || view.members.contains(id)))
         });
         status
     }
@@ -397,36 +415,58 @@ impl StatusViews {
     /// once they are known to be in trouble.
     pub(crate) async fn local_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
         let without_store = || {
-            let (state, problems) = (self.ctx.control.state(), self.store.problems());
+            let state = self.ctx.control.state();
+            let problems = self.store.problems();
             let record = state
                 .replica_sets
                 .get(id)
                 .filter(|record| self.ownership.owns(record))?;
-            (!problems.is_empty()).then(|| self.status_with(&state, id, record, None, problems))
+            if problems.is_empty() {
+                return None;
+            }
+            Some(self.status_with(&state, id, record, None, problems))
         };
+
         let mut opened = std::pin::pin!(self.opened_status(id));
-        for _ in 0..LOOKS_WHILE_OPENING {
+        for _ in 0..OPENING_WAIT_SECONDS {
             match timeout(PATIENCE / 2, &mut opened).await {
                 Ok(Ok(status)) => return Ok(status),
-                Ok(Err(refusal)) => return without_store().ok_or(refusal),
+                Ok(Err(error)) => return without_store().ok_or(error),
                 Err(_) => {}
             }
             if let Some(status) = without_store() {
                 return Ok(status);
             }
         }
+
         let message = format!("{id} is still being opened, since its store is large or slow");
         Err(RequestError::new(RequestErrorKind::Unavailable, message))
     }
 
+    /// The problems of the store. If it has none, a missing oplog after the initial sync is one.
+    fn store_problems_of(&self, id: &ReplicaSetId, phase: Phase, has_oplog: bool) -> Vec<Problem> {
+        let mut problems = self.store.problems();
+        if problems.is_empty() && phase == Phase::Complete && !has_oplog {
+            let name = id.deployment();
+            let reason = format!(
+                "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data \
+                 {name}` shows what is left, and `headwater deployment resync {name}` starts a new initial sync"
+            );
+            problems.push(Problem::general(BackupState::Damaged, None, reason));
+        }
+        problems
+    }
+
+    /// The full status of a replica set that this node owns. Waits until its stores are open.
     async fn opened_status(&self, id: &ReplicaSetId) -> Result<ReplicaSetStatus, RequestError> {
         let owned = self.ownership.owned(id).await?;
         let set = &owned.set;
         let state = self.ctx.control.state();
         let record = set.record_in(&state)?;
-        // Before the tip, so that the head is never shown ahead of it.
+        // Read before the tip of the oplog, so that the head is never shown ahead of the tip.
         let applied = set.live_status.applied(record.incarnation);
         let oplog_range = range_to_tip(set, &state, record.incarnation).await?;
+
         let report = set.live_status.last_report();
         let known = self
             .agents
@@ -434,16 +474,9 @@ impl StatusViews {
             .find(&report.agent, id.deployment())
             .map(|known| (known.request.host.clone(), known.request.version.clone()));
         let (host, version) = known.unwrap_or_default();
-        let mut of_store = self.store.problems();
-        if of_store.is_empty() && record.phase == Phase::Complete && oplog_range.is_none() {
-            let name = id.deployment();
-            let reason = format!(
-                "the oplog in the store is missing or damaged, so nothing new is stored: `headwater verify data \
-                 {name}` shows what is left, and `headwater deployment resync {name}` starts a new initial sync"
-            );
-            of_store.push(Problem::general(BackupState::Damaged, None, reason));
-        }
-        let facts = HealthInputs {
+
+        let of_store = self.store_problems_of(id, record.phase, oplog_range.is_some());
+        let inputs = HealthInputs {
             now: Instant::now(),
             now_ms: self.ctx.now_ms(),
             owned: set.opened,
@@ -460,24 +493,27 @@ impl StatusViews {
             },
             behind_s: batching::behind_s(&self.ctx.tuning),
         };
-        let mut problems = self.standing_conditions(&state, id);
+
+        let mut problems = self.permanent_problems(&state, id);
         if !problems.iter().any(|problem| problem.state == BackupState::Stopped) {
-            problems.extend(facts.problems());
+            problems.extend(inputs.problems());
             if let Some((since, Uncovered::Missing(text) | Uncovered::Everything(text))) = set.live_status.uncovered() {
                 problems.push(Problem::hindered(
-                    facts.now_ms - since.elapsed().as_millis() as i64,
+                    inputs.now_ms - since.elapsed().as_millis() as i64,
                     text,
                 ));
             }
         }
-        let working = problems
+
+        let obstacles = problems
             .iter()
-            .filter(|c| matches!(c.kind, AlertKind::BackupProblem | AlertKind::AgentDown));
-        let hinders = working
+            .filter(|problem| matches!(problem.kind, AlertKind::BackupProblem | AlertKind::AgentDown));
+        let worst_obstacle = obstacles
             .min_by(|a, b| a.by_severity(b))
             .map(|problem| problem.reason.clone());
-        let at_once = facts.trouble.as_ref().map(|(_, text)| text.clone());
-        let health = health::of(problems, facts.is_complete, facts.now_ms);
+        let actor_problem = inputs.trouble.as_ref().map(|(_, text)| text.clone());
+        let health = health::of(problems, inputs.is_complete, inputs.now_ms);
+
         let oplog = match oplog_range {
             Some(_) => set.stores(record.incarnation).await.ok().and_then(|stores| {
                 let (start, tip) = stores.oplog.range()?;
@@ -486,12 +522,13 @@ impl StatusViews {
             }),
             None => None,
         };
+
         Ok(ReplicaSetStatus {
             role: sharding::role(&state, id, &report),
             applied: applied.map(|a| a.ts.into()),
-            lag_seconds: facts.lag_s(),
+            lag_seconds: inputs.lag_s(),
             scan: report.scan,
-            problem: record.problem.clone().or(hinders).or(at_once),
+            problem: record.problem.clone().or(worst_obstacle).or(actor_problem),
             state: Some(health.state),
             troubles: health.troubles,
             agent: (!report.agent.is_empty()).then(|| AgentView {
@@ -502,8 +539,8 @@ impl StatusViews {
             }),
             clocks: report.clocks,
             unknown_options: set.live_status.unknown_options(),
-            unreadable: report.unreadable.as_ref().map(|all| {
-                let left_out = all.iter().filter(|name| name.is_optional());
+            unreadable: report.unreadable.as_ref().map(|names| {
+                let left_out = names.iter().filter(|name| name.is_optional());
                 left_out.map(ToString::to_string).collect()
             }),
             store_warning: self.ctx.store_health.rejection(),
@@ -516,7 +553,7 @@ impl StatusViews {
                         .collect()
                 },
             ),
-            storage: Some(set.storage(&state, oplog, facts.now_ms)),
+            storage: Some(set.storage(&state, oplog, inputs.now_ms)),
             ..self.plain_status(&state, id, record, oplog_range)
         })
     }

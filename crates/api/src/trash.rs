@@ -44,12 +44,8 @@ impl Trash {
     /// Takes a deletion back. A deployment may get another name.
     pub async fn restore(&self, id: u64, name: Option<DeploymentName>) -> Result<(), RequestError> {
         let now_ms = self.ctx.now_ms();
-        submit(
-            &self.ctx.control,
-            Command::Trash(TrashCommand::Restore { id, name, now_ms }),
-        )
-        .await
-        .map(drop)
+        let command = Command::Trash(TrashCommand::Restore { id, name, now_ms });
+        submit(&self.ctx.control, command).await.map(drop)
     }
 
     /// Makes a deletion final, if the seal was made with the cluster's key. No API key suffices, since an administrator can
@@ -60,6 +56,7 @@ impl Trash {
                            directory of a daemon";
             return Err(RequestError::new(RequestErrorKind::Forbidden, message));
         }
+
         submit(&self.ctx.control, Command::Trash(TrashCommand::Purge { id }))
             .await
             .map(drop)

@@ -1,4 +1,5 @@
-//! Takes back selected changes at the source. The order: the server is the source, and the backup has caught up → plan → run recorded → first write.
+//! Takes back selected changes at the source. An undo checks that the server is the source and that the backup has caught up,
+//! makes its plan, records the run in the audit log, and only then writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +27,14 @@ use crate::runs::Author;
 /// A run that has not written for this long has lost its daemon: it waits at most a minute for a majority.
 const SILENT_SECONDS: u64 = 180;
 
+/// A request for an undo that has been checked.
+struct CheckedUndo {
+    request: UndoRequest,
+    intent: Intent,
+    /// Where the selected changes begin.
+    since: At,
+}
+
 impl Past {
     /// Plans an undo, and carries it out unless it is a dry run.
     pub async fn undo(
@@ -34,7 +43,8 @@ impl Past {
         request: UndoRequest,
         author: Author,
     ) -> Result<ArchiveStream, RequestError> {
-        let (intent, options) = (Intent::new(&request)?, request.options.clone());
+        let intent = Intent::new(&request)?;
+        let options = request.options.clone();
         let subject = self.subject_to_write(name, &options).await?;
         let since = self.since(name, request.selection.since.as_ref(), &intent.selector)?;
         let since = since.ok_or_else(|| {
@@ -42,9 +52,11 @@ impl Past {
                 "an undo needs --since or --written-by, or --incident or --row; `headwater changes NAME` prints the command",
             )
         })?;
-        let (past, name) = (self.clone(), name.clone());
+
+        let past = self.clone();
+        let name = name.clone();
         answer(&self.past_reads, (subject, None), &options, |reading, out| async move {
-            past.run_undo(&name, (request, intent, since), author, &reading, &out)
+            past.run_undo(&name, CheckedUndo { request, intent, since }, author, &reading, &out)
                 .await
         })
         .await
@@ -63,6 +75,7 @@ impl Past {
         if let Some([since, _]) = selector.bounds() {
             return Ok(Some(At::Position(since.into())));
         }
+
         let runs = self.runs(name);
         let begins = selector.written_by.iter().map(|id| {
             let begin = runs.iter().find_map(|(run, _)| (run.id == *id).then_some(run.planned));
@@ -73,28 +86,33 @@ impl Past {
                 )
             })
         });
-        Ok(begins
-            .collect::<Result<BTreeSet<_>, _>>()?
-            .first()
-            .map(|begin| At::Position((*begin).into())))
+        let begins = begins.collect::<Result<BTreeSet<_>, _>>()?;
+        Ok(begins.first().map(|begin| At::Position((*begin).into())))
     }
 
     async fn run_undo(
         &self,
         name: &DeploymentName,
-        (request, mut intent, since): (UndoRequest, Intent, At),
+        undo: CheckedUndo,
         author: Author,
         reading: &Reading,
         out: &Lines,
     ) -> Result<(), RequestError> {
+        let CheckedUndo {
+            request,
+            mut intent,
+            since,
+        } = undo;
         let live = LiveDatabase::connect(name, &request.uri, reading.subject.is_cluster(), "readWrite").await?;
-        // The plan will have all writes of these runs.
-        let known = self.runs(name);
-        let mut ended: BTreeSet<RunId> = known
+
+        // Note which runs have ended before the backup catches up: the plan will see all their writes.
+        let earlier_runs = self.runs(name);
+        let mut ended: BTreeSet<RunId> = earlier_runs
             .iter()
             .filter_map(|(run, age)| age.is_none().then_some(run.id))
             .collect();
-        // Both wait for the agent.
+
+        // Both steps wait for the agent, so they run at the same time.
         let server = self
             .identity
             .require_source(name, &live, request.allow_other_server, out);
@@ -108,6 +126,7 @@ impl Past {
             );
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
+
         intent.runs = self.runs(name).into_iter().map(|(run, _)| run).collect();
         let end = intent.selector.bounds().map(|[_, until]| At::Position(until.into()));
         let until = request.selection.until.or(end).unwrap_or(At::Latest);
@@ -118,8 +137,11 @@ impl Past {
         if request.dry_run || !plan.has_work() {
             return Ok(());
         }
+
         let mut session = Session::start(&live).await?;
-        let (id, since, until) = (session.run, plan.since, plan.until);
+        let id = session.run;
+        let since = plan.since;
+        let until = plan.until;
         let run = Run {
             id,
             since,
@@ -134,9 +156,11 @@ impl Past {
             run: Some(id.to_string()),
             ..plan.view.clone()
         };
-        let mut running = author.begin_run((name, "undo"), run, view, summary).await?;
+        let mut running = author.begin_run(name, "undo", run, view, summary).await?;
+
+        // A rival is another run that may still be writing, and that takes back an overlapping span of time.
         let last_write = |run: &Run| *plan.last_writes.get(&run.id).unwrap_or(&run.planned);
-        let dead = known
+        let dead = earlier_runs
             .iter()
             .filter(|(run, age)| has_died(*age, last_write(run), plan.end));
         ended.extend(dead.map(|(run, _)| run.id));
@@ -144,6 +168,7 @@ impl Past {
         let is_alone = || !self.runs(name).iter().any(|(run, _)| is_rival(run));
         plan.carry_out(&intent, &mut session, &is_alone, &mut running.view, out)
             .await?;
+
         // An undo counts rejected writes among its conflicts.
         running.finish(false).await;
         Ok(())
@@ -151,7 +176,8 @@ impl Past {
 }
 
 fn summary(view: &UndoView) -> String {
-    let (conflicts, names) = (view.conflicts + view.definition_conflicts, view.namespaces.join(", "));
+    let conflicts = view.conflicts + view.definition_conflicts;
+    let names = view.namespaces.join(", ");
     format!(
         "written {} of {}, conflicts {conflicts}, in {names}",
         view.written, view.write

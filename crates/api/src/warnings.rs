@@ -8,19 +8,21 @@ use headwater_protocol::admin::ReplicaSetStatus;
 /// The warnings of a deployment.
 pub(crate) fn of_deployment(state: &State, name: &DeploymentName, sets: &[ReplicaSetStatus]) -> Vec<String> {
     let is_present = |set: &&ReplicaSetStatus| member_of(state, &set.name).is_none_or(|member| !member.removed);
-    let own = Vec::from_iter(sets.iter().filter(is_present));
-    // Any member may have the collection, also one that has not reported yet.
-    let members = state.deployments.get(name).and_then(|known| known.sharding.as_ref());
-    let expected = members.map_or(1, |sharding| {
+    let present_sets = Vec::from_iter(sets.iter().filter(is_present));
+
+    // Any shard may have a matching collection, so a pattern is unmatched only once all members have reported that.
+    let sharding = state.deployments.get(name).and_then(|known| known.sharding.as_ref());
+    let expected = sharding.map_or(1, |sharding| {
         sharding.members.values().filter(|member| !member.removed).count()
     });
     let is_unmatched = |pattern: &&String| {
-        own.len() >= expected
-            && own
+        present_sets.len() >= expected
+            && present_sets
                 .iter()
                 .all(|set| set.unmatched_patterns.as_ref().is_some_and(|all| all.contains(pattern)))
     };
-    let candidates = own
+
+    let candidates = present_sets
         .first()
         .and_then(|set| set.unmatched_patterns.as_ref())
         .into_iter()
@@ -31,7 +33,9 @@ pub(crate) fn of_deployment(state: &State, name: &DeploymentName, sets: &[Replic
              update {name} --ns-include …`"
         )
     });
-    unmatched.chain(own.iter().copied().filter_map(of_unreadable)).collect()
+    unmatched
+        .chain(present_sets.iter().copied().filter_map(of_unreadable))
+        .collect()
 }
 
 /// Whether the agent of a replica set may read users and roles; `None` until it has reported.
