@@ -267,12 +267,12 @@ pub fn main() -> ExitCode {
     let subject = cli.subject.take();
     match run(cli) {
         Ok(()) => Exit::Ok.into(),
-        Err(mut failure) => {
+        Err(mut error) => {
             if let Some(subject) = subject {
-                subject.complete_error(&mut failure);
+                subject.complete_error(&mut error);
             }
-            format.print_failure(&failure);
-            failure.exit.into()
+            format.print_failure(&error);
+            error.exit.into()
         }
     }
 }
@@ -282,9 +282,10 @@ fn run(cli: Cli) -> Outcome {
     if global.output == Format::Csv && !matches!(cli.command, Command::Query(_)) {
         return Err(CommandError::new(Exit::Usage, "only `query` prints CSV").help("use --output json"));
     }
+
     // These commands write backups and keys, which only their owner may read. Files of other commands get the user's usual
     // permissions.
-    let keeps = matches!(
+    let writes_private_files = matches!(
         cli.command,
         Command::Quickstart(_)
             | Command::Daemon(_)
@@ -294,9 +295,10 @@ fn run(cli: Cli) -> Outcome {
             | Command::Support(_)
             | Command::Key(key::Key::Export(_))
     );
-    if keeps {
+    if writes_private_files {
         headwater_host::real::keep_private();
     }
+
     let store = match &cli.command {
         Command::Restore(restore) => restore.store(),
         Command::Promote(promote) => promote.store(),
@@ -306,6 +308,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Snapshot(snapshot::Snapshot::List { name, from }) => from.wanted(name.as_ref()),
         _ => None,
     };
+
     match cli.command {
         Command::Explain(explain) => explain.run(global.output),
         Command::Completions { shell } => completions(shell),
@@ -315,54 +318,54 @@ fn run(cli: Cli) -> Outcome {
         Command::Quickstart(quickstart) => on_runtime(quickstart.run(global)),
         Command::Daemon(daemon) => on_runtime(daemon.run(global)),
         Command::Agent(agent) => on_runtime(agent.run(global)),
-        Command::Deployment(deployment) => ask(global, deployment, deployment::Deployment::run),
+        Command::Deployment(deployment) => with_daemon(global, deployment, deployment::Deployment::run),
         Command::Apply(apply) => on_runtime(apply.run(global)),
-        Command::Status(status) => ask(global, status, status::Status::run),
-        Command::Timeline(timeline) => read(global, store, timeline, timeline::Timeline::run),
-        Command::Snapshot(snapshot) => read(global, store, snapshot, snapshot::Snapshot::run),
-        Command::Schedule(schedule) => ask(global, schedule, schedule::Schedule::run),
-        Command::Groom(groom) => ask(global, groom, groom::Groom::run),
-        Command::Hold(hold) => ask(global, hold, hold::Hold::run),
-        Command::Trash(trash) => ask(global, trash, trash::Trash::run),
-        Command::Alerts(alerts) => ask(global, alerts, alerts::Alerts::run),
-        Command::Verify(verify) => ask(global, verify, verify::Verify::run),
-        Command::Check(check) => ask(global, check, verify::data::Check::run),
-        Command::RestoreVerification(verify::restore::RestoreVerification::Run(tested)) => {
-            ask(global, tested, verify::restore::Tested::run)
+        Command::Status(status) => with_daemon(global, status, status::Status::run),
+        Command::Timeline(timeline) => with_daemon_or_store(global, store, timeline, timeline::Timeline::run),
+        Command::Snapshot(snapshot) => with_daemon_or_store(global, store, snapshot, snapshot::Snapshot::run),
+        Command::Schedule(schedule) => with_daemon(global, schedule, schedule::Schedule::run),
+        Command::Groom(groom) => with_daemon(global, groom, groom::Groom::run),
+        Command::Hold(hold) => with_daemon(global, hold, hold::Hold::run),
+        Command::Trash(trash) => with_daemon(global, trash, trash::Trash::run),
+        Command::Alerts(alerts) => with_daemon(global, alerts, alerts::Alerts::run),
+        Command::Verify(verify) => with_daemon(global, verify, verify::Verify::run),
+        Command::Check(check) => with_daemon(global, check, verify::data::Check::run),
+        Command::RestoreVerification(verify::restore::RestoreVerification::Run(command)) => {
+            with_daemon(global, command, verify::restore::VerifyRestore::run)
         }
-        Command::Query(query) => read(global, store, query, past::query::Query::run),
-        Command::Open(open) => read(global, store, open, past::open::Open::run),
-        Command::Changes(changes) => ask(global, changes, past::changes::Changes::run),
-        Command::Versions(versions) => ask(global, versions, past::versions::Versions::run),
-        Command::Diff(diff) => ask(global, diff, past::diff::Diff::run),
-        Command::Undo(undo) => ask(global, undo, past::undo::Undo::run),
-        Command::Rewind(rewind) => ask(global, rewind, past::rewind::Rewind::run),
+        Command::Query(query) => with_daemon_or_store(global, store, query, past::query::Query::run),
+        Command::Open(open) => with_daemon_or_store(global, store, open, past::open::Open::run),
+        Command::Changes(changes) => with_daemon(global, changes, past::changes::Changes::run),
+        Command::Versions(versions) => with_daemon(global, versions, past::versions::Versions::run),
+        Command::Diff(diff) => with_daemon(global, diff, past::diff::Diff::run),
+        Command::Undo(undo) => with_daemon(global, undo, past::undo::Undo::run),
+        Command::Rewind(rewind) => with_daemon(global, rewind, past::rewind::Rewind::run),
         Command::Restore(restore) => match restore.end_early(global.output) {
             Some(outcome) => outcome,
-            None => read(global, store, *restore, restore::Restore::run),
+            None => with_daemon_or_store(global, store, *restore, restore::Restore::run),
         },
-        Command::Promote(promote) => read(global, store, promote, promote::Promote::run),
+        Command::Promote(promote) => with_daemon_or_store(global, store, promote, promote::Promote::run),
         Command::BuildIndexes(build) => on_runtime(build.run(global.output)),
         Command::Key(key::Key::New(new)) => new.run(global.output),
         Command::Key(key::Key::Export(export)) => on_runtime(export.run(global.output)),
-        Command::Key(key) => ask(global, key, key::Key::run),
+        Command::Key(key) => with_daemon(global, key, key::Key::run),
         Command::Cluster(cluster::Cluster::Recover(recover)) => on_runtime(recover.run(global)),
         Command::Store(store) => on_runtime(store.run(global)),
-        Command::Cluster(cluster) => ask(global, cluster, cluster::Cluster::run),
-        Command::Access(access) => ask(global, access, access::Access::run),
-        Command::Restores(restores) => ask(global, restores, restores::Restores::run),
+        Command::Cluster(cluster) => with_daemon(global, cluster, cluster::Cluster::run),
+        Command::Access(access) => with_daemon(global, access, access::Access::run),
+        Command::Restores(restores) => with_daemon(global, restores, restores::Restores::run),
     }
 }
 
 /// Runs a command that calls the service.
-fn ask<C>(global: Global, command: C, run: impl AsyncFnOnce(C, &Client, Format) -> Outcome) -> Outcome {
+fn with_daemon<C>(global: Global, command: C, run: impl AsyncFnOnce(C, &Client, Format) -> Outcome) -> Outcome {
     let client = global.client()?;
     // Ctrl-C ends the process as usual, also at a prompt. Commands that must clean up first handle it themselves.
     on_runtime(run(command, &client, global.output))
 }
 
 /// Runs a command that asks a daemon, or reads a store by itself.
-fn read<C>(
+fn with_daemon_or_store<C>(
     global: Global,
     store: Option<from_store::Wanted>,
     command: C,
@@ -371,17 +374,18 @@ fn read<C>(
     let format = global.output;
     match store {
         Some(store) => on_runtime(store.run(format, async |client| run(command, client, format).await)),
-        None => ask(global, command, run),
+        None => with_daemon(global, command, run),
     }
 }
 
 fn completions(shell: clap_complete::Shell) -> Outcome {
     let mut script = Vec::new();
     match complete::script(shell) {
-        Some(asking) => script.extend(asking.as_bytes()),
+        Some(dynamic) => script.extend(dynamic.as_bytes()),
         None => clap_complete::generate(shell, &mut Cli::described(), "headwater", &mut script),
     }
+
     let mut out = std::io::stdout().lock();
     out.write_all(&script)
-        .map_err(|e| CommandError::new(Exit::Failed, format!("cannot write the script: {e}")))
+        .map_err(|error| CommandError::new(Exit::Failed, format!("cannot write the script: {error}")))
 }

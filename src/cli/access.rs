@@ -114,15 +114,17 @@ impl Access {
                     all_deployments,
                 };
                 let created: CreatedKey = client.post("/api/v1/access/keys", &request).await?;
+
                 if let Some(file) = file {
                     let name = &created.view.name;
-                    let written = file.write(&created.key).map_err(|failure| {
-                        failure.help(format!(
+                    let written = file.write(&created.key).map_err(|error| {
+                        error.help(format!(
                             "the key exists, but is lost: run `headwater access revoke {name}`"
                         ))
                     })?;
                     return format.print(&created.view, |_| written.clone());
                 }
+
                 if format == Format::Table {
                     errln!("The key is shown only once: store it in a file that only its owner can read.");
                 }
@@ -141,8 +143,8 @@ impl Access {
             } => {
                 let views: Vec<KeyView> = client.get("/api/v1/access/keys").await?;
                 let Some(view) = views.iter().find(|view| view.name == name) else {
-                    let failure = CommandError::new(Exit::NotFound, format!("there is no key {name}"));
-                    return Err(failure.help("`headwater access list` lists the keys"));
+                    let error = CommandError::new(Exit::NotFound, format!("there is no key {name}"));
+                    return Err(error.help("`headwater access list` lists the keys"));
                 };
                 preview::print(format, json!({ "key": view }), &revocation(view, &views))
             }
@@ -161,13 +163,14 @@ impl Access {
 
 /// What happens when a key is revoked, in sentences.
 fn revocation(view: &KeyView, all: &[KeyView]) -> String {
-    let alike = all
+    let same_role = all
         .iter()
         .filter(|other| other.role == view.role && other.name != view.name);
-    let others = match alike.count() {
+    let others = match same_role.count() {
         0 => format!("No other key has the role {}.", view.role),
         count => format!("{} of the role {} would remain.", counted(count, "key"), view.role),
     };
+
     let KeyView { name, role, .. } = view;
     format!(
         "The key {name} (role {role}, deployments: {}) would stop working. {others}",

@@ -68,19 +68,22 @@ impl Agent {
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(self.log_format, false);
         crate::unattended::outlive_terminal_and_log();
+
         let Some(key_file) = global.key_file else {
-            let failure = CommandError::new(Exit::Usage, "no API key is given");
-            return Err(failure.help("pass --key-file; the key is in agent.key in the daemon's directory"));
+            let error = CommandError::new(Exit::Usage, "no API key is given");
+            return Err(error.help("pass --key-file; the key is in agent.key in the daemon's directory"));
         };
         if global.service.is_empty() {
-            let failure = CommandError::new(Exit::Usage, "no backup server address is set");
-            return Err(failure.help("pass --service http://HOST:PORT"));
+            let error = CommandError::new(Exit::Usage, "no backup server address is set");
+            return Err(error.help("pass --service http://HOST:PORT"));
         }
+
         let flags = [(settings_keys::AGENT_READ_RATE, "--limit-rate", self.limit_rate)];
         let read_rate = daemon::resolved(flags, self.config.as_deref(), agent_read_rate)?;
         let services = local::checked_urls(&global.service)?;
         let status = format!("agent of {}", services.join(", "));
-        let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
+
+        let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
         let file = key_file.clone();
         let key = Watched::open(vec![key_file.clone()], host.blocking.clone(), move || {
             keys::read(&file).map(Into::into)
@@ -90,15 +93,19 @@ impl Agent {
             Some(file) => keys::agent_id(&file)?,
             None => keys::agent_id_beside(&key_file)?,
         };
+
         let mut settings = AgentSettings::new(services, "", id);
-        (settings.key, settings.authorities) = (key, authorities);
+        settings.key = key;
+        settings.authorities = authorities;
         settings.read_rate = read_rate;
         settings.memory_bytes = self.memory.or_else(node::agent_memory);
         settings.scans_at_once = self.scans;
+
         let (stop, stopped) = watch::channel(false);
         let stop_request = async {
             systemd::ready_until(signals::stop_requested(), &[], || status.clone()).await;
             let _ = stop.send(true);
+            // This future never ends, so that the agent can finish its shutdown.
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -112,5 +119,5 @@ impl Agent {
 pub async fn run(settings: AgentSettings, stop: watch::Receiver<bool>) -> Outcome {
     node::run_agent(settings, stop)
         .await
-        .map_err(|e| CommandError::new(Exit::Failed, format!("the agent ended: {e:#}")))
+        .map_err(|error| CommandError::new(Exit::Failed, format!("the agent ended: {error:#}")))
 }

@@ -56,7 +56,7 @@ impl Alerts {
 /// The text of an alert, and the channels whose notification failed.
 pub fn what(view: &AlertView) -> String {
     match &view.undelivered {
-        Some(why) => format!("{}; not notified: {why}", view.text),
+        Some(reason) => format!("{}; not notified: {reason}", view.text),
         None => view.text.clone(),
     }
 }

@@ -66,13 +66,18 @@ impl Apply {
     async fn apply(&self, client: &Client, wanted: &[Wanted], format: Format) -> Outcome {
         let mut others: Vec<DeploymentView> = client.get(DEPLOYMENTS).await?;
         let mut entries = Vec::new();
-        for one in wanted {
-            let current = match others.iter().position(|view| view.name == one.name) {
-                Some(at) => Some(current(client, others.remove(at), one).await?),
+        for deployment in wanted {
+            let current = match others.iter().position(|view| view.name == deployment.name) {
+                Some(index) => Some(fetch_current(client, others.remove(index), deployment).await?),
                 None => None,
             };
-            entries.push(plan::of(one, current.as_ref(), self.new_source.contains(&one.name)));
+            entries.push(plan::of(
+                deployment,
+                current.as_ref(),
+                self.new_source.contains(&deployment.name),
+            ));
         }
+
         let requests = entries.iter().flat_map(|entry| &entry.requests);
         client.require(&requests.map(Request::needs).collect()).await?;
 
@@ -91,13 +96,14 @@ impl Apply {
             for entry in &mut entries {
                 let sent = send(client, entry).await;
                 entry.applied = sent.is_ok();
-                entry.errors.extend(sent.clone().err().map(|failure| failure.message));
-                outcome = outcome.and(sent.map_err(|failure| CommandError {
-                    message: format!("cannot apply {}: {}", entry.name, failure.message),
-                    ..failure
+                entry.errors.extend(sent.clone().err().map(|error| error.message));
+                outcome = outcome.and(sent.map_err(|error| CommandError {
+                    message: format!("cannot apply {}: {}", entry.name, error.message),
+                    ..error
                 }));
             }
         }
+
         let report = Report {
             dry_run: self.dry_run,
             deployments: entries,
@@ -112,7 +118,8 @@ impl Apply {
         } else {
             &self.file
         };
-        let text = read_text(path).map_err(|e| file_error("read", path, &e))?;
+        let text = read_text(path).map_err(|error| file_error("read", path, &error))?;
+
         let fetch = |origin: Origin<'_>, part: Part| match origin {
             Origin::File(name) => {
                 let read = if part == Part::Uri {
@@ -120,7 +127,7 @@ impl Apply {
                 } else {
                     uri::secret_in_file
                 };
-                read(&self.file.with_file_name(name)).map_err(|failure| failure.message)
+                read(&self.file.with_file_name(name)).map_err(|error| error.message)
             }
             Origin::Variable(name) => {
                 let read = if part == Part::Uri {
@@ -131,15 +138,16 @@ impl Apply {
                 read(name).ok_or_else(|| format!("the variable {name} is unset or empty"))
             }
         };
-        let invalid = |fault: String| {
-            CommandError::new(Exit::Usage, format!("{}: {fault}", path.display()))
+
+        let invalid = |message: String| {
+            CommandError::new(Exit::Usage, format!("{}: {message}", path.display()))
                 .help("nothing was changed; docs/guides/apply.md describes the file")
         };
         let wanted = file::parse(&text, &fetch).map_err(invalid)?;
         match self
             .new_source
             .iter()
-            .find(|name| wanted.iter().all(|one| one.name != **name))
+            .find(|name| wanted.iter().all(|deployment| deployment.name != **name))
         {
             Some(name) => Err(invalid(format!("--new-source names {name}, which is not in the file"))),
             None => Ok(wanted),
@@ -147,7 +155,7 @@ impl Apply {
     }
 }
 
-async fn current(client: &Client, deployment: DeploymentView, wanted: &Wanted) -> Outcome<Current> {
+async fn fetch_current(client: &Client, deployment: DeploymentView, wanted: &Wanted) -> Outcome<Current> {
     let route = format!("{DEPLOYMENTS}/{}/schedule", wanted.name);
     Ok(Current {
         deployment,
@@ -188,6 +196,7 @@ async fn send(client: &Client, entry: &mut Entry) -> Outcome {
             }
         }
     }
+
     entry.warnings = last.map(|view| view.warnings).unwrap_or_default();
     Ok(())
 }

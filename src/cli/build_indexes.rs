@@ -40,27 +40,31 @@ impl BuildIndexes {
         let uri = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
         let uri = uri::TARGET.with_password(uri.unwrap_or_default())?;
         let target = Target::new(&uri, 1).await.map_err(server_error)?;
-        let (mut left_out, mut search_indexes) = (Vec::new(), Vec::new());
+
+        let mut left_out = Vec::new();
+        let mut search_indexes = Vec::new();
         for directory in &self.directories {
             left_out.extend(build_pending(directory, &target, "").await?);
-            // The directories of a cluster all have the same ones.
-            let file = listed(directory, SEARCH_INDEXES)?;
+            // The directories of a cluster all have the same search indexes.
+            let file = read_list(directory, SEARCH_INDEXES)?;
             if search_indexes.is_empty() && !file.is_empty() {
                 let read = serde_json::from_slice::<Vec<SearchIndex>>(&file);
-                search_indexes = read.map_err(|e| malformed(directory, SEARCH_INDEXES, &e))?;
+                search_indexes = read.map_err(|error| malformed(directory, SEARCH_INDEXES, &error))?;
             }
         }
+
         for index in &search_indexes {
-            let why = create_search_index(&target, index).await.map_err(server_error)?;
-            left_out.extend(why.map(|why| format!("{index}: {why}")));
+            let reason = create_search_index(&target, index).await.map_err(server_error)?;
+            left_out.extend(reason.map(|reason| format!("{index}: {reason}")));
         }
-        let of_search = match search_indexes.len() {
+
+        let search_note = match search_indexes.len() {
             0 => "",
             _ => " mongot fills the search indexes in the background.",
         };
         format.print(&json!({ "left_out": left_out }), |_| {
             if left_out.is_empty() {
-                format!("All indexes of the backup are built.{of_search}")
+                format!("All indexes of the backup are built.{search_note}")
             } else {
                 left_out
                     .iter()
@@ -68,26 +72,27 @@ impl BuildIndexes {
                     .collect()
             }
         })?;
+
         match left_out.len() {
             0 => Ok(()),
             count => {
-                let failure = CommandError::new(
+                let error = CommandError::new(
                     Exit::Incomplete,
                     format!("the server has rejected {count} of the indexes"),
                 );
-                Err(failure.help("fix the causes above, such as duplicate keys, and run this command again"))
+                Err(error.help("fix the causes above, such as duplicate keys, and run this command again"))
             }
         }
     }
 }
 
 /// A file that a restore leaves in a directory; empty if it had nothing to list.
-fn listed(directory: &Path, file: &str) -> Outcome<Vec<u8>> {
+fn read_list(directory: &Path, file: &str) -> Outcome<Vec<u8>> {
     let path = directory.join(file);
     match std::fs::read(&path) {
-        Err(e) if e.kind() == ErrorKind::NotFound && directory.join("WiredTiger").exists() => Ok(Vec::new()),
-        read => read.map_err(|e| {
-            file_error("read", &path, &e).help("specify a directory that `restore --to-dbpath` has written")
+        Err(error) if error.kind() == ErrorKind::NotFound && directory.join("WiredTiger").exists() => Ok(Vec::new()),
+        read => read.map_err(|error| {
+            file_error("read", &path, &error).help("specify a directory that `restore --to-dbpath` has written")
         }),
     }
 }
@@ -99,18 +104,20 @@ fn malformed(directory: &Path, file: &str, error: &dyn std::error::Error) -> Com
 /// Builds the indexes that a directory lists, and returns those that the server has rejected. `set` is the replica set of a
 /// directory whose server runs as a standalone.
 pub async fn build_pending(directory: &Path, target: &Target, set: &str) -> Outcome<Vec<String>> {
-    let chosen =
-        pending_indexes(&listed(directory, PENDING_INDEXES)?).map_err(|e| malformed(directory, PENDING_INDEXES, &e))?;
-    let begins = |name: &str| errln!("building indexes of {}", printable(name));
-    build_indexes(&chosen, target, set, begins).await.map_err(server_error)
+    let pending = pending_indexes(&read_list(directory, PENDING_INDEXES)?)
+        .map_err(|error| malformed(directory, PENDING_INDEXES, &error))?;
+    let on_start = |name: &str| errln!("building indexes of {}", printable(name));
+    build_indexes(&pending, target, set, on_start)
+        .await
+        .map_err(server_error)
 }
 
 /// The failure of work on a server.
-pub fn server_error(fault: LoadError) -> CommandError {
-    let exit = match fault {
+pub fn server_error(error: LoadError) -> CommandError {
+    let exit = match error {
         LoadError::Uri { .. } => Exit::Usage,
         LoadError::Unfit { .. } => Exit::Conflict,
         _ => Exit::Failed,
     };
-    CommandError::new(exit, fault.to_string())
+    CommandError::new(exit, error.to_string())
 }

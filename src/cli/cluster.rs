@@ -106,16 +106,18 @@ impl Cluster {
                 let about = match view.nodes.iter().find(|known| known.id == *node) {
                     Some(leaving) => after_removal(&view, leaving),
                     None if *dry_run => {
-                        let failure = CommandError::new(Exit::NotFound, format!("there is no node {node}"));
-                        return Err(failure.help("`headwater cluster status` lists the nodes"));
+                        let error = CommandError::new(Exit::NotFound, format!("there is no node {node}"));
+                        return Err(error.help("`headwater cluster status` lists the nodes"));
                     }
-                    // The service itself refuses an unknown node, with the error that it has always had.
+                    // The service itself rejects an unknown node, with the error that it has always had.
                     None => format!("Node {node} will leave the cluster permanently."),
                 };
+
                 if *dry_run {
-                    let would = json!({ "node": node, "replica_sets": owned(&view, *node), "may_fail_then": may_fail_without(&view, *node) });
-                    return preview::print(format, would, &about);
+                    let plan = json!({ "node": node, "replica_sets": owned(&view, *node), "may_fail_then": may_fail_without(&view, *node) });
+                    return preview::print(format, plan, &about);
                 }
+
                 confirm::on_terminal(&about, &node.to_string(), *yes)?;
                 client.remove(&format!("/api/v1/cluster/nodes/{node}")).await?
             }
@@ -123,6 +125,7 @@ impl Cluster {
             // This command needs no service, and was run before one was looked for.
             Cluster::Recover(_) => return Ok(()),
         };
+
         match self {
             Cluster::Add { node: None } => format.print(&view, how_to_join),
             Cluster::Status => format.print(&view, |view| format!("{}\n\n{}", text(view), how_to_join(view))),
@@ -164,13 +167,14 @@ fn trees(nodes: &[NodeActors]) -> String {
                 .unwrap_or_default(),
         ]
     };
+
     let rows = nodes
         .iter()
-        .flat_map(|of| of.actors.iter().map(|actor| row(of.node, actor)));
+        .flat_map(|tree| tree.actors.iter().map(|actor| row(tree.node, actor)));
     let header = ["node", "actor", "for", "state", "restarts", "last error"];
     let missing = nodes
         .iter()
-        .filter_map(|of| Some(format!("\nnode {} is not shown: {}", of.node, of.error.as_ref()?)));
+        .filter_map(|tree| Some(format!("\nnode {} is not shown: {}", tree.node, tree.error.as_ref()?)));
     table(&header, rows.collect(), "no actors") + &missing.collect::<String>()
 }
 
@@ -179,9 +183,14 @@ fn may_fail(voters: usize) -> usize {
     voters.saturating_sub(1) / 2
 }
 
-/// How many nodes may fail at once after `gone` is removed.
-fn may_fail_without(view: &ClusterView, gone: u64) -> usize {
-    may_fail(view.nodes.iter().filter(|node| node.voter && node.id != gone).count())
+/// How many nodes may fail at once after the node `removed` is removed.
+fn may_fail_without(view: &ClusterView, removed: u64) -> usize {
+    may_fail(
+        view.nodes
+            .iter()
+            .filter(|node| node.voter && node.id != removed)
+            .count(),
+    )
 }
 
 fn owned(view: &ClusterView, node: u64) -> Vec<String> {
@@ -202,7 +211,10 @@ fn after_removal(view: &ClusterView, leaving: &NodeView) -> String {
     let then = match (others, may_fail_without(view, *id)) {
         (0, _) => "It is the only node: without it there is no service.".to_owned(),
         (others, 0) => format!("{} will remain, and none of them may fail.", counted(others, "node")),
-        (others, bearable) => format!("{} will remain, of which {bearable} may fail.", counted(others, "node")),
+        (others, tolerated) => format!(
+            "{} will remain, of which {tolerated} may fail.",
+            counted(others, "node")
+        ),
     };
     format!(
         "Node {id} ({address}) will leave the cluster permanently.{owned} {then} Its keys stay valid until you run \
@@ -214,6 +226,7 @@ fn text(view: &ClusterView) -> String {
     let rows = view.nodes.iter().map(row).collect();
     let header = ["node", "address", "version", "state", "role", "replica sets"];
     let mut out = table(&header, rows, "This daemon has no cluster yet.");
+
     let lost = view.nodes.iter().filter(|node| node.voter && !node.answers).count();
     let voters = view.nodes.iter().filter(|node| node.voter).count();
     if view.leader.is_none() {
@@ -231,6 +244,7 @@ fn text(view: &ClusterView) -> String {
         let does = if lost == 1 { "does" } else { "do" };
         out.push_str(&format!("\n{lost} of {voters} voting nodes {does} not answer; {more}."));
     }
+
     if let Some(upgrade) = &view.upgrade {
         out.push('\n');
         out.push_str(&waiting(view, upgrade));
@@ -246,24 +260,26 @@ fn waiting(view: &ClusterView, upgrade: &UpgradeView) -> String {
         let ids: Vec<String> = nodes.iter().map(|node| node.id.to_string()).collect();
         format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
     };
+
     let version = &upgrade.version;
-    let mut cures = Vec::new();
+    let mut remedies = Vec::new();
     if !old.is_empty() {
-        cures.push(format!("upgrade {}", named(&old)));
+        remedies.push(format!("upgrade {}", named(&old)));
     }
     if !silent.is_empty() {
-        cures.push(format!(
+        remedies.push(format!(
             "start {} again, or remove it with `headwater cluster remove {}`",
             named(&silent),
             silent[0].id
         ));
     }
-    if cures.is_empty() {
+
+    if remedies.is_empty() {
         format!("Every node runs {version} or newer; its new features are being enabled.")
     } else {
         format!(
             "The new features of {version} stay disabled until every node runs it: {}.",
-            cures.join("; ")
+            remedies.join("; ")
         )
     }
 }

@@ -23,7 +23,7 @@ use crate::restore_point;
 /// The variable with the name of the shell that asks for candidates.
 const VARIABLE: &str = "HEADWATER_COMPLETE";
 /// The shell blocks while it waits for candidates. After a second without an answer, users take it for hung.
-const WITHIN: Duration = Duration::from_millis(900);
+const TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Answers a shell that asks for candidates, and ends the process. Otherwise returns.
 pub fn answer(command: impl Fn() -> Command) {
@@ -57,7 +57,7 @@ pub fn script(shell: Shell) -> Option<&'static str> {
     match shell {
         Shell::Bash => Some("command -v headwater > /dev/null && eval \"$(HEADWATER_COMPLETE=bash headwater)\"\n"),
         Shell::Fish => Some("command -q headwater; and HEADWATER_COMPLETE=fish headwater | source\n"),
-        // In a folder of `fpath`, zsh runs the file as the first completion; elsewhere it reads the file, perhaps before
+        // In a directory of `fpath`, zsh runs the file as the first completion; elsewhere it reads the file, perhaps before
         // completions are loaded. Zsh also drops candidates that do not begin with the typed text, such as a snapshot whose
         // last part was typed. The style turns that off, since this program has chosen the candidates.
         Shell::Zsh => Some(
@@ -136,13 +136,13 @@ where
             .skip_while(|argument| argument != "--")
             .skip(1)
             .collect();
-        let found = client(&typed).and_then(|client| in_time(ask(client, typed.clone())));
-        chosen(found.unwrap_or_default(), &current.to_string_lossy())
+        let found = client(&typed).and_then(|client| with_timeout(ask(client, typed.clone())));
+        matching(found.unwrap_or_default(), &current.to_string_lossy())
     })
 }
 
 /// Keeps candidates that begin with the typed text, or whose last part is that text, as in a shortened snapshot id.
-fn chosen(found: Vec<Candidate>, current: &str) -> Vec<CompletionCandidate> {
+fn matching(found: Vec<Candidate>, current: &str) -> Vec<CompletionCandidate> {
     let fits = |name: &str| name.starts_with(current) || name.rsplit_once('-').is_some_and(|(_, last)| last == current);
     let fitting = found.into_iter().filter(|(name, _)| fits(name));
     fitting
@@ -150,12 +150,12 @@ fn chosen(found: Vec<Candidate>, current: &str) -> Vec<CompletionCandidate> {
         .collect()
 }
 
-fn in_time<T>(asking: impl Future<Output = Outcome<T>>) -> Option<T> {
+fn with_timeout<T>(request: impl Future<Output = Outcome<T>>) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .ok()?;
-    let answer = runtime.block_on(async { tokio::time::timeout(WITHIN, asking).await });
+    let answer = runtime.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
     answer.ok()?.ok()
 }
 
@@ -193,7 +193,7 @@ async fn deployment_names(client: &Client) -> Outcome<Vec<String>> {
 
 async fn snapshots_of(client: &Client, typed: &[String]) -> Outcome<Vec<Candidate>> {
     let names = deployment_names(client).await?;
-    let Some(name) = meant(&names, typed) else {
+    let Some(name) = typed_deployment(&names, typed) else {
         return Ok(Vec::new());
     };
     let mut views: Vec<SnapshotView> = client.get(&format!("/api/v1/deployments/{name}/snapshots")).await?;
@@ -207,7 +207,7 @@ async fn snapshots_of(client: &Client, typed: &[String]) -> Outcome<Vec<Candidat
 }
 
 /// The deployment on the command line, as `NAME` or `NAME/MEMBER`, or else the only one.
-fn meant<'a>(names: &'a [String], typed: &[String]) -> Option<&'a String> {
+fn typed_deployment<'a>(names: &'a [String], typed: &[String]) -> Option<&'a String> {
     let is_typed = |name: &&String| {
         typed
             .iter()
@@ -231,12 +231,12 @@ mod tests {
     #[test]
     fn the_deployment_is_the_one_that_was_typed_or_the_only_one() {
         let names = arguments("blog shop");
-        let found = |line: &str| meant(&names, &arguments(line)).map(String::as_str);
+        let found = |line: &str| typed_deployment(&names, &arguments(line)).map(String::as_str);
         assert_eq!(found("headwater snapshot show shop "), Some("shop"));
         assert_eq!(found("headwater check blog/rs0 --snapshot "), Some("blog"));
         assert_eq!(found("headwater snapshot show "), None);
         assert_eq!(
-            meant(&names[..1], &arguments("headwater restore --at ")),
+            typed_deployment(&names[..1], &arguments("headwater restore --at ")),
             Some(&names[0])
         );
     }
@@ -278,8 +278,8 @@ mod tests {
             ]
         };
         let names = |current| -> Vec<String> {
-            let chosen = chosen(found(), current).into_iter();
-            chosen
+            let matching = matching(found(), current).into_iter();
+            matching
                 .map(|one| one.get_value().to_string_lossy().into_owned())
                 .collect()
         };

@@ -79,20 +79,23 @@ impl Daemon {
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(self.log_format, false);
         crate::unattended::outlive_terminal_and_log();
+
         let text = |path: &PathBuf| path.display().to_string();
-        let (dir, cluster_key) = (self.dir.as_ref().map(text), self.cluster_key.as_ref().map(text));
+        let dir = self.dir.as_ref().map(text);
+        let cluster_key = self.cluster_key.as_ref().map(text);
         let master_keys = self.master_key_file.as_ref().map(text);
-        let (tls_cert, tls_key) = (self.tls_cert.as_ref().map(text), self.tls_key.as_ref().map(text));
+        let tls_cert = self.tls_cert.as_ref().map(text);
+        let tls_key = self.tls_key.as_ref().map(text);
         // The environment may name CA certificates for commands of this user. A daemon without TLS has no use for them.
-        let with_tls = tls_cert.is_some();
+        let ca_file = if tls_cert.is_some() {
+            global.ca_file.as_ref().map(text)
+        } else {
+            None
+        };
         let flags = [
             (settings_keys::NET_TLS_CERT_FILE, "--tls-cert", tls_cert),
             (settings_keys::NET_TLS_KEY_FILE, "--tls-key", tls_key),
-            (
-                settings_keys::NET_TLS_CA_FILE,
-                "--ca-file",
-                global.ca_file.as_ref().filter(|_| with_tls).map(text),
-            ),
+            (settings_keys::NET_TLS_CA_FILE, "--ca-file", ca_file),
             (
                 settings_keys::ENCRYPTION_MASTER_KEY_FILE,
                 "--master-key-file",
@@ -105,20 +108,23 @@ impl Daemon {
             (settings_keys::CLUSTER_KEY, "--cluster-key", cluster_key),
             (settings_keys::STORE_URI, "--store", self.store),
         ];
+
         let mut settings = settings(flags, self.config.as_deref())?;
         if self.init {
             settings.join.clear();
         }
         if self.bootstrap && settings.join.is_empty() {
-            let failure = CommandError::new(Exit::Usage, "--bootstrap needs the addresses of the nodes");
-            return Err(failure.help("pass the --advertise address of every node with --join"));
+            let error = CommandError::new(Exit::Usage, "--bootstrap needs the addresses of the nodes");
+            return Err(error.help("pass the --advertise address of every node with --join"));
         }
+
         let keys = keys::of_node(&settings.dir)?;
         let listen = settings.listen;
         if !listen.ip().is_loopback() && settings.tls.is_none() {
             tracing::warn!(%listen, "listening on the network without TLS: keys and data are sent unencrypted; set net.tls");
         }
         let admin_key = keys::admin_file(&settings.dir);
+
         // A start may wait long for other nodes, and the first process of a container ignores signals without a handler.
         let mut stop = std::pin::pin!(signals::stop_requested());
         let starting = start(&settings, keys, self.bootstrap);
@@ -128,6 +134,7 @@ impl Daemon {
             started = starting => started?,
         };
         tracing::info!(admin_key = %admin_key.display(), "the administrator's key is in this file");
+
         // This runs once the port is open. Readiness does not wait for a leader, or the first of three could not be started.
         let leave = async {
             let livez = systemd::livez_urls(listen, node.tls.is_some());
@@ -151,7 +158,7 @@ pub fn status_line(node: &Node) -> String {
             cluster.node,
             cluster.nodes.len()
         ),
-        Err(refusal) => refusal.message,
+        Err(error) => error.message,
     }
 }
 
@@ -178,10 +185,11 @@ pub fn resolved<T, const N: usize>(
     resolve: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
 ) -> Outcome<T> {
     let read = |path: &Path| {
-        let text = read_text(path).map_err(|e| file_error("read the settings file", path, &e))?;
+        let text = read_text(path).map_err(|error| file_error("read the settings file", path, &error))?;
         Ok::<_, CommandError>((path.display().to_string(), text))
     };
     let file = config.map(read).transpose()?;
+
     let flags = flags
         .into_iter()
         .filter_map(|(key, flag, value)| Some((key, flag, value?)))
@@ -211,11 +219,13 @@ fn cannot_start(error: anyhow::Error) -> CommandError {
 }
 
 async fn cluster_key(settings: &Settings) -> Outcome<String> {
-    let (dir, file) = (&settings.dir, settings.cluster_key.as_deref());
-    let is_there = file.is_some() || keys::cluster_file(dir).exists();
+    let dir = &settings.dir;
+    let file = settings.cluster_key.as_deref();
+    let has_key = file.is_some() || keys::cluster_file(dir).exists();
     // A node that has joined a cluster may be restarted without --join. It must not create a key, which would lock it out.
-    let begins = settings.join.is_empty() && (is_there || !node::has_joined(settings).await.map_err(cannot_start)?);
-    keys::of_cluster(dir, file, begins)
+    let may_create =
+        settings.join.is_empty() && (has_key || !node::has_joined(settings).await.map_err(cannot_start)?);
+    keys::of_cluster(dir, file, may_create)
 }
 
 /// Serves requests until `stop` resolves.
@@ -227,6 +237,7 @@ pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = (
             never = node.keys.follow(&node.daemon.api) => match never {},
         }
     };
+
     headwater_service::serve(
         node.daemon.api.clone(),
         node.door.clone(),
@@ -238,8 +249,8 @@ pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = (
         stop,
     )
     .await
-    .map_err(|e| {
-        let failure = CommandError::new(Exit::Failed, format!("cannot listen on {listen}: {e}"));
-        failure.help("another daemon may already be running; choose another address with --listen")
+    .map_err(|error| {
+        let error = CommandError::new(Exit::Failed, format!("cannot listen on {listen}: {error}"));
+        error.help("another daemon may already be running; choose another address with --listen")
     })
 }

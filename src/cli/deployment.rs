@@ -165,16 +165,16 @@ pub struct Filter {
 
 impl Filter {
     fn given(self) -> Option<NamespaceFilter> {
-        Some(NamespaceFilter {
+        let filter = NamespaceFilter {
             include: self.ns_include,
             exclude: self.ns_exclude,
-        })
-        .filter(|filter| !filter.is_empty())
+        };
+        if filter.is_empty() { None } else { Some(filter) }
     }
 }
 
 pub(super) fn interval_seconds(text: &str) -> Result<u64, String> {
-    let ms = milliseconds(text).map_err(|e| e.to_string())?;
+    let ms = milliseconds(text).map_err(|error| error.to_string())?;
     if ms < 60_000 {
         Err(format!("{text} is too short; the minimum is one minute"))
     } else {
@@ -185,7 +185,6 @@ pub(super) fn interval_seconds(text: &str) -> Result<u64, String> {
 impl Deployment {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let one = |name: &DeploymentName| format!("/api/v1/deployments/{name}");
         match self {
             Deployment::Add {
                 name,
@@ -206,7 +205,7 @@ impl Deployment {
                 };
                 let view: DeploymentView = client.post("/api/v1/deployments", &request).await?;
                 let view = until_reached(client, view).await;
-                format.print(&view, added)?;
+                format.print(&view, added_text)?;
                 require_oplog(&view)
             }
             Deployment::Update {
@@ -219,35 +218,16 @@ impl Deployment {
             } => {
                 let filter = filter.given().or(ns_all.then(NamespaceFilter::default));
                 // A variable that is set for all commands must not change the source along with the filter.
-                let uri = (filter.is_none() || source.is_on_command_line() || new_source)
-                    .then(|| source.read())
-                    .transpose()?;
-
-                if confirm::will_ask(yes, format) {
-                    let now: DeploymentView = client.get(&one(&name)).await?;
-                    let mut about = Vec::from_iter(new_source.then(|| weakening::of_new_source(&name)));
-                    about.extend(
-                        filter
-                            .as_ref()
-                            .and_then(|filter| weakening::of_filter(&name, &now.filter, filter)),
-                    );
-                    if !about.is_empty() {
-                        confirm::if_interactive(&about.join("\n"), name.as_str(), yes, format)?;
-                    }
-                }
-
-                // The filter comes first, so that a new source is never read without it.
-                if let Some(filter) = filter {
-                    let view: DeploymentView = client.post(&format!("{}/filter", one(&name)), &filter).await?;
-                    match uri {
-                        Some(_) => errln!("{}", filtered(&view)),
-                        None => return format.print(&view, filtered),
-                    }
-                }
-                let uri = uri.unwrap_or_default();
-                let request = ChangeSource { uri, new_source };
-                let changed: SourceChanged = client.post(&format!("{}/source", one(&name)), &request).await?;
-                format.print(&changed, updated)
+                let changes_source = filter.is_none() || source.is_on_command_line() || new_source;
+                let change = if changes_source {
+                    Some(ChangeSource {
+                        uri: source.read()?,
+                        new_source,
+                    })
+                } else {
+                    None
+                };
+                update(client, &name, filter, change, yes, format).await
             }
             Deployment::List => {
                 let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
@@ -255,21 +235,23 @@ impl Deployment {
             }
             Deployment::Show { name } => {
                 let name = deployment_name::or_only(client, name).await?;
-                show(&client.get(&one(&name)).await?, format)
+                show(&client.get(&route(&name)).await?, format)
             }
             Deployment::Stop { name, yes } => {
                 let about = format!("This stops the backup of {name}: new writes are no longer protected.");
                 confirm::if_interactive(&about, name.as_str(), yes, format)?;
-                show(&client.post_empty(&format!("{}/stop", one(&name))).await?, format)
+                show(&client.post_empty(&format!("{}/stop", route(&name))).await?, format)
             }
-            Deployment::Restart { name } => show(&client.post_empty(&format!("{}/restart", one(&name))).await?, format),
+            Deployment::Restart { name } => {
+                show(&client.post_empty(&format!("{}/restart", route(&name))).await?, format)
+            }
             Deployment::Resync {
                 name,
                 wait,
                 dry_run,
                 yes,
             } => {
-                let view: DeploymentView = client.get(&one(&name)).await?;
+                let view: DeploymentView = client.get(&route(&name)).await?;
                 let about = losses::of_resync(&view);
                 if dry_run {
                     let sets: Vec<_> = view.replica_sets.iter().map(|set| &set.name).collect();
@@ -279,43 +261,91 @@ impl Deployment {
                         &about,
                     );
                 }
+
                 confirm::on_terminal(&about, name.as_str(), yes)?;
-                let begun: DeploymentView = client.post_empty(&format!("{}/resync", one(&name))).await?;
+                let begun: DeploymentView = client.post_empty(&format!("{}/resync", route(&name))).await?;
                 if wait {
-                    show(&copied(client, begun).await?, format)
+                    show(&wait_for_initial_sync(client, begun).await?, format)
                 } else {
                     show(&begun, format)
                 }
             }
-            Deployment::Remove { name, dry_run, yes } => {
-                // The name is checked before the user has to confirm anything.
-                let _: DeploymentView = client.get(&one(&name)).await?;
-                let outlook = trash::deletion_notice(client).await?;
-                if dry_run {
-                    let timeline = timeline::of(client, &name).await?;
-                    let (lost, about) = losses::of_removal(&name, &timeline);
-                    let snapshots: Vec<_> = timeline.snapshots.iter().map(|view| &view.id).collect();
-                    let would = json!({ "deployment": name, "snapshots": snapshots, "no_longer_restorable": lost });
-                    return preview::print(format, would, &format!("{about} {outlook}"));
-                }
-                if !yes {
-                    // If the store cannot be read there is no timeline. The deployment can be removed all the same.
-                    let about = match timeline::of(client, &name).await {
-                        Ok(timeline) => losses::of_removal(&name, &timeline).1,
-                        Err(_) => format!("{name} and every snapshot of it will be removed."),
-                    };
-                    confirm::typed(&format!("{about} {outlook}"), name.as_str(), yes)?;
-                }
-                client.delete(&one(&name)).await?;
-                let done = json!({ "removed": name });
-                format.print(&done, |_| format!("{name} is removed. {outlook}"))
-            }
+            Deployment::Remove { name, dry_run, yes } => remove(client, name, dry_run, yes, format).await,
         }
     }
 }
 
+fn route(name: &DeploymentName) -> String {
+    format!("/api/v1/deployments/{name}")
+}
+
+/// Changes the filter of a deployment, its source, or both.
+async fn update(
+    client: &Client,
+    name: &DeploymentName,
+    filter: Option<NamespaceFilter>,
+    source: Option<ChangeSource>,
+    yes: bool,
+    format: Format,
+) -> Outcome {
+    if confirm::will_ask(yes, format) {
+        let current: DeploymentView = client.get(&route(name)).await?;
+        let mut about = Vec::new();
+        if source.as_ref().is_some_and(|source| source.new_source) {
+            about.push(weakening::of_new_source(name));
+        }
+        if let Some(filter) = &filter {
+            about.extend(weakening::of_filter(name, &current.filter, filter));
+        }
+        if !about.is_empty() {
+            confirm::if_interactive(&about.join("\n"), name.as_str(), yes, format)?;
+        }
+    }
+
+    // The filter comes first, so that a new source is never read without it.
+    if let Some(filter) = filter {
+        let view: DeploymentView = client.post(&format!("{}/filter", route(name)), &filter).await?;
+        match source {
+            Some(_) => errln!("{}", filtered_text(&view)),
+            None => format.print(&view, filtered_text)?,
+        }
+    }
+
+    if let Some(source) = source {
+        let changed: SourceChanged = client.post(&format!("{}/source", route(name)), &source).await?;
+        format.print(&changed, updated_text)?;
+    }
+    Ok(())
+}
+
+async fn remove(client: &Client, name: DeploymentName, dry_run: bool, yes: bool, format: Format) -> Outcome {
+    // The name is checked before the user has to confirm anything.
+    let _: DeploymentView = client.get(&route(&name)).await?;
+    let notice = trash::deletion_notice(client).await?;
+
+    if dry_run {
+        let timeline = timeline::of(client, &name).await?;
+        let (lost, about) = losses::of_removal(&name, &timeline);
+        let snapshots: Vec<_> = timeline.snapshots.iter().map(|view| &view.id).collect();
+        let plan = json!({ "deployment": name, "snapshots": snapshots, "no_longer_restorable": lost });
+        return preview::print(format, plan, &format!("{about} {notice}"));
+    }
+
+    if !yes {
+        // If the store cannot be read there is no timeline. The deployment can be removed all the same.
+        let about = match timeline::of(client, &name).await {
+            Ok(timeline) => losses::of_removal(&name, &timeline).1,
+            Err(_) => format!("{name} and every snapshot of it will be removed."),
+        };
+        confirm::typed(&format!("{about} {notice}"), name.as_str(), yes)?;
+    }
+
+    client.delete(&route(&name)).await?;
+    format.print(&json!({ "removed": name }), |_| format!("{name} is removed. {notice}"))
+}
+
 /// Waits until the initial sync of every replica set is complete.
-async fn copied(client: &Client, mut view: DeploymentView) -> Outcome<DeploymentView> {
+async fn wait_for_initial_sync(client: &Client, mut view: DeploymentView) -> Outcome<DeploymentView> {
     let mut waiting = Waiting::start(format!("the initial sync of {}", view.name));
     while view.replica_sets.iter().any(|set| set.phase != Phase::Complete) {
         let trouble = view.backup.as_ref().and_then(|health| health.troubles.first());
@@ -336,13 +366,14 @@ pub(super) fn awaits_names(view: &DeploymentView) -> bool {
 /// Waits until an agent has reached the source and the include patterns are checked, or it has reported why it cannot.
 pub(super) async fn until_reached(client: &Client, mut view: DeploymentView) -> DeploymentView {
     let began = Instant::now();
-    let is_open = |view: &DeploymentView| {
+    let is_pending = |view: &DeploymentView| {
         // The first report of a stream tells what the agent may not read.
         (view.replica_sets.iter().all(|set| set.agent.is_none()) || awaits_names(view))
             && view.unreached.is_none()
             && view.state == DeploymentState::Active
     };
-    while is_open(&view) && began.elapsed() < REACHED_WITHIN {
+
+    while is_pending(&view) && began.elapsed() < REACHED_WITHIN {
         tokio::time::sleep(POLL_INTERVAL).await;
         // The deployment is added, even if this request fails.
         if let Ok(now) = client.get(&format!("/api/v1/deployments/{}", view.name)).await {
@@ -369,17 +400,18 @@ pub(super) fn left(view: &DeploymentView) -> Option<String> {
     ))
 }
 
-fn added(view: &DeploymentView) -> String {
+fn added_text(view: &DeploymentView) -> String {
     let DeploymentView { name, uri, .. } = view;
     let troubles = view.replica_sets.iter().flat_map(|set| &set.troubles);
-    let mut refusals = troubles.filter(|trouble| trouble.state == BackupState::SourceRefuses);
+    let mut rejections = troubles.filter(|trouble| trouble.state == BackupState::SourceRefuses);
+
     let text = match view
         .unreached
         .as_ref()
-        .or(refusals.next().map(|refusal| &refusal.reason))
+        .or(rejections.next().map(|trouble| &trouble.reason))
     {
-        Some(why) => format!(
-            "{name} is added ({uri}), but its source was not reached yet: {why}\nAgents keep trying. If the connection string is \
+        Some(reason) => format!(
+            "{name} is added ({uri}), but its source was not reached yet: {reason}\nAgents keep trying. If the connection string is \
              wrong: headwater deployment update {name} --uri …"
         ),
         None if !view.replica_sets.is_empty() => {
@@ -392,14 +424,15 @@ fn added(view: &DeploymentView) -> String {
     text + &status::filter_line(name, &view.filter) + &warnings(view) + &status::versions(&view.replica_sets)
 }
 
-/// Fails for a source that has no oplog. Scripts often grant roles or initiate the set only afterwards, so those faults pass.
+/// Fails for a source that has no oplog. Scripts often grant roles or initiate the set only afterwards, so those
+/// problems are no error.
 fn require_oplog(view: &DeploymentView) -> Outcome {
     let name = &view.name;
     let help = match view.unreached.as_deref() {
-        Some(why) if why.contains(conversion::STANDALONE) => {
+        Some(reason) if reason.contains(conversion::STANDALONE) => {
             "convert the server, and the backup begins by itself".to_owned()
         }
-        Some(why) if lookalikes::is_rejection(why) => format!("run `headwater deployment remove {name}`"),
+        Some(reason) if lookalikes::is_rejection(reason) => format!("run `headwater deployment remove {name}`"),
         _ => return Ok(()),
     };
     Err(CommandError::new(
@@ -418,7 +451,7 @@ fn kind(view: &DeploymentView) -> &str {
     }
 }
 
-fn filtered(view: &DeploymentView) -> String {
+fn filtered_text(view: &DeploymentView) -> String {
     let DeploymentView { name, filter, .. } = view;
     format!(
         "From now on the backup of {name} keeps {filter}. Earlier points in time stay as they are.\nCollections that enter it are \
@@ -426,12 +459,12 @@ fn filtered(view: &DeploymentView) -> String {
     ) + &warnings(view)
 }
 
-fn updated(changed: &SourceChanged) -> String {
+fn updated_text(changed: &SourceChanged) -> String {
     let DeploymentView { name, uri, .. } = &changed.deployment;
     let then = match (changed.resync, &changed.untried) {
         (true, _) => "a new initial sync begins, and the snapshots stay".to_owned(),
         (false, None) => "the backup continues where it left off".to_owned(),
-        (false, Some(why)) => format!("it was not tested, since only credentials and options differ: {why}"),
+        (false, Some(reason)) => format!("it was not tested, since only credentials and options differ: {reason}"),
     };
     format!("{name} is read from {uri} now; {then}.\nnext: headwater status") + &warnings(&changed.deployment)
 }

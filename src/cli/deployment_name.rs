@@ -25,7 +25,7 @@ impl FromStr for Named {
             Some((deployment, member)) => (deployment, Some(member.to_owned())),
             None => (text, None),
         };
-        let deployment = DeploymentName::new(deployment).map_err(|e| e.to_string())?;
+        let deployment = DeploymentName::new(deployment).map_err(|error| error.to_string())?;
         if member.as_deref() == Some("") {
             return Err("the replica set is missing after the slash".to_owned());
         }
@@ -49,8 +49,8 @@ fn only(mut names: Vec<DeploymentName>) -> Outcome<DeploymentName> {
     match (names.pop(), names.as_slice()) {
         (Some(only), []) => Ok(only),
         (None, _) => {
-            let failure = CommandError::new(Exit::NotFound, "no deployment is protected yet");
-            Err(failure.help("add one with `headwater deployment add NAME --uri URI`"))
+            let error = CommandError::new(Exit::NotFound, "no deployment is protected yet");
+            Err(error.help("add one with `headwater deployment add NAME --uri URI`"))
         }
         (Some(last), others) => {
             let names: Vec<&str> = others.iter().chain([&last]).map(DeploymentName::as_str).collect();

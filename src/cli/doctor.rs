@@ -39,7 +39,7 @@ pub struct Doctor {
 impl Doctor {
     /// Runs the command.
     pub async fn run(self, global: Global) -> Outcome {
-        let found = match &self.config {
+        let diagnoses = match &self.config {
             Some(file) => of_settings(file).await?,
             None => global
                 .client()?
@@ -47,13 +47,16 @@ impl Doctor {
                 .await
                 .map_err(with_local_test)?,
         };
-        global.output.print(&found, |found| shown(found, terminal::width()))?;
+        global
+            .output
+            .print(&diagnoses, |diagnoses| report_text(diagnoses, terminal::width()))?;
+
         let warnings = if self.strict {
-            count(&found, Severity::Warning)
+            count(&diagnoses, Severity::Warning)
         } else {
             0
         };
-        match count(&found, Severity::Failed) + warnings {
+        match count(&diagnoses, Severity::Failed) + warnings {
             0 => Ok(()),
             failed => Err(CommandError::new(
                 Exit::Alert,
@@ -63,33 +66,36 @@ impl Doctor {
     }
 }
 
-fn with_local_test(mut failure: CommandError) -> CommandError {
-    if let (Exit::Unreachable, Some(help)) = (failure.exit, &mut failure.help) {
+fn with_local_test(mut error: CommandError) -> CommandError {
+    if let (Exit::Unreachable, Some(help)) = (error.exit, &mut error.help) {
         help.push_str(". If the daemon does not start, run `headwater doctor --config FILE` on its machine");
     }
-    failure
+    error
 }
 
 /// Tests a settings file on this machine.
 pub async fn of_settings(file: &Path) -> Outcome<Vec<Diagnosis>> {
-    let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
+    let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     Ok(match daemon::settings([], Some(file)) {
         Ok(settings) => {
             let valid = Diagnosis::new("settings", HERE, format!("{} is valid", file.display()));
             [vec![valid], diagnosis::before_start(settings, host).await].concat()
         }
-        Err(failure) => {
-            vec![Diagnosis::new("settings", HERE, failure.message).failed("see `headwater explain settings`")]
+        Err(error) => {
+            vec![Diagnosis::new("settings", HERE, error.message).failed("see `headwater explain settings`")]
         }
     })
 }
 
-fn count(found: &[Diagnosis], severity: Severity) -> usize {
-    found.iter().filter(|one| one.severity == severity).count()
+fn count(diagnoses: &[Diagnosis], severity: Severity) -> usize {
+    diagnoses
+        .iter()
+        .filter(|diagnosis| diagnosis.severity == severity)
+        .count()
 }
 
 /// The worst results come last, where the terminal still shows them.
-fn shown(found: &[Diagnosis], width: Option<usize>) -> String {
+fn report_text(diagnoses: &[Diagnosis], width: Option<usize>) -> String {
     let narrow = width.filter(|width| *width < WIDE_TERMINAL);
     let mut rows = Vec::new();
     for (severity, label) in [
@@ -97,12 +103,12 @@ fn shown(found: &[Diagnosis], width: Option<usize>) -> String {
         (Severity::Warning, "WARNING"),
         (Severity::Failed, "FAILED"),
     ] {
-        for one in found.iter().filter(|one| one.severity == severity) {
-            let text = zoned(&one.text);
+        for diagnosis in diagnoses.iter().filter(|diagnosis| diagnosis.severity == severity) {
+            let text = zoned(&diagnosis.text);
             // The help stays on one line, since it may have a command to copy.
-            let help = one.help.iter().map(|help| format!("help: {help}"));
+            let help = diagnosis.help.iter().map(|help| format!("help: {help}"));
             if let Some(width) = narrow {
-                rows.push(vec![format!("{label:7}  {}: {}", one.subject, one.test)]);
+                rows.push(vec![format!("{label:7}  {}: {}", diagnosis.subject, diagnosis.test)]);
                 let lines = wrapped(&text, width.saturating_sub(INDENT.len()))
                     .into_iter()
                     .chain(help);
@@ -110,13 +116,16 @@ fn shown(found: &[Diagnosis], width: Option<usize>) -> String {
                 continue;
             }
 
-            let mut first = [label.to_owned(), one.subject.clone(), one.test.clone()];
+            // Only the first line of a text has these columns: `take` leaves them empty for the others.
+            let mut first = [label.to_owned(), diagnosis.subject.clone(), diagnosis.test.clone()];
             for line in wrapped(&text, TEXT_WIDTH).into_iter().chain(help) {
                 rows.push(std::mem::take(&mut first).into_iter().chain([line]).collect());
             }
         }
     }
-    let warnings = counted(count(found, Severity::Warning), "warning");
-    let (ok, failed) = (count(found, Severity::Ok), count(found, Severity::Failed));
+
+    let warnings = counted(count(diagnoses, Severity::Warning), "warning");
+    let ok = count(diagnoses, Severity::Ok);
+    let failed = count(diagnoses, Severity::Failed);
     format!("{}\n\n{ok} ok, {warnings}, {failed} failed", aligned(&rows))
 }

@@ -82,22 +82,23 @@ fn connection(format: Format) -> Outcome {
 }
 
 fn connection_text() -> String {
-    let one = |(flag, variable, meaning): (&str, Option<&str>, &str)| {
+    let describe = |(flag, variable, meaning): (&str, Option<&str>, &str)| {
         let variable = variable.map_or_else(String::new, |name| format!(", or the variable {name}"));
         format!("{flag}{variable}\n    {}", wrapped(meaning, 76).join("\n    "))
     };
     format!(
         "Every command takes these options:\n\n{}",
-        OPTIONS.map(one).join("\n\n")
+        OPTIONS.map(describe).join("\n\n")
     )
 }
 
 fn settings(format: Format) -> Outcome {
-    let one = |path: &str, meaning: String| json!({ "setting": path, "variable": variable(path), "meaning": meaning });
-    let present = KEYS.iter().map(|key| one(key.path, key.meaning.to_owned()));
+    let describe =
+        |path: &str, meaning: String| json!({ "setting": path, "variable": variable(path), "meaning": meaning });
+    let present = KEYS.iter().map(|key| describe(key.path, key.meaning.to_owned()));
     let former = FORMER
         .iter()
-        .map(|(path, key)| one(path, format!("former name of {}", key.path)));
+        .map(|(path, key)| describe(path, format!("former name of {}", key.path)));
     let all: Vec<_> = present.chain(former).collect();
     format.print(&all, |_| EXAMPLE.to_owned())
 }
@@ -105,17 +106,17 @@ fn settings(format: Format) -> Outcome {
 fn exit(code: u8, format: Format) -> Outcome {
     let Some(exit) = Exit::ALL.into_iter().find(|exit| exit.code() == code) else {
         let known = Exit::ALL.map(|exit| exit.code().to_string()).join(", ");
-        let failure = CommandError::new(Exit::Usage, format!("headwater never exits with {code}"));
-        return Err(failure.help(format!("the exit codes are {known}")));
+        let error = CommandError::new(Exit::Usage, format!("headwater never exits with {code}"));
+        return Err(error.help(format!("the exit codes are {known}")));
     };
-    let (meaning, cure) = exit.explanation();
-    let document = json!({ "exit": code, "kind": exit.name(), "meaning": meaning, "cure": cure });
+    let (meaning, help) = exit.explanation();
+    let document = json!({ "exit": code, "kind": exit.name(), "meaning": meaning, "cure": help });
     format.print(&document, |_| exit_text(exit))
 }
 
 fn exit_text(exit: Exit) -> String {
-    let (meaning, cure) = exit.explanation();
-    format!("{} ({}): {meaning}\nhelp: {cure}", exit.code(), exit.name())
+    let (meaning, help) = exit.explanation();
+    format!("{} ({}): {meaning}\nhelp: {help}", exit.code(), exit.name())
 }
 
 #[cfg(test)]

@@ -101,7 +101,12 @@ pub fn facts(view: &RestoreView) -> Vec<(&'static str, String)> {
     }
     // The restore shows its error itself.
     if view.error.is_none() {
-        facts.extend(follower.held_up_by.iter().map(|why| ("held up by", printable(why))));
+        facts.extend(
+            follower
+                .held_up_by
+                .iter()
+                .map(|reason| ("held up by", printable(reason))),
+        );
     }
     facts
 }
@@ -139,8 +144,8 @@ pub fn status_lines(name: &DeploymentName, followers: &[FollowerView]) -> String
         if let Some((at, lag)) = follower.at.zip(follower.lag_seconds) {
             text += &format!(", at {} ({} ago)", short_position(at), seconds(lag));
         }
-        if let Some(why) = &follower.held_up_by {
-            text += &format!("; held up: {}", printable(why));
+        if let Some(reason) = &follower.held_up_by {
+            text += &format!("; held up: {}", printable(reason));
         }
     }
     text

@@ -81,25 +81,32 @@ impl Wanted {
     /// Runs a command with a client of the store.
     pub async fn run(self, format: Format, command: impl AsyncFnOnce(&Client) -> Outcome) -> Outcome {
         logging::start(logging::LogFormat::Text, true);
-        // It may get documents that do not fit into memory.
+
+        // The scratch directory is private, since it may get documents that do not fit into memory.
         let scratch = tempfile::Builder::new()
             .prefix("headwater-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
-        let scratch = scratch.map_err(|e| {
-            file_error("create a directory in", &std::env::temp_dir(), &e)
+        let scratch = scratch.map_err(|error| {
+            file_error("create a directory in", &std::env::temp_dir(), &error)
                 .help("set TMPDIR to a writable directory for temporary files")
         })?;
+
         let (api, server) = Api::reading(self.open(format, scratch.path()).await?);
         let key = keys::new_api_key();
         api.access.admit(&key, KeyRole::Admin, "command").await?;
-        let cannot_serve = |e: std::io::Error| {
-            CommandError::new(Exit::Failed, format!("cannot listen on the loopback interface: {e}"))
+
+        let cannot_serve = |error: std::io::Error| {
+            CommandError::new(
+                Exit::Failed,
+                format!("cannot listen on the loopback interface: {error}"),
+            )
         };
         let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(cannot_serve)?;
         let at = socket.local_addr().map_err(cannot_serve)?;
+
         // No other daemon has this key.
-        let door = PeerEndpoint {
+        let peer_endpoint = PeerEndpoint {
             key: ClusterKey::new(&keys::new_api_key()),
             cluster: String::new(),
             node: 0,
@@ -110,6 +117,7 @@ impl Wanted {
             socket: Some(socket),
             tls: None,
         };
+
         let access = headwater_client::client::Access {
             services: vec![format!("http://{at}")],
             key,
@@ -118,7 +126,7 @@ impl Wanted {
         let client = Client::new(access)?.of_own_process();
         tokio::select! {
             biased;
-            served = headwater_service::serve(api.clone(), door, listen, std::future::pending()) => served.map_err(cannot_serve),
+            served = headwater_service::serve(api.clone(), peer_endpoint, listen, std::future::pending()) => served.map_err(cannot_serve),
             outcome = command(&client) => outcome,
         }
     }
@@ -131,20 +139,23 @@ impl Wanted {
         } = self.options;
         let flags = daemon::store_flags(store, master_key_file.map(|path| path.display().to_string()));
         let settings = daemon::settings(flags, config.as_deref())?;
+
         let mut recovery = Recovery::open(&settings, Access::Read, self.deployment.as_ref()).await?;
         if self.checks_blocks {
             recovery.check().await?;
         }
         let plan = recovery.plan().map_err(|_| {
-            let failure = CommandError::new(Exit::NotFound, format!("{} contains no backup", settings.store));
-            failure.help("pass the same --store or settings file that the daemons use")
+            let error = CommandError::new(Exit::NotFound, format!("{} contains no backup", settings.store));
+            error.help("pass the same --store or settings file that the daemons use")
         })?;
+
         if format == Format::Table {
             output::remark(&origin(&plan.report));
         }
         for loss in &plan.report.losses {
             output::remark(&format!("warning: {loss}"));
         }
+
         let (host, control, objects, keyring) = recovery.into_reader(plan).await?;
         let tuning = Tuning {
             scratch: Some(scratch.to_owned()),

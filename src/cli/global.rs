@@ -41,7 +41,8 @@ pub struct Global {
 impl Global {
     /// A client of the service that these options name.
     pub fn client(&self) -> Outcome<Client> {
-        let (key_file, ca_file) = (self.key_file.as_deref(), self.ca_file.as_deref());
+        let key_file = self.key_file.as_deref();
+        let ca_file = self.ca_file.as_deref();
         Client::new(local::access(&self.service, key_file, ca_file, &typed::variable)?)
     }
 }

@@ -43,42 +43,55 @@ pub enum Groom {
 impl Groom {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let place = |name: &DeploymentName| format!("/api/v1/deployments/{name}/groom");
+        let route = |name: &DeploymentName| format!("/api/v1/deployments/{name}/groom");
         match self {
             Groom::Status { name } => {
                 let name = deployment_name::or_only(client, name).await?;
-                let views: Vec<GroomView> = client.get(&place(&name)).await?;
+                let views: Vec<GroomView> = client.get(&route(&name)).await?;
                 format.print(&views, |views| text(views))
             }
             Groom::Run { name, dry_run, no_wait } => {
                 let name = deployment_name::or_only(client, name).await?;
-                let asked: Vec<GroomView> = client.post(&place(&name), &GroomRequest { dry_run }).await?;
-                let ended = if no_wait {
-                    asked
+                let requested: Vec<GroomView> = client.post(&route(&name), &GroomRequest { dry_run }).await?;
+                let views = if no_wait {
+                    requested
                 } else {
-                    ended(client, &name, &place(&name), asked).await?
+                    wait_for_grooms(client, &name, &route(&name), requested).await?
                 };
-                format.print(&ended, |views| text(views))?;
-                let failed = ended.iter().filter(|_| !no_wait).find_map(|view| {
-                    let error = view.last.as_ref()?.error.as_ref()?;
-                    Some(format!("the groom of {} failed: {error}", view.replica_set))
-                });
-                failed.map_or(Ok(()), |failed| Err(CommandError::new(Exit::Failed, failed)))
+                format.print(&views, |views| text(views))?;
+                if no_wait {
+                    return Ok(());
+                }
+
+                for view in &views {
+                    if let Some(last) = &view.last
+                        && let Some(error) = &last.error
+                    {
+                        let message = format!("the groom of {} failed: {error}", view.replica_set);
+                        return Err(CommandError::new(Exit::Failed, message));
+                    }
+                }
+                Ok(())
             }
         }
     }
 }
 
 /// Waits until all these grooms have ended.
-async fn ended(client: &Client, name: &DeploymentName, place: &str, asked: Vec<GroomView>) -> Outcome<Vec<GroomView>> {
+async fn wait_for_grooms(
+    client: &Client,
+    name: &DeploymentName,
+    route: &str,
+    requested: Vec<GroomView>,
+) -> Outcome<Vec<GroomView>> {
     let mut waiting = Waiting::start(format!("the groom of {name}"));
     loop {
-        let now: Vec<GroomView> = client.get(place).await?;
+        let now: Vec<GroomView> = client.get(route).await?;
         let is_done = |earlier: &GroomView| {
             let view = now.iter().find(|view| view.replica_set == earlier.replica_set);
             view.is_none_or(|view| view.asked_ms != earlier.asked_ms || view.asked_ms.is_none())
         };
-        if asked.iter().all(is_done) {
+        if requested.iter().all(is_done) {
             return Ok(now);
         }
         waiting.poll(waiting::problem(client, name)).await;
@@ -90,18 +103,19 @@ fn text(views: &[GroomView]) -> String {
     if views.is_empty() {
         return "No agent has reached the database yet: there is nothing to groom.".to_owned();
     }
-    let one = |view: &GroomView| {
+
+    let describe = |view: &GroomView| {
         let mut facts = vec![("replica set", view.replica_set.to_string()), ("next", next(view))];
         if view.condemned > 0 {
             facts.push(("being deleted", counted(view.condemned as usize, "pack")));
         }
         match &view.last {
             None => facts.push(("last", "none yet".to_owned())),
-            Some(last) => facts.extend(done(last)),
+            Some(last) => facts.extend(last_groom_facts(last)),
         }
         pairs(&facts)
     };
-    views.iter().map(one).collect::<Vec<_>>().join("\n")
+    views.iter().map(describe).collect::<Vec<_>>().join("\n")
 }
 
 /// When the next groom is due. Unknown until the owner has decided for the first time.
@@ -113,11 +127,12 @@ fn next(view: &GroomView) -> String {
     }
 }
 
-fn done(last: &GroomDone) -> Vec<(&'static str, String)> {
-    let would = if last.dry_run { " (dry run)" } else { "" };
+fn last_groom_facts(last: &GroomDone) -> Vec<(&'static str, String)> {
+    let dry_run_note = if last.dry_run { " (dry run)" } else { "" };
     let percent = last.living_bytes * 100 / (last.living_bytes + last.dead_bytes).max(1);
+
     let mut facts = vec![
-        ("last", format!("{} in {} ms{would}", last.ended, last.took_ms)),
+        ("last", format!("{} in {} ms{dry_run_note}", last.ended, last.took_ms)),
         ("because", last.why.clone()),
         (
             "found",
@@ -141,6 +156,7 @@ fn done(last: &GroomDone) -> Vec<(&'static str, String)> {
             format!("{} before, {} after", bytes(last.bytes_before), bytes(last.bytes_after)),
         ),
     ];
+
     if let Some(held @ 1..) = last.window_image_bytes {
         facts.push(("window images", format!("{} of what is in use", bytes(held))));
     }

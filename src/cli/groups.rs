@@ -29,10 +29,12 @@ const COLUMNS: usize = 80;
 /// Replaces the list of commands in the program's help. Completions and man pages are not affected.
 pub fn group_commands(program: Command) -> Command {
     let styles = program.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let names = GROUPS.iter().flat_map(|(_, names)| *names);
     let width = names.map(|name| name.len()).max().unwrap_or(0);
     let indent = " ".repeat(width + 4);
+
     let mut template = examples::template_head(&program);
     for (heading, names) in GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");

@@ -71,7 +71,7 @@ pub enum Hold {
 impl Hold {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let place = |name: &DeploymentName| format!("/api/v1/deployments/{name}/holds");
+        let route = |name: &DeploymentName| format!("/api/v1/deployments/{name}/holds");
         let changed: HoldsView = match self {
             Hold::List { name } => {
                 let names = match name {
@@ -83,17 +83,18 @@ impl Hold {
                 };
                 let mut views: Vec<HoldsView> = Vec::new();
                 for name in &names {
-                    views.push(client.get(&place(name)).await?);
+                    views.push(client.get(&route(name)).await?);
                 }
                 return format.print(&views, |views| list(views));
             }
-            Hold::Add { name, at, reason } => client.post(&place(&name), &HoldRequest { at, reason }).await?,
+            Hold::Add { name, at, reason } => client.post(&route(&name), &HoldRequest { at, reason }).await?,
             Hold::Release { name, number, yes } => {
-                let view: HoldsView = client.get(&place(&name)).await?;
+                let view: HoldsView = client.get(&route(&name)).await?;
                 let Some(hold) = view.holds.iter().find(|hold| hold.number == number) else {
-                    let failure = CommandError::new(Exit::NotFound, format!("{name} has no hold {number}"));
-                    return Err(failure.help(format!("`headwater hold list {name}` lists them")));
+                    let error = CommandError::new(Exit::NotFound, format!("{name} has no hold {number}"));
+                    return Err(error.help(format!("`headwater hold list {name}` lists them")));
                 };
+
                 let about = format!(
                     "Hold {number} of {name} keeps {} and the {} h before {}. The retention policy may remove them afterwards.",
                     counted(hold.snapshots as usize, "snapshot"),
@@ -101,7 +102,7 @@ impl Hold {
                     restore_point::short_position(hold.at)
                 );
                 confirm::on_terminal(&about, name.as_str(), yes)?;
-                client.remove(&format!("{}/{number}", place(&name))).await?
+                client.remove(&format!("{}/{number}", route(&name))).await?
             }
             Hold::Expect {
                 name, patterns, yes, ..
@@ -120,6 +121,7 @@ impl Hold {
                     .await?
             }
         };
+
         format.print(&changed, |view| {
             warning(view.behind.as_ref()) + &list(std::slice::from_ref(view))
         })
@@ -144,6 +146,7 @@ fn list(views: &[HoldsView]) -> String {
         rows.collect(),
         "No holds: snapshots and oplog expire according to the schedule.",
     );
+
     for view in views.iter().filter(|view| !view.expected_purges.is_empty()) {
         text += &format!(
             "\n{}: emptied on purpose: {}",

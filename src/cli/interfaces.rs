@@ -19,16 +19,19 @@ fn facts(argument: &Arg) -> Vec<String> {
             facts.push(text.to_owned());
         }
     };
+
     let takes_value = argument.get_action().takes_values();
     let is_repeatable = matches!(argument.get_action(), ArgAction::Append);
-    let called = argument.get_value_names().into_iter().flatten().filter(|_| takes_value);
-    let called: Vec<String> = called.map(|name| format!("({name})")).collect();
     fact(takes_value, "takes a value");
     fact(!takes_value, "takes no value");
     fact(is_repeatable, "may be repeated");
     fact(argument.is_required_set(), "required");
     fact(is_of_every_command(argument), "of every command");
-    facts.extend(called);
+
+    if takes_value {
+        let placeholders = argument.get_value_names().into_iter().flatten();
+        facts.extend(placeholders.map(|name| format!("({name})")));
+    }
     if let Some(separator) = argument.get_value_delimiter() {
         facts.push(format!("separates values by {separator:?}"));
     }
@@ -50,8 +53,8 @@ fn is_of_every_command(argument: &Arg) -> bool {
 
 /// Every way to write an argument: its names with dashes, or its position.
 fn names(argument: &Arg) -> Vec<String> {
-    if let Some(place) = argument.get_index() {
-        return vec![format!("<{place}>")];
+    if let Some(index) = argument.get_index() {
+        return vec![format!("<{index}>")];
     }
     let long = argument
         .get_long()
@@ -70,6 +73,7 @@ fn names(argument: &Arg) -> Vec<String> {
 fn add(list: &mut List, path: &str, command: &Command) {
     let is_whole = !command.is_subcommand_required_set();
     list.add(path, is_whole.then_some("a command"));
+
     let flags = command.get_arguments().filter(|argument| {
         // Options of every command are listed once, with the program.
         !is_of_every_command(argument) || !path.contains(' ')
@@ -79,9 +83,13 @@ fn add(list: &mut List, path: &str, command: &Command) {
             list.add(&format!("{path} {name}"), facts(argument));
         }
     }
-    for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
-        for name in std::iter::once(below.get_name()).chain(below.get_all_aliases()) {
-            add(list, &format!("{path} {name}"), below);
+
+    for subcommand in command
+        .get_subcommands()
+        .filter(|subcommand| subcommand.get_name() != "help")
+    {
+        for name in std::iter::once(subcommand.get_name()).chain(subcommand.get_all_aliases()) {
+            add(list, &format!("{path} {name}"), subcommand);
         }
     }
 }
@@ -122,7 +130,7 @@ fn ended(arguments: &str) -> Exit {
     std::fs::write(key.path(), "key").unwrap();
     let service = format!("--service http://127.0.0.1:1 --key-file {}", key.path().display());
     match Cli::read(format!("headwater {arguments} {service}").split(' ')) {
-        Ok(cli) => run(cli).map_or_else(|failure| failure.exit, |()| Exit::Ok),
+        Ok(cli) => run(cli).map_or_else(|error| error.exit, |()| Exit::Ok),
         Err(error) if error.use_stderr() => Exit::Usage,
         Err(_) => Exit::Ok,
     }

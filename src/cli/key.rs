@@ -91,7 +91,7 @@ impl New {
             (Kind::Master, None) => {
                 let name = MasterKeyId::new(&format!("k-{:08x}", entropy.number() >> 32));
                 key_file::new_line(
-                    &name.map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?,
+                    &name.map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?,
                     entropy,
                 )
             }
@@ -99,6 +99,7 @@ impl New {
             (Kind::Cluster, None) => keys::new_cluster_key(),
             (Kind::Api, None) => keys::new_api_key(),
         };
+
         match self.to {
             Some(file) => {
                 let written = NewFile::prepare(&file)?.write(&key)?;
@@ -124,44 +125,55 @@ impl Key {
                 format.print(&views, |views| list(views, &trash, &status.copies))
             }
             Key::Rotate { name } => {
-                let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
-                let is_wanted = |of: &DeploymentName| name.as_ref().is_none_or(|name| name == of);
-                let listed = views
-                    .into_iter()
-                    .filter(|view| name.is_some() || view.encryption.is_some());
-                let listed = listed.map(|view| (format!("/api/v1/deployments/{}", view.name), view.name, None));
-                // Otherwise the former master key would still be needed, for them and for a recovery.
-                let trashed = trash::read(client)
-                    .await?
-                    .entries
-                    .into_iter()
-                    .filter(|entry| entry.encryption.is_some());
-                let trashed = trashed.map(|entry| {
-                    (
-                        format!("{}/{}", trash::PATH, entry.id),
-                        entry.deployment,
-                        Some(entry.id),
-                    )
-                });
-                let mut rotated = Vec::new();
-                for (path, deployment, in_trash) in listed.chain(trashed).filter(|(_, of, _)| is_wanted(of)) {
-                    let now = client.post_empty(&format!("{path}/rewrap")).await?;
-                    rotated.push(Rotated {
-                        deployment,
-                        in_trash,
-                        now,
-                    });
-                }
-                if let (Some(name), true) = (&name, rotated.is_empty()) {
-                    return Err(CommandError::new(
-                        Exit::NotFound,
-                        format!("there is no deployment {name}"),
-                    ));
-                }
-                format.print(&rotated, |rotated| done(rotated))
+                let rotated = rotate(client, name.as_ref()).await?;
+                format.print(&rotated, |rotated| rotated_text(rotated))
             }
         }
     }
+}
+
+/// Wraps the data keys of one deployment, or of all encrypted ones, with the current master key.
+async fn rotate(client: &Client, name: Option<&DeploymentName>) -> Outcome<Vec<Rotated>> {
+    let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
+    let mut candidates = Vec::new();
+    for view in views {
+        if name.is_some() || view.encryption.is_some() {
+            candidates.push((format!("/api/v1/deployments/{}", view.name), view.name, None));
+        }
+    }
+
+    // Deployments in the trash count too. Otherwise the former master key would still be needed, for them and for a recovery.
+    for entry in trash::read(client).await?.entries {
+        if entry.encryption.is_some() {
+            candidates.push((
+                format!("{}/{}", trash::PATH, entry.id),
+                entry.deployment,
+                Some(entry.id),
+            ));
+        }
+    }
+
+    let mut rotated = Vec::new();
+    for (path, deployment, in_trash) in candidates {
+        if name.is_none_or(|name| *name == deployment) {
+            let now = client.post_empty(&format!("{path}/rewrap")).await?;
+            rotated.push(Rotated {
+                deployment,
+                in_trash,
+                now,
+            });
+        }
+    }
+
+    if let Some(name) = name
+        && rotated.is_empty()
+    {
+        return Err(CommandError::new(
+            Exit::NotFound,
+            format!("there is no deployment {name}"),
+        ));
+    }
+    Ok(rotated)
 }
 
 fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> String {
@@ -174,12 +186,14 @@ fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> Str
         keys.as_ref()
             .map(|keys| vec![name, keys.master_key.to_string(), keys.data_key.to_string()])
     });
+
     // A copy gets a new wrapping only with its next transfer.
     let of_copies = copies.iter().flat_map(|copy| {
         copy.master_keys
             .iter()
             .map(|key| vec![format!("(in copy {})", copy.name), key.to_string(), String::new()])
     });
+
     table(
         &["deployment", "master key", "data key"],
         rows.chain(of_copies).collect(),
@@ -187,19 +201,27 @@ fn list(views: &[DeploymentView], trash: &TrashView, copies: &[CopyView]) -> Str
     )
 }
 
-fn done(rotated: &[Rotated]) -> String {
-    let line = |one: &Rotated| {
-        let master = &one.now.encryption.master_key;
-        let place = one.in_trash.map_or("", |_| " in the trash");
-        if one.now.changed {
-            format!("{}{place} is encrypted with master key {master} now.", one.deployment)
+fn rotated_text(rotated: &[Rotated]) -> String {
+    let line = |rotation: &Rotated| {
+        let master = &rotation.now.encryption.master_key;
+        let trash_note = if rotation.in_trash.is_some() {
+            " in the trash"
+        } else {
+            ""
+        };
+        if rotation.now.changed {
+            format!(
+                "{}{trash_note} is encrypted with master key {master} now.",
+                rotation.deployment
+            )
         } else {
             format!(
-                "{}{place} was encrypted with master key {master} already.",
-                one.deployment
+                "{}{trash_note} was encrypted with master key {master} already.",
+                rotation.deployment
             )
         }
     };
+
     if rotated.is_empty() {
         "No deployment is encrypted.".to_owned()
     } else {

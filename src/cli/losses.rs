@@ -17,22 +17,23 @@ pub fn up_to(views: Vec<SnapshotView>, last_ms: i64) -> Vec<SnapshotView> {
         // The daemon lists the newest last. After a wrong clock, an earlier incarnation may have later positions.
         newest.insert(view.replica_set.clone(), view.at);
     }
-    let goes = |view: &SnapshotView| {
+
+    let is_deletable = |view: &SnapshotView| {
         let is_old = view.at.is_some_and(|at| i64::from(at.t) * 1000 <= last_ms);
         let is_held = view.reasons_to_keep().any(|(reason, _)| reason == KeepReason::Hold);
         is_old && view.complete && !view.keep && !is_held && newest.get(&view.replica_set) != Some(&view.at)
     };
-    views.into_iter().filter(goes).collect()
+    views.into_iter().filter(is_deletable).collect()
 }
 
 /// What will happen, in a sentence for the confirmation.
-pub fn about(name: &DeploymentName, going: &[SnapshotView]) -> String {
-    let data: u64 = going.iter().map(|view| view.logical_bytes).sum();
-    let ids: Vec<&str> = going.iter().map(|view| view.id.as_str()).collect();
-    let last = going.iter().filter_map(|view| view.at).max();
+pub fn about(name: &DeploymentName, deleted: &[SnapshotView]) -> String {
+    let data: u64 = deleted.iter().map(|view| view.logical_bytes).sum();
+    let ids: Vec<&str> = deleted.iter().map(|view| view.id.as_str()).collect();
+    let last = deleted.iter().filter_map(|view| view.at).max();
     format!(
         "{} of {name} will be deleted, up to that of {} ({} of data): {}.",
-        counted(going.len(), "snapshot"),
+        counted(deleted.len(), "snapshot"),
         last.map_or_else(String::new, restore_point::position),
         bytes(data),
         ids.join(", ")
@@ -56,65 +57,71 @@ pub struct Lost {
 
 /// The instants that cannot be restored without these snapshots. Every instant of a range needs a snapshot at or before it,
 /// and none before a repair gives an instant after it.
-pub fn lost(timeline: &Timeline, going: &[&SnapshotId]) -> Vec<Lost> {
-    let of_range = |range: &TimelineRange| {
-        let own = timeline.snapshots.iter().filter(|view| is_in_range(view, range));
-        let (gone, staying): (Vec<_>, Vec<_>) = own.partition(|view| going.contains(&&view.id));
-        let repairs = gone
-            .iter()
-            .filter(|view| view.reason == "repair")
-            .filter_map(|view| view.at);
-        let lost_from = |from: Position| {
-            let first = staying.iter().filter_map(|view| view.at).filter(|at| *at >= from).min();
-            (first != Some(from)).then(|| Lost {
+pub fn lost(timeline: &Timeline, deleted: &[&SnapshotId]) -> Vec<Lost> {
+    let mut lost = Vec::new();
+
+    // A snapshot that is older than the oplog is the only way to its point in time.
+    for view in &timeline.snapshots {
+        let is_sound = view.complete && view.damaged.is_none();
+        let has_oplog = timeline.ranges.iter().any(|range| is_in_range(view, range));
+        if let Some(at) = view.at
+            && deleted.contains(&&view.id)
+            && is_sound
+            && !has_oplog
+        {
+            lost.push(Lost {
+                replica_set: view.replica_set.clone(),
+                from: at,
+                to: Some(at),
+                before: None,
+            });
+        }
+    }
+
+    for range in &timeline.ranges {
+        lost.extend(lost_in_range(timeline, range, deleted));
+    }
+    lost
+}
+
+/// A loss begins at the start of the range or at a deleted repair, and lasts until the next snapshot that stays.
+fn lost_in_range(timeline: &Timeline, range: &TimelineRange, deleted: &[&SnapshotId]) -> Vec<Lost> {
+    let snapshots = timeline.snapshots.iter().filter(|view| is_in_range(view, range));
+    let (gone, staying): (Vec<_>, Vec<_>) = snapshots.partition(|view| deleted.contains(&&view.id));
+    let repairs = gone
+        .iter()
+        .filter(|view| view.reason == "repair")
+        .filter_map(|view| view.at);
+
+    let mut lost = Vec::new();
+    for from in std::iter::once(range.range.from).chain(repairs) {
+        let next_snapshot = staying.iter().filter_map(|view| view.at).filter(|at| *at >= from).min();
+        if next_snapshot != Some(from) {
+            lost.push(Lost {
                 replica_set: range.replica_set.clone(),
                 from,
-                to: first.is_none().then_some(range.range.to),
-                before: first,
-            })
-        };
-        let mut lost: Vec<Lost> = [range.range.from]
-            .into_iter()
-            .chain(repairs)
-            .filter_map(lost_from)
-            .collect();
-        lost.dedup_by_key(|lost| lost.before);
-        lost
-    };
-    // A snapshot that is older than the oplog is the only way to its instant.
-    let alone = |view: &SnapshotView| {
-        let is_lost = going.contains(&&view.id)
-            && view.complete
-            && view.damaged.is_none()
-            && !timeline.ranges.iter().any(|range| is_in_range(view, range));
-        view.at.filter(|_| is_lost).map(|at| Lost {
-            replica_set: view.replica_set.clone(),
-            from: at,
-            to: Some(at),
-            before: None,
-        })
-    };
-    timeline
-        .snapshots
-        .iter()
-        .filter_map(alone)
-        .chain(timeline.ranges.iter().flat_map(of_range))
-        .collect()
+                to: next_snapshot.is_none().then_some(range.range.to),
+                before: next_snapshot,
+            });
+        }
+    }
+    lost.dedup_by_key(|lost| lost.before);
+    lost
 }
 
 fn is_in_range(view: &SnapshotView, range: &TimelineRange) -> bool {
     // The snapshot of a sharded cluster carries the incarnation of its first member only.
-    let is_of = view.replica_set == range.replica_set && view.incarnation == range.incarnation
+    let is_of_set = view.replica_set == range.replica_set && view.incarnation == range.incarnation
         || view.members.contains(&range.replica_set);
     let is_within = view
         .at
         .is_some_and(|at| (range.range.from..=range.range.to).contains(&at));
-    view.complete && is_of && is_within
+    view.complete && is_of_set && is_within
 }
 
-/// The same, as a sentence.
+/// The result of [`lost`], as a sentence.
 pub fn lost_text(lost: &[Lost]) -> String {
-    let one = |lost: &Lost| {
+    let describe = |lost: &Lost| {
         let until = match (lost.to, lost.before) {
             (Some(to), _) if to == lost.from => {
                 return format!("{} at {}", lost.replica_set, restore_point::position(to));
@@ -128,10 +135,11 @@ pub fn lost_text(lost: &[Lost]) -> String {
             restore_point::position(lost.from)
         )
     };
+
     match lost {
         [] => "Every point in time that can be restored now stays restorable.".to_owned(),
         lost => {
-            let parts: Vec<String> = lost.iter().map(one).collect();
+            let parts: Vec<String> = lost.iter().map(describe).collect();
             format!(
                 "These points in time can no longer be restored afterwards: {}.",
                 parts.join("; ")
@@ -145,6 +153,7 @@ pub fn of_removal(name: &DeploymentName, timeline: &Timeline) -> (Vec<Lost>, Str
     let ids: Vec<&SnapshotId> = timeline.snapshots.iter().map(|view| &view.id).collect();
     let lost = lost(timeline, &ids);
     let data: u64 = timeline.snapshots.iter().map(|view| view.logical_bytes).sum();
+
     let snapshots = match ids.len() {
         0 => "There is no snapshot of it.".to_owned(),
         count => format!("It has {} ({} of data).", counted(count, "snapshot"), bytes(data)),

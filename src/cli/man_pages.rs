@@ -13,13 +13,14 @@ use headwater_client::failure::{Outcome, file_error};
 pub fn write(program: Command, dir: &Path) -> Outcome {
     let mut program = program.disable_help_subcommand(true);
     program.build();
-    pages(&program, dir).map_err(|e| file_error("write to", dir, &e))
+    pages(&program, dir).map_err(|error| file_error("write to", dir, &error))
 }
 
 fn pages(command: &Command, dir: &Path) -> io::Result<()> {
     let page = Man::new(command.clone()).source(concat!("Headwater ", env!("CARGO_PKG_VERSION")));
     let mut file = File::create(dir.join(page.get_filename()))?;
     page.render(&mut file)?;
+
     if let Some(examples) = command.get_before_help() {
         let mut section = Roff::new();
         section.control("SH", ["EXAMPLES"]).control("nf", []);
@@ -28,8 +29,9 @@ fn pages(command: &Command, dir: &Path) -> io::Result<()> {
         }
         section.control("fi", []).to_writer(&mut file)?;
     }
+
     command
         .get_subcommands()
-        .filter(|below| !below.is_hide_set())
-        .try_for_each(|below| pages(below, dir))
+        .filter(|subcommand| !subcommand.is_hide_set())
+        .try_for_each(|subcommand| pages(subcommand, dir))
 }

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The id of the line "Waiting for connections" in the log of a mongod.
 const READY: &str = r#""id":23016,"#;
 /// What WiredTiger logs about a damaged page.
@@ -26,8 +26,9 @@ const DAMAGE: [&str; 4] = [
     "illegal file format",
     "WT_TRY_SALVAGE",
 ];
-/// Its input ends with the command, even after `kill -9`. The lock file has the id of a running server. A restored directory
-/// is only linked, so it stays, and its owner gets the files that the server has created.
+/// A shell script that kills the server and removes the temporary directory when its input ends. That happens when this process
+/// ends, even by `kill -9`. The lock file has the process id of a running server. A restored directory is only linked, so it
+/// stays, and its owner gets the files that the server has created.
 const CLEANER: &str = r#"read -r _ || { kill -9 $(cat "$0/data/mongod.lock") && sleep 1; }
 [ -L "$0/data" ] && chown -hR "$(stat -Lc %u:%g "$0/data")" "$0/data/"; rm -rf "$0""#;
 
@@ -49,27 +50,31 @@ impl Mongod {
         } else {
             program.to_owned()
         };
-        let unusable = |why: &str| {
-            let failure = CommandError::new(
+
+        let unusable = |reason: &str| {
+            let error = CommandError::new(
                 Exit::Usage,
-                format!("cannot run {} as mongod: {why}", program.display()),
+                format!("cannot run {} as mongod: {reason}", program.display()),
             );
-            failure.help("install the MongoDB server, or write --mongod=PATH")
+            error.help("install the MongoDB server, or write --mongod=PATH")
         };
         let output = Command::new(&program)
             .arg("--version")
             .output()
             .await
-            .map_err(|e| unusable(&e.to_string()))?;
+            .map_err(|error| unusable(&error.to_string()))?;
         let output = String::from_utf8_lossy(&output.stdout);
         let (_, version) = output
             .split_once("db version v")
             .ok_or_else(|| unusable("it does not report a MongoDB version"))?;
+
         let directory = tempfile::Builder::new()
             .prefix("headwater-")
             .permissions(Permissions::from_mode(0o700))
             .tempdir();
-        let directory = directory.map_err(|e| file_error("create a directory in", &std::env::temp_dir(), &e))?;
+        let directory =
+            directory.map_err(|error| file_error("create a directory in", &std::env::temp_dir(), &error))?;
+
         let cleaner = Command::new("sh")
             .args(["-c", CLEANER])
             .arg(directory.path())
@@ -79,8 +84,9 @@ impl Mongod {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
+
         Ok(Mongod {
-            cleaner: cleaner.map_err(|e| file_error("run", Path::new("sh"), &e))?,
+            cleaner: cleaner.map_err(|error| file_error("run", Path::new("sh"), &error))?,
             release: version.split('.').take(2).collect::<Vec<_>>().join("."),
             program,
             server: None,
@@ -88,7 +94,7 @@ impl Mongod {
         })
     }
 
-    /// Its data directory.
+    /// The server's data directory.
     pub fn data(&self) -> PathBuf {
         self.directory.path().join("data")
     }
@@ -101,12 +107,12 @@ impl Mongod {
     pub fn empty(&self) -> Outcome {
         // If it cannot be removed, it cannot be created either.
         _ = fs::remove_dir_all(self.data());
-        fs::create_dir(self.data()).map_err(|e| file_error("make", &self.data(), &e))
+        fs::create_dir(self.data()).map_err(|error| file_error("make", &self.data(), &error))
     }
 
     /// Makes a restored directory its data directory. [`Mongod::leave`] ends that.
     pub fn enter(&self, restored: &Path) -> Outcome {
-        symlink(restored, self.data()).map_err(|e| file_error("create", &self.data(), &e))
+        symlink(restored, self.data()).map_err(|error| file_error("create", &self.data(), &error))
     }
 
     /// Shuts the server down cleanly, and leaves nothing in a restored directory that its owner cannot open.
@@ -119,16 +125,17 @@ impl Mongod {
             _ = kill_process(process, Signal::TERM);
             is_clean = server.wait().await.is_ok_and(|status| status.success());
         }
-        let failure = if is_clean { None } else { Some(self.ended().await) };
+        let error = if is_clean { None } else { Some(self.ended().await) };
+
         if let Some(mut input) = self.cleaner.stdin.take() {
-            // Without this word, it would kill whatever process has the id of the server by now.
+            // Without this line, the cleaner would kill whatever process has the id of the server by now.
             _ = input.write_all(b"stopped\n").await;
         }
         _ = self.cleaner.wait().await;
-        failure.map_or(Ok(()), Err)
+        error.map_or(Ok(()), Err)
     }
 
-    /// Starts it without logins, on a socket that only this user can reach. Returns its connection string.
+    /// Starts the server without logins, on a socket that only this user can reach. Returns its connection string.
     pub async fn start_privately(&mut self, subdirectories: Subdirectories) -> Outcome<String> {
         let socket = self.directory.path().join("s.sock");
         let mut arguments = vec![OsString::from("--bind_ip"), socket.clone().into()];
@@ -140,7 +147,7 @@ impl Mongod {
         ))
     }
 
-    /// Starts it, and waits until it takes connections. That has no time limit, since it may build indexes first.
+    /// Starts the server, and waits until it takes connections. That has no time limit, since it may build indexes first.
     pub async fn start(&mut self, arguments: &[impl AsRef<OsStr>]) -> Outcome {
         let spawn = || {
             let log = File::create(self.log())?;
@@ -159,22 +166,23 @@ impl Mongod {
                 .stderr(log)
                 .spawn()
         };
-        self.server = Some(spawn().map_err(|e| file_error("run", &self.program, &e))?);
-        while !self.logged().contains(READY) {
-            if let Ok(failure) = tokio::time::timeout(LOOK_EVERY, self.ended()).await {
-                return Err(failure);
+        self.server = Some(spawn().map_err(|error| file_error("run", &self.program, &error))?);
+
+        while !self.read_log().contains(READY) {
+            if let Ok(error) = tokio::time::timeout(POLL_INTERVAL, self.ended()).await {
+                return Err(error);
             }
         }
         Ok(())
     }
 
-    fn logged(&self) -> String {
+    fn read_log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
     }
 
     /// Whether the server has met a page of its files that fails its checksum or is malformed. It stops then.
     pub fn has_met_damage(&self) -> bool {
-        let log = self.logged();
+        let log = self.read_log();
         DAMAGE.iter().any(|words| log.contains(words))
     }
 
@@ -183,11 +191,12 @@ impl Mongod {
         if let Some(server) = &mut self.server {
             _ = server.wait().await;
         }
-        let log = self.logged();
+
+        let log = self.read_log();
         let is_error =
             |line: &&str| !line.starts_with('{') || line.contains(r#""s":"F""#) || line.contains(r#""s":"E""#);
-        let why = log.lines().find(is_error).unwrap_or("its log has no error");
-        CommandError::new(Exit::Failed, format!("mongod exited: {why:.1000}"))
+        let reason = log.lines().find(is_error).unwrap_or("its log has no error");
+        CommandError::new(Exit::Failed, format!("mongod exited: {reason:.1000}"))
     }
 
     /// Ends the server at once.

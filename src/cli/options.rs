@@ -4,7 +4,7 @@
 use clap::{Arg, Command};
 
 /// Ends the help of every subcommand.
-const WHERE: &str = "Global options, such as --service and --output: `headwater explain connection`";
+const FOOTER: &str = "Global options, such as --service and --output: `headwater explain connection`";
 
 /// Commands whose own help shows some of these options: an agent cannot run without them, and a daemon uses --ca-file to
 /// verify other daemons.
@@ -24,8 +24,8 @@ pub fn hide_global_options(program: Command) -> Command {
 
 /// Adds the hidden options to a command and its subcommands. An option that a command defines itself is not replaced.
 fn with_hidden(command: Command, hidden: &[Arg]) -> Command {
-    let command = command.args(hidden).after_help(WHERE);
-    command.mut_subcommands(|below| with_hidden(below, hidden))
+    let command = command.args(hidden).after_help(FOOTER);
+    command.mut_subcommands(|subcommand| with_hidden(subcommand, hidden))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub struct Progress {
     bar: Option<ProgressBar>,
     started: Instant,
     line_due: Instant,
-    said: String,
+    last_step: String,
     rate: Rate,
 }
 
@@ -75,7 +75,7 @@ impl Progress {
             bar,
             started: now,
             line_due: now,
-            said: String::new(),
+            last_step: String::new(),
             rate: Rate::default(),
         }
     }
@@ -91,16 +91,17 @@ impl Progress {
         let total = if total == 0 { 0 } else { total.max(done) };
         self.rate.add(now - self.started, done);
         let summary = summary(done, total, &self.rate);
+
         if let Some(bar) = &self.bar {
             bar.set_length(total.max(1));
             bar.set_position(done.min(total));
             bar.set_message(summary.clone());
             bar.set_prefix(step.to_owned());
-        } else if now >= self.line_due || self.said != step {
+        } else if now >= self.line_due || self.last_step != step {
             errln!("{step}: {summary}");
             self.line_due = now + LINE_EVERY;
         }
-        step.clone_into(&mut self.said);
+        step.clone_into(&mut self.last_step);
     }
 
     /// Prints a line that stays when the bar is gone.
@@ -146,7 +147,9 @@ fn summary(done: u64, total: u64, rate: &Rate) -> String {
     if rate.per_second() > 0 {
         out.push_str(&format!("  {}/s", bytes(rate.per_second())));
     }
-    if let Some(left) = rate.remaining(total).filter(|_| total > done) {
+    if let Some(left) = rate.remaining(total)
+        && total > done
+    {
         out.push_str(&format!("  about {} left", seconds(left)));
     }
     out

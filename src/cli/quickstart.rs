@@ -33,7 +33,7 @@ use crate::{keys, signals, systemd};
 /// Pause between two looks at the state of the backup.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Alerts are hidden for so long after the start.
-const QUIET: Duration = Duration::from_secs(5);
+const ALERTS_HIDDEN_FOR: Duration = Duration::from_secs(5);
 /// How long the service may take to start before the user is told why it waits.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
@@ -61,10 +61,12 @@ impl Quickstart {
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(LogFormat::Text, true);
         crate::unattended::outlive_terminal_and_log();
+
         let uri = self.source.read()?;
         let settings = self.setup.settings()?;
         let dir = settings.dir.clone();
         let keys = keys::of_node(&dir)?;
+
         let listen = settings.listen;
         let url = url_of(listen);
         let client = Client::new(Access {
@@ -72,6 +74,7 @@ impl Quickstart {
             key: keys.admin.clone(),
             ca_pem: None,
         })?;
+
         let id = keys::agent_id(&dir.join("agent.id"))?;
         let mut agent_settings = AgentSettings::new(vec![url.clone()], keys.agent.clone(), id);
         agent_settings.read_rate = settings.agent_read_rate;
@@ -95,18 +98,20 @@ impl Quickstart {
         let until_stopped =
             systemd::ready_until(stop_requested(stopped.clone()), &livez, || daemon::status_line(&node));
         let serving = daemon::serve(&node, listen, until_stopped);
+
         let display = async {
             while tokio::time::timeout(READY_WITHIN, ready(&client)).await.is_err() {
                 errln!("waiting for the daemon: {}", daemon::status_line(&node));
             }
-            if let Err(failure) = leave_pointer(&url, &dir) {
+            if let Err(error) = leave_pointer(&url, &dir) {
                 errln!(
                     "warning: {}; other commands need --service and --key-file",
-                    failure.message
+                    error.message
                 );
             }
             self.show_progress(&client, &uri, &url, &settings, global.output).await
         };
+
         let agent = async {
             // An agent that started before the service listens would only report errors.
             tokio::select! {
@@ -115,7 +120,8 @@ impl Quickstart {
             }
             agent::run(agent_settings, stopped.clone()).await
         };
-        let ended = together(serving, display, agent, stop_request).await;
+
+        let ended = run_together(serving, display, agent, stop_request).await;
         let _ = stop.send(true);
         node.daemon.stop().await;
         ended
@@ -141,6 +147,7 @@ impl Quickstart {
             keys::admin_file(dir).display()
         ));
         progress.say(&format!("  state    {}", dir.display()));
+
         let deployment = self.protect(client, uri, &progress).await?;
         progress.say(&format!(
             "  source   {} as deployment {}",
@@ -155,11 +162,12 @@ impl Quickstart {
         let (set, range) = loop {
             match self.until_restorable(client, &mut progress).await {
                 Ok(first) => break first,
-                Err(failure) => progress.say(&format!("  problem: {}", failure.message)),
+                Err(error) => progress.say(&format!("  problem: {}", error.message)),
             }
             tokio::time::sleep(LINE_EVERY).await;
         };
         progress.end();
+
         let took = began.elapsed().as_secs();
         errln!(
             "  first restorable point {}, after {took} s",
@@ -188,18 +196,19 @@ impl Quickstart {
             stop_balancer: false,
             filter: None,
         };
-        let failure: CommandError = match client.post("/api/v1/deployments", &request).await {
-            Err(failure) if failure.exit == Exit::Conflict => failure,
+        let error: CommandError = match client.post("/api/v1/deployments", &request).await {
+            Err(error) if error.exit == Exit::Conflict => error,
             outcome => return outcome,
         };
+
         let known: DeploymentView = client.get(&format!("/api/v1/deployments/{}", self.name)).await?;
         let hosts = redact::hosts(uri);
         if hosts.is_empty() || hosts != redact::hosts(&known.uri) {
-            return Err(failure.help("for another source choose another --name, or another --dir"));
+            return Err(error.help("for another source choose another --name, or another --dir"));
         }
         progress.say(&format!(
             "  {} continues with the connection string of its last start: {}",
-            known.name, failure.message
+            known.name, error.message
         ));
         Ok(known)
     }
@@ -218,22 +227,26 @@ impl Quickstart {
                 display.new_lines(set).iter().for_each(|line| progress.say(line));
                 let (done, total) = set.scan.map_or((0, 0), |scan| (scan.bytes, scan.bytes_estimated));
                 progress.show(set.phase.text(), done, total);
-                first = first.or(set
-                    .restorable
-                    .filter(|_| set.phase == Phase::Complete)
-                    .map(|range| (set, range)));
+                if first.is_none() && set.phase == Phase::Complete {
+                    first = set.restorable.map(|range| (set, range));
+                }
             }
-            if let Some((set, own)) = first
-                && let Some(range) = self.restorable(client, own).await?
+
+            if let Some((set, set_range)) = first
+                && let Some(range) = self.restorable(client, set_range).await?
             {
-                let own = status.deployments.iter().filter(|one| one.name == self.name);
-                for warning in own.flat_map(|one| &one.warnings) {
+                let deployments = status
+                    .deployments
+                    .iter()
+                    .filter(|deployment| deployment.name == self.name);
+                for warning in deployments.flat_map(|deployment| &deployment.warnings) {
                     progress.say(&format!("  warning: {warning}"));
                 }
                 return Ok((set.clone(), range));
             }
+
             // Many alerts pass by themselves while everything starts, and would only frighten the user.
-            let alerts = if began.elapsed() < QUIET {
+            let alerts = if began.elapsed() < ALERTS_HIDDEN_FOR {
                 Vec::new()
             } else {
                 status.alerts
@@ -255,26 +268,27 @@ impl Quickstart {
 }
 
 /// Runs the parts until one of them fails or the user stops the program.
-async fn together(
+async fn run_together(
     serving: impl Future<Output = Outcome>,
     display: impl Future<Output = Outcome>,
     agent: impl Future<Output = Outcome>,
     stop_request: impl Future<Output = ()>,
 ) -> Outcome {
     tokio::pin!(serving, display, agent, stop_request);
-    let mut has_ended = false;
+    let mut display_has_ended = false;
     loop {
         tokio::select! {
             biased;
             () = &mut stop_request => break,
             outcome = &mut serving => return outcome,
             outcome = &mut agent => return outcome,
-            outcome = &mut display, if !has_ended => {
+            outcome = &mut display, if !display_has_ended => {
                 outcome?;
-                has_ended = true;
+                display_has_ended = true;
             }
         }
     }
+
     errln!("stopping");
     // Both end by themselves, since they watch the same signal.
     let (served, agent) = futures::join!(serving, agent);
@@ -293,6 +307,7 @@ async fn ready(client: &Client) {
     }
 }
 
+/// Writes the file by which other commands of this user find the address and the key.
 fn leave_pointer(url: &str, dir: &Path) -> Outcome {
     let Some(path) = local::pointer_path(&typed::variable) else {
         return Ok(());
@@ -309,14 +324,14 @@ fn leave_pointer(url: &str, dir: &Path) -> Outcome {
 
 /// The URL at which a service that listens at this address is reached from this machine.
 fn url_of(listen: std::net::SocketAddr) -> String {
-    let mut at = listen;
-    if at.ip().is_unspecified() {
-        at.set_ip(match at {
+    let mut address = listen;
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
             std::net::SocketAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
             std::net::SocketAddr::V6(_) => std::net::Ipv6Addr::LOCALHOST.into(),
         });
     }
-    format!("http://{at}")
+    format!("http://{address}")
 }
 
 fn next_commands(name: &DeploymentName) -> String {
@@ -350,12 +365,13 @@ impl ShownProgress {
             let scanned = set
                 .scan
                 .filter(|scan| set.phase > Phase::Transferring && scan.bytes > 0);
-            let with = scanned.map_or_else(String::new, |scan| {
+            let counts = scanned.map_or_else(String::new, |scan| {
                 format!(" ({} documents, {} copied)", scan.documents, bytes(scan.bytes))
             });
-            lines.push(format!("  {}  {}{with}", set.name, set.phase.text()));
+            lines.push(format!("  {}  {}{counts}", set.name, set.phase.text()));
             self.phase = Some(set.phase);
         }
+
         if self.problem != set.problem {
             lines.push(match &set.problem {
                 Some(problem) => format!("  {}  problem: {problem}", set.name),
@@ -406,11 +422,11 @@ mod tests {
     async fn a_part_that_fails_ends_the_whole_and_a_stop_request_ends_it_well() {
         use std::future::{pending, ready};
         let fault = || CommandError::new(Exit::Failed, "x");
-        let failed = together(pending(), pending(), ready(Err(fault())), pending()).await;
+        let failed = run_together(pending(), pending(), ready(Err(fault())), pending()).await;
         assert_eq!(failed, Err(fault()));
-        let failed = together(pending(), ready(Err(fault())), pending(), pending()).await;
+        let failed = run_together(pending(), ready(Err(fault())), pending(), pending()).await;
         assert_eq!(failed, Err(fault()));
-        let stopped = together(ready(Ok(())), ready(Ok(())), ready(Ok(())), ready(())).await;
+        let stopped = run_together(ready(Ok(())), ready(Ok(())), ready(Ok(())), ready(())).await;
         assert_eq!(stopped, Ok(()));
     }
 }

@@ -15,7 +15,7 @@ mod text;
 pub mod verdict;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use headwater_client::client::Client;
@@ -40,6 +40,7 @@ use crate::{at, confirm, restore_point};
 use dbpath::Dbpath;
 pub use follow::{ended, follow};
 use if_empty::{NothingToDo, TypedAt};
+use mongod_conf::MongodConf;
 use receive::Directories;
 use rules::RuleOptions;
 use text::few;
@@ -188,11 +189,11 @@ fn typed_at(text: &str) -> Result<TypedAt, String> {
 }
 
 pub(crate) fn pattern(text: &str) -> Result<String, String> {
-    let whole = text == "*";
-    let halves = text
+    let is_everything = text == "*";
+    let has_both_parts = text
         .split_once('.')
         .is_some_and(|(db, coll)| !db.is_empty() && !coll.is_empty());
-    if whole || halves {
+    if is_everything || has_both_parts {
         Ok(text.to_owned())
     } else {
         Err(format!("{text:?} is not a pattern; write db.coll, db.* or *"))
@@ -203,7 +204,8 @@ fn rename(text: &str) -> Result<Rename, String> {
     let (from, to) = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?} is not a pair; write FROM=TO"))?;
-    let (from, to) = (pattern(from)?, pattern(to)?);
+    let from = pattern(from)?;
+    let to = pattern(to)?;
     if from.matches('*').count() == to.matches('*').count() {
         Ok(Rename { from, to })
     } else {
@@ -221,24 +223,28 @@ impl Restore {
 
     /// Ends a command with `--if-empty` that has nothing to do, before any store or daemon is asked.
     pub fn end_early(&self, format: Format) -> Option<Outcome> {
-        let root = self.to_dbpath.as_deref().filter(|_| self.dbpath.if_empty)?;
-        let found = || {
-            self.at.require_fixed()?;
-            NothingToDo::of(
-                self.dbpath.paths(root).into_values().collect(),
-                &self.stamp(self.rules.read()?),
-                self.dbpath.reject_other,
-            )
-        };
-        let found = found().transpose()?;
-        Some(found.and_then(|found| format.print(&found, NothingToDo::text)))
+        if !self.dbpath.if_empty {
+            return None;
+        }
+
+        let root = self.to_dbpath.as_deref()?;
+        match self.nothing_to_do(root) {
+            Ok(None) => None,
+            Ok(Some(result)) => Some(format.print(&result, NothingToDo::text)),
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    fn nothing_to_do(&self, root: &Path) -> Outcome<Option<NothingToDo>> {
+        self.at.require_fixed()?;
+        let paths = self.dbpath.paths(root).into_values().collect();
+        let stamp = self.stamp(self.rules.read()?);
+        NothingToDo::of(paths, &stamp, self.dbpath.reject_other)
     }
 
     fn stamp(&self, rules: Option<RestoreRules>) -> String {
-        let (name, member) = (
-            self.source.as_ref(),
-            self.source.as_ref().and_then(|named| named.member.clone()),
-        );
+        let name = self.source.as_ref();
+        let member = self.source.as_ref().and_then(|named| named.member.clone());
         if_empty::stamp(
             name.map(|named| named.deployment.as_str()),
             &self.request(member, rules),
@@ -255,55 +261,63 @@ impl Restore {
                 "--every, --delay and --block-writes need --follow",
             ));
         }
+
         let sink = self.sink();
-        if let (Some(sink), false) = (&sink, self.dry_run) {
+        if let Some(sink) = &sink
+            && !self.dry_run
+        {
             sink.check()?;
         }
-        let (conf, rules) = (self.dbpath.conf()?, self.rules.read()?);
+
+        let conf = self.dbpath.conf()?;
+        let rules = self.rules.read()?;
         let mut directories = self.dbpath.directories(self.to_dbpath.as_deref(), &conf)?;
-        if let Some(directories) = directories.as_mut().filter(|_| self.dbpath.if_empty) {
+        if let Some(directories) = &mut directories
+            && self.dbpath.if_empty
+        {
             directories.stamp = Some(self.stamp(rules.clone()));
         }
         let subdirectories = directories
             .as_ref()
             .map(|all| all.options.subdirectories)
             .unwrap_or_default();
+
         self.complete_uris()?;
         // Data would be lost if a restore with --drop guessed the wrong deployment.
         if self.drop && self.source.is_none() {
-            let failure = CommandError::new(Exit::Usage, "--drop needs the name of the deployment");
-            return Err(failure.help("put the name right after `restore`"));
+            let error = CommandError::new(Exit::Usage, "--drop needs the name of the deployment");
+            return Err(error.help("put the name right after `restore`"));
         }
+
         let source = Named::or_only(client, self.source.clone()).await?;
         self.at.at = snapshot_id::of_point_in_time(client, &source.deployment, self.at.at).await?;
         let request = self.request(source.member.clone(), rules);
-        headwater_point::rules::check(&request).map_err(|why| CommandError::new(Exit::Usage, why))?;
+        headwater_point::rules::check(&request).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
+
         let mut plan = plan(client, &source, &request).await?;
         let misleading_name = sink.as_ref().and_then(Sink::misleading_name);
         plan.remarks.splice(..0, misleading_name.clone());
-        if let Some(directories) = &directories {
-            directories.check(&plan)?;
-            self.dbpath.check(&conf, &plan)?;
-        }
-        if let Some(program) = &self.dbpath.mongod {
-            private_build::check(program, &plan).await?;
-        }
+        self.check_directories(directories.as_ref(), &conf, &plan).await?;
+
         if self.dry_run {
-            if let Some(why) = &plan.unreachable {
-                return Err(CommandError::new(Exit::Conflict, why.clone()));
+            if let Some(reason) = &plan.unreachable {
+                return Err(CommandError::new(Exit::Conflict, reason.clone()));
             }
             return format.print(&plan, |plan| self.plan_text(plan));
         }
+
         if format == Format::Table {
             output::remark(&self.plan_text(&plan));
         }
         self.confirm(&source, &plan)?;
+
         let started = start(client, &source, request, &plan).await?;
         let (mut done, written) = match (&sink, directories) {
             (Some(sink), _) => (sink.receive(client, &started).await?, Vec::new()),
             (_, Some(directories)) => self.write_directories(client, directories, &started).await?,
             _ => (follow(client, started.id).await?, Vec::new()),
         };
+
         done.remarks.extend(misleading_name);
         // The restore was ordered by its position, so only the plan knows that the user meant the present.
         done.plan.behind = plan.behind;
@@ -311,6 +325,7 @@ impl Restore {
         done.plan.server = plan.server;
         done.plan.search_indexes = plan.search_indexes;
         done.plan.rules = plan.rules;
+
         if self.to_dbpath.is_some() {
             let servers = dbpath_result::Servers {
                 topology: &self.dbpath.topology(),
@@ -323,12 +338,30 @@ impl Restore {
             })?;
             return complete(&result.restore);
         }
+
         match sink {
             // Standard output has the archive already, so the result goes to standard error.
             Some(Sink::Stdout) => output::remark(&self.done_text(&done, began.elapsed())),
             _ => format.print(&done, |done| self.done_text(done, began.elapsed()))?,
         }
         complete(&done)
+    }
+
+    /// Rejects a plan whose data directories cannot be written here, or would not suit the server.
+    async fn check_directories(
+        &self,
+        directories: Option<&Directories>,
+        conf: &MongodConf,
+        plan: &RestorePlanView,
+    ) -> Outcome {
+        if let Some(directories) = directories {
+            directories.check(plan)?;
+            self.dbpath.check(conf, plan)?;
+        }
+        if let Some(program) = &self.dbpath.mongod {
+            private_build::check(program, plan).await?;
+        }
+        Ok(())
     }
 
     /// Rejects `--verify` where no server could read the target back.
@@ -380,12 +413,14 @@ impl Restore {
             file_flag: "--to-cluster-file",
             variable: "HEADWATER_TARGET_CLUSTER",
         };
+
         if let Some(file) = &self.to_uri_file {
             self.to_uri = Some(uri::from_file(file)?);
         }
         if let Some(file) = &self.to_cluster_file {
             self.to_cluster = uri::targets_from_file(file)?.into_iter().map(Some).collect();
         }
+
         if let Some(uri) = self.to_uri.take() {
             self.to_uri = Some(uri::TARGET.with_password(uri)?);
         }
@@ -450,16 +485,19 @@ impl Restore {
         } else {
             &hosts
         };
+
         let drops = match plan.dropped.as_slice() {
             [] => String::new(),
             dropped => format!(" It replaces these collections there: {}.", few(dropped)),
         };
         let protected = plan.server.as_ref().and_then(|server| server.source_of.as_ref());
         let protected = protected.map_or(String::new(), |name| format!(", which is the source of {name}"));
-        let follows = self.following.options().map_or(
-            "",
-            |_| " Until you promote it, it also gets all later changes and drops.",
-        );
+        let follows = if self.following.options().is_some() {
+            " Until you promote it, it also gets all later changes and drops."
+        } else {
+            ""
+        };
+
         let about = format!(
             "This writes {} of {} to {name}{protected}.{drops}{follows}",
             at::text(&self.at.at),
@@ -485,6 +523,7 @@ pub async fn start(
     if request.at == At::Latest {
         request.at = At::Position(shown.at);
     }
+
     let path = format!("/api/v1/deployments/{}/restores", source.deployment);
     let token = Some(rand::random());
     let order = RestoreOrder { request, token };
@@ -495,14 +534,14 @@ pub async fn start(
 pub async fn planned<T>(ask: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
     loop {
         match ask().await {
-            Err(failure) if failure.still_planning => output::remark(&failure.message),
+            Err(error) if error.still_planning => output::remark(&error.message),
             answered => return answered,
         }
     }
 }
 
-/// The statements that create the search indexes that a restore has left out. A long list of omissions ends with a count, so then
-/// these are all; one that exists already stays as it is.
+/// The statements that create the search indexes that a restore has left out. If the list of omissions was cut short, the
+/// statements for all search indexes are returned. That is harmless: an index that exists already stays as it is.
 pub fn search_commands(done: &RestoreView) -> impl Iterator<Item = &str> {
     let is_cut = done.left_out.len() >= limits::RESTORE_REMARKS_KEPT - limits::RESTORE_REMARKS_AT_LEAST;
     let missing = done.plan.search_indexes.iter().filter(move |index| {
@@ -524,8 +563,8 @@ pub fn complete(done: &RestoreView) -> Outcome {
         0 => Ok(()),
         parts => {
             let what = format!("restored all but {parts} of its parts");
-            let failure = CommandError::new(Exit::Incomplete, format!("restore {} {what}", done.id));
-            Err(failure.help("the missing parts are listed above; everything else was restored and can be used"))
+            let error = CommandError::new(Exit::Incomplete, format!("restore {} {what}", done.id));
+            Err(error.help("the missing parts are listed above; everything else was restored and can be used"))
         }
     }
 }

@@ -154,7 +154,8 @@ pub fn text(view: &RestoreView) -> String {
         ("done", done(view)),
         ("created", view.created.clone()),
     ]);
-    let error = match view.state {
+
+    let error_label = match view.state {
         RestoreState::Running => "held up by",
         _ => "error",
     };
@@ -165,7 +166,7 @@ pub fn text(view: &RestoreView) -> String {
             .map(|rules| ("documents", rules.kind().to_owned())),
     );
     facts.extend(follower::facts(view));
-    facts.extend(view.error.clone().map(|why| (error, why)));
+    facts.extend(view.error.clone().map(|reason| (error_label, reason)));
     facts.extend(restore::verdict::facts(view));
     facts.extend(view.plan.behind.iter().map(|behind| ("warning", behind.to_string())));
     facts.extend(view.remarks.iter().map(|remark| ("note", remark.clone())));

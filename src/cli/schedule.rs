@@ -131,7 +131,9 @@ fn yes_or_no() -> impl TypedValueParser<Value = bool> {
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    milliseconds(text).map(|ms| ms / 1000).map_err(|e| e.to_string())
+    milliseconds(text)
+        .map(|ms| ms / 1000)
+        .map_err(|error| error.to_string())
 }
 
 /// A time of day, and the time zone if one was written after it.
@@ -151,6 +153,7 @@ pub(super) fn reference(text: &str) -> Result<Reference, String> {
             "{more:?} is unexpected: write a time and a time zone, such as '02:00 Europe/Berlin'"
         ));
     }
+
     let time = match time.find(':') {
         Some(1) => format!("0{time}"),
         _ => time.to_owned(),
@@ -166,12 +169,13 @@ impl Change {
             None => (None, None),
         };
         if zone.is_some() && self.zone.is_some() {
-            let failure = CommandError::new(
+            let error = CommandError::new(
                 Exit::Usage,
                 "there are two time zones: one in the reference time, and one in --zone",
             );
-            return Err(failure.help("specify only one"));
+            return Err(error.help("specify only one"));
         }
+
         Ok(ScheduleChange {
             interval_seconds: self.interval,
             reference,
@@ -185,11 +189,11 @@ impl Change {
 impl Schedule {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let place = |name: &DeploymentName| format!("/api/v1/deployments/{name}/schedule");
+        let route = |name: &DeploymentName| format!("/api/v1/deployments/{name}/schedule");
         match self {
             Schedule::Show { name } => {
                 let name = deployment_name::or_only(client, name).await?;
-                let view: ScheduleView = client.get(&place(&name)).await?;
+                let view: ScheduleView = client.get(&route(&name)).await?;
                 format.print(&view, text)
             }
             Schedule::Set {
@@ -200,63 +204,65 @@ impl Schedule {
             } => {
                 let request = change.request()?;
                 if confirm::will_ask(yes, format) {
-                    let now: ScheduleView = client.get(&place(&name)).await?;
-                    let then = request.retention.applied_to(now.retention);
-                    if let Some(about) = weakening::of_retention(&name, now.retention, then) {
+                    let current: ScheduleView = client.get(&route(&name)).await?;
+                    let changed = request.retention.applied_to(current.retention);
+                    if let Some(about) = weakening::of_retention(&name, current.retention, changed) {
                         confirm::if_interactive(&about, name.as_str(), yes, format)?;
                     }
                 }
-                format.print(&client.post(&place(&name), &request).await?, text)
+                format.print(&client.post(&route(&name), &request).await?, text)
             }
             Schedule::Set { name, change, .. } => {
-                let now: ScheduleView = client.get(&place(&name)).await?;
-                let then = tried(client, &place(&name), &change.request()?).await?;
-                format.print(&then, |then| tried_text(&now, then))
+                let current: ScheduleView = client.get(&route(&name)).await?;
+                let changed = tried(client, &route(&name), &change.request()?).await?;
+                format.print(&changed, |changed| tried_text(&current, changed))
             }
         }
     }
 }
 
 /// The schedule as a change would make it.
-pub(super) async fn tried(client: &Client, place: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
-    let json = serde_json::to_string(change).map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
+pub(super) async fn tried(client: &Client, route: &str, change: &ScheduleChange) -> Outcome<ScheduleView> {
+    let json = serde_json::to_string(change).map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     let json = utf8_percent_encode(&json, NON_ALPHANUMERIC);
     let needs = change
         .needs()
         .when(true, "a preview of a schedule", Feature::SchedulePreview);
-    client.get_needing(&needs, &format!("{place}?change={json}")).await
+    client.get_needing(&needs, &format!("{route}?change={json}")).await
 }
 
-fn tried_text(now: &ScheduleView, then: &ScheduleView) -> String {
-    let goes = |view: &&SnapshotView| {
-        let was_kept = now
+fn tried_text(current: &ScheduleView, changed: &ScheduleView) -> String {
+    let would_expire = |view: &&SnapshotView| {
+        let was_kept = current
             .snapshots
             .iter()
             .any(|known| known.id == view.id && !known.kept_because.is_empty());
         view.complete && view.kept_because.is_empty() && was_kept
     };
-    let going: Vec<&str> = then
+    let expiring: Vec<&str> = changed
         .snapshots
         .iter()
-        .filter(goes)
+        .filter(would_expire)
         .map(|view| view.id.as_str())
         .collect();
+
     let mut lines = vec!["Existing snapshots keep their expiry dates.".to_owned()];
-    if !going.is_empty() {
+    if !expiring.is_empty() {
         lines.push(format!(
             "These are kept for the point-in-time window only, and would expire now: {}.",
-            going.join(", ")
+            expiring.join(", ")
         ));
     }
-    let was = now.retention.point_in_time_window_hours;
-    let is = then.retention.point_in_time_window_hours;
-    if is < was {
+
+    let old_hours = current.retention.point_in_time_window_hours;
+    let new_hours = changed.retention.point_in_time_window_hours;
+    if new_hours < old_hours {
         lines.push(format!(
-            "The point-in-time window would shrink from {was} h to {is} h: before it, only the points in time of snapshots could be \
+            "The point-in-time window would shrink from {old_hours} h to {new_hours} h: before it, only the points in time of snapshots could be \
              restored."
         ));
     }
-    format!("{}\n{}\n\n{}", preview::HEAD, text(then), lines.join("\n"))
+    format!("{}\n{}\n\n{}", preview::HEAD, text(changed), lines.join("\n"))
 }
 
 fn text(view: &ScheduleView) -> String {

@@ -109,46 +109,23 @@ impl Snapshot {
                 keep,
             } => {
                 let name = deployment_name::or_only(client, name).await?;
-                if wait && !client.has(Feature::CatchingUp).await? {
-                    errln!("warning: a daemon is older than 0.3.0, so the snapshot may lack the newest writes");
-                }
-                let mut asked: SnapshotView = client.post_empty(&format!("{}?current={wait}", all(&name))).await?;
-                let behind = asked.behind.take();
-                if keep || expires.is_some() {
-                    // If this machine's clock is behind, the snapshot would expire early, and without the trash.
-                    let now = restore_point::now().timestamp();
-                    let created: jiff::Timestamp = asked.created.parse().unwrap_or(now);
-                    let change = change(keep.then_some(true), expires, now.max(created));
-                    asked = client.post(&one(&name, &asked.id), &change).await?;
-                }
-                let view = if wait {
-                    completed(client, &name, asked).await?
-                } else {
-                    asked
-                };
-                let view = SnapshotView { behind, ..view };
-                format.print(&view, taken_text)?;
-                view.missing.filter(|_| wait).map_or(Ok(()), |missing| {
-                    let message = format!("snapshot {} is incomplete: it lacks {missing}", view.id);
-                    Err(CommandError::new(Exit::Incomplete, message)
-                        .help("take another one when `headwater status` no longer names missing collections"))
-                })
+                take(client, name, wait, expires, keep, format).await
             }
             Snapshot::List { name, .. } => {
                 let name = deployment_name::or_only(client, name).await?;
-                let views: Vec<SnapshotView> = client.get(&all(&name)).await?;
+                let views: Vec<SnapshotView> = client.get(&list_route(&name)).await?;
                 format.print(&views, |views| list_text(views))
             }
             Snapshot::Show { name, id } => {
-                let place = place(client, name, id).await?;
-                let view: SnapshotView = client.get(&place).await?;
+                let route = resolve_route(client, name, id).await?;
+                let view: SnapshotView = client.get(&route).await?;
                 format.print(&view, show_text)
             }
             Snapshot::Keep { name, id } => {
-                let place = place(client, name, id).await?;
+                let route = resolve_route(client, name, id).await?;
                 let view: SnapshotView = client
                     .post(
-                        &place,
+                        &route,
                         &SnapshotChange {
                             keep: Some(true),
                             expires_ms: None,
@@ -162,9 +139,9 @@ impl Snapshot {
                 let about = format!("Snapshot {id} of {name} will expire again, at once if its date has passed.");
                 confirm::if_interactive(&about, name.as_str(), yes, format)?;
 
-                let place = one(&name, &id);
+                let route = snapshot_route(&name, &id);
                 let change = change(Some(false), expires, restore_point::now().timestamp());
-                let view: SnapshotView = client.post(&place, &change).await?;
+                let view: SnapshotView = client.post(&route, &change).await?;
                 format.print(&view, show_text)
             }
             Snapshot::Delete(delete) => delete.run(client, format).await,
@@ -172,11 +149,48 @@ impl Snapshot {
     }
 }
 
+async fn take(
+    client: &Client,
+    name: DeploymentName,
+    wait: bool,
+    expires: Option<u64>,
+    keep: bool,
+    format: Format,
+) -> Outcome {
+    if wait && !client.has(Feature::CatchingUp).await? {
+        errln!("warning: a daemon is older than 0.3.0, so the snapshot may lack the newest writes");
+    }
+    let mut view: SnapshotView = client
+        .post_empty(&format!("{}?current={wait}", list_route(&name)))
+        .await?;
+    let behind = view.behind.take();
+
+    if keep || expires.is_some() {
+        // If this machine's clock is behind, the snapshot would expire early, and without the trash.
+        let now = restore_point::now().timestamp();
+        let created: jiff::Timestamp = view.created.parse().unwrap_or(now);
+        let change = change(keep.then_some(true), expires, now.max(created));
+        view = client.post(&snapshot_route(&name, &view.id), &change).await?;
+    }
+    if wait {
+        view = wait_until_complete(client, &name, view).await?;
+    }
+
+    view.behind = behind;
+    format.print(&view, taken_text)?;
+    if wait && let Some(missing) = &view.missing {
+        let message = format!("snapshot {} is incomplete: it lacks {missing}", view.id);
+        return Err(CommandError::new(Exit::Incomplete, message)
+            .help("take another one when `headwater status` no longer names missing collections"));
+    }
+    Ok(())
+}
+
 /// The API path of the snapshot that the user means.
-async fn place(client: &Client, name: Option<DeploymentName>, id: SnapshotId) -> Outcome<String> {
+async fn resolve_route(client: &Client, name: Option<DeploymentName>, id: SnapshotId) -> Outcome<String> {
     let name = deployment_name::or_only(client, name).await?;
     let id = snapshot_id::full_id(client, &name, id).await?;
-    Ok(one(&name, &id))
+    Ok(snapshot_route(&name, &id))
 }
 
 /// The request that changes a snapshot. `expires` is a time from now, in milliseconds.
@@ -188,16 +202,16 @@ fn change(keep: Option<bool>, expires: Option<u64>, now: jiff::Timestamp) -> Sna
 }
 
 /// The API path of the snapshots of a deployment.
-pub fn all(name: &DeploymentName) -> String {
+pub fn list_route(name: &DeploymentName) -> String {
     format!("/api/v1/deployments/{name}/snapshots")
 }
 
 /// The API path of one snapshot.
-pub fn one(name: &DeploymentName, id: &SnapshotId) -> String {
+pub fn snapshot_route(name: &DeploymentName, id: &SnapshotId) -> String {
     format!("/api/v1/deployments/{name}/snapshots/{id}")
 }
 
-async fn completed(client: &Client, name: &DeploymentName, mut view: SnapshotView) -> Outcome<SnapshotView> {
+async fn wait_until_complete(client: &Client, name: &DeploymentName, mut view: SnapshotView) -> Outcome<SnapshotView> {
     let mut waiting = Waiting::start(format!("snapshot {}", view.id));
     while !view.complete {
         let reason = async {
@@ -208,7 +222,7 @@ async fn completed(client: &Client, name: &DeploymentName, mut view: SnapshotVie
         };
         waiting.poll(reason).await;
         waiting.pause().await;
-        view = client.get(&one(name, &view.id)).await?;
+        view = client.get(&snapshot_route(name, &view.id)).await?;
     }
     Ok(view)
 }
@@ -219,7 +233,8 @@ fn point_in_time(view: &SnapshotView) -> String {
 }
 
 fn taken_text(view: &SnapshotView) -> String {
-    let (deployment, warning) = (view.replica_set.deployment(), warning(view.behind.as_ref()));
+    let deployment = view.replica_set.deployment();
+    let warning = warning(view.behind.as_ref());
     if view.complete {
         return format!(
             "{warning}{}\nnext: headwater restore {} --at snapshot:{} --to-dir ./dump",
@@ -254,6 +269,7 @@ fn show_text(view: &SnapshotView) -> String {
         ("expires", expires(view)),
         ("kept because", retention_reason(view)),
     ];
+
     facts.extend(
         view.filter
             .as_ref()
@@ -274,10 +290,10 @@ fn show_text(view: &SnapshotView) -> String {
         ));
     }
     facts.extend(differed(view).map(|remark| ("repair", remark)));
-    if let Some(why) = &view.possibly_inconsistent {
+    if let Some(reason) = &view.possibly_inconsistent {
         facts.push((
             "doubt",
-            format!("its members may be inconsistent with one another: {why}"),
+            format!("its members may be inconsistent with one another: {reason}"),
         ));
     }
     pairs(&facts)
@@ -306,13 +322,13 @@ fn state_name(view: &SnapshotView) -> &'static str {
 }
 
 fn of(view: &SnapshotView) -> String {
-    match view.members.is_empty() {
-        true if view.incarnation.0 > 1 => format!("{}, incarnation {}", view.replica_set, view.incarnation),
-        true => view.replica_set.to_string(),
-        false => {
-            let members: Vec<String> = view.members.iter().map(ToString::to_string).collect();
-            format!("{} at one cluster time", members.join(", "))
-        }
+    if !view.members.is_empty() {
+        let members: Vec<String> = view.members.iter().map(ToString::to_string).collect();
+        format!("{} at one cluster time", members.join(", "))
+    } else if view.incarnation.0 > 1 {
+        format!("{}, incarnation {}", view.replica_set, view.incarnation)
+    } else {
+        view.replica_set.to_string()
     }
 }
 
@@ -354,7 +370,7 @@ fn restored_as(view: &SnapshotView) -> String {
 pub fn list_text(views: &[SnapshotView]) -> String {
     let is_cluster = views.iter().any(|view| view.is_of_member || !view.members.is_empty());
     let row = |view: &SnapshotView| {
-        let cells = [
+        let mut cells = vec![
             view.id.to_string(),
             state_name(view).to_owned(),
             view.at.map_or_else(|| "-".to_owned(), restore_point::short_position),
@@ -362,22 +378,29 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             bytes(view.stored_bytes),
             expires(view),
         ];
-        cells.into_iter().chain(is_cluster.then(|| restored_as(view))).collect()
+        if is_cluster {
+            cells.push(restored_as(view));
+        }
+        cells
     };
+
     let mut header = vec!["snapshot", "state", "point in time", "data", "new", "expires"];
-    header.extend(is_cluster.then_some("of"));
+    if is_cluster {
+        header.push("of");
+    }
     let mut text = table_with_minor(
         &header,
         &["new", "data"],
         views.iter().map(row).collect(),
         "There is no snapshot yet.",
     );
+
     for view in views {
         let remarks = [
             view.damaged.as_ref().map(|what| format!("damaged: {what}")),
             view.possibly_inconsistent
                 .as_ref()
-                .map(|why| format!("its members may be inconsistent with one another: {why}")),
+                .map(|reason| format!("its members may be inconsistent with one another: {reason}")),
             view.missing
                 .as_ref()
                 .map(|missing| format!("lacks {missing}, which were not copied yet")),
@@ -388,6 +411,7 @@ pub fn list_text(views: &[SnapshotView]) -> String {
             text.push_str(&format!("\n{}: {remark}", view.id));
         }
     }
+
     let complete = Vec::from_iter(views.iter().filter(|view| view.complete));
     for run in complete.chunk_by(|a, b| a.filter == b.filter) {
         match (run, &run[0].filter) {

@@ -52,17 +52,18 @@ fn only<'a>(
     if ids.contains(&wanted) {
         return Ok(wanted);
     }
+
     let fitting: Vec<&SnapshotId> = ids.into_iter().filter(|id| fits(id, &wanted)).collect();
     match fitting.as_slice() {
         [] => Ok(wanted),
-        [one] => Ok((*one).clone()),
+        [id] => Ok((*id).clone()),
         several => {
             let ids: Vec<String> = several.iter().map(ToString::to_string).collect();
-            let failure = CommandError::new(
+            let error = CommandError::new(
                 Exit::Usage,
                 format!("several snapshots end in {wanted}: {}", ids.join(", ")),
             );
-            Err(failure.help("use the full id"))
+            Err(error.help("use the full id"))
         }
     }
 }

@@ -97,8 +97,19 @@ fn text(status: &StatusView) -> String {
     let rows = status.replica_sets.iter().map(row).chain(unreached).collect();
     let none = "Nothing is backed up yet.\nnext: headwater deployment add NAME --uri URI, and start an agent";
     let mut out = table_with_minor(&HEADER, &MINOR, rows, none) + &details(&status.replica_sets);
-    out.extend(status.deployments.iter().map(|one| filter_line(&one.name, &one.filter)));
-    out.extend(status.deployments.iter().map(|one| warnings(&one.name, &one.warnings)));
+
+    out.extend(
+        status
+            .deployments
+            .iter()
+            .map(|deployment| filter_line(&deployment.name, &deployment.filter)),
+    );
+    out.extend(
+        status
+            .deployments
+            .iter()
+            .map(|deployment| warnings(&deployment.name, &deployment.warnings)),
+    );
     let of_store = status.replica_sets.iter().find_map(|set| set.store_warning.as_ref());
     out.extend(of_store.map(|text| format!("\nwarning: the store: {text}")));
     out.extend(status.copies.iter().map(copy_text));
@@ -106,8 +117,9 @@ fn text(status: &StatusView) -> String {
         status
             .deployments
             .iter()
-            .map(|one| follower::status_lines(&one.name, &one.followers)),
+            .map(|deployment| follower::status_lines(&deployment.name, &deployment.followers)),
     );
+
     for locks in &status.locks {
         out.push_str(&match &locks.until {
             Some(until) => format!(
@@ -117,6 +129,7 @@ fn text(status: &StatusView) -> String {
             None => format!("\n{}: not all backups are known to be locked", locks.store),
         });
     }
+
     for problem in unalerted_problems(status) {
         out.push_str(&format!("\nalert: {problem}"));
     }
@@ -169,13 +182,13 @@ pub fn sets_text(sets: &[ReplicaSetStatus], none: &str) -> String {
                 set.name, agent.host
             ));
         }
+
         let mut reasons: Vec<&String> = set.troubles.iter().map(|trouble| &trouble.reason).collect();
-        reasons.extend(
-            set.problem
-                .iter()
-                .filter(|problem| !reasons.contains(problem))
-                .collect::<Vec<_>>(),
-        );
+        if let Some(problem) = &set.problem
+            && !reasons.contains(&problem)
+        {
+            reasons.push(problem);
+        }
         for reason in reasons {
             out.push_str(&format!("\nproblem: {}: {reason}", set.name));
         }
@@ -199,6 +212,7 @@ fn storage(sets: &[ReplicaSetStatus]) -> String {
         *stored += storage.blocks_bytes + storage.oplog_bytes;
         *new = new.zip(storage.new_bytes_per_day).map(|(sum, new)| sum + new);
     }
+
     let shown = sums.iter().take(STORAGE_SHOWN).map(|(name, (stored, new))| {
         let new = new.map_or_else(String::new, |new| format!(", {} of new data a day", bytes(new)));
         format!("\nstorage: {name}: {}{new}", bytes(*stored))
@@ -225,6 +239,7 @@ fn copy_text(copy: &CopyView) -> String {
                 )
             },
         );
+
         let lacking = if set.lacking.is_empty() {
             String::new()
         } else {
@@ -235,6 +250,7 @@ fn copy_text(copy: &CopyView) -> String {
         };
         format!("\ncopy {}: {}: {reach}{lacking}", copy.name, set.name)
     });
+
     let warning = copy
         .warning
         .as_ref()
@@ -269,7 +285,8 @@ fn roles(sets: &[ReplicaSetStatus]) -> String {
 pub fn versions(sets: &[ReplicaSetStatus]) -> String {
     let lines = sets.iter().filter_map(|set| {
         let name = set.name.deployment();
-        let (version, mark) = (set.server_version.as_ref()?, set.version_support.as_ref()?);
+        let version = set.server_version.as_ref()?;
+        let mark = set.version_support.as_ref()?;
         let advice = if mark == Support::Tested.text() {
             String::new()
         } else {
@@ -288,7 +305,9 @@ fn row(set: &ReplicaSetStatus) -> Vec<String> {
         set.lag_seconds.map_or_else(none, seconds),
         set.restorable.map_or_else(none, |range| short_position(range.from)),
         set.restorable.map_or_else(none, |range| short_position(range.to)),
-        set.last_snapshot.as_ref().map_or_else(none, |s| s.id.to_string()),
+        set.last_snapshot
+            .as_ref()
+            .map_or_else(none, |snapshot| snapshot.id.to_string()),
     ]
 }
 

@@ -97,14 +97,14 @@ struct MoveReport {
     /// Bytes that were copied, or would be.
     bytes: u64,
     /// The settings that the daemons need from now on.
-    settings: NewPlaces,
+    settings: NewStores,
     /// Stores that no daemon uses any more.
     left_behind: Vec<String>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct NewPlaces {
+struct NewStores {
     uri: String,
     oplog_uri: Option<String>,
     sync_uri: Option<String>,
@@ -115,7 +115,9 @@ impl MoveStore {
         let flags = [(settings_keys::STORE_URI, "--store", self.store.clone())];
         let from = places(&daemon::settings(flags, self.config.as_deref())?);
         let to = self.destination(&from);
-        [&from, &to].into_iter().try_for_each(crate::owner::require_of_stores)?;
+        crate::owner::require_of_stores(&from)?;
+        crate::owner::require_of_stores(&to)?;
+
         let moving = Move::inspect(host, from, to).await.map_err(failure_of)?;
         let plan = moving.plan().await.map_err(failure_of)?;
         let mut report = MoveReport {
@@ -123,7 +125,7 @@ impl MoveStore {
             cluster: moving.cluster.clone(),
             objects: plan.copy.len(),
             bytes: plan.bytes(),
-            settings: NewPlaces {
+            settings: NewStores {
                 uri: moving.destination().blocks.to_string(),
                 oplog_uri: moving.destination().oplog.as_ref().map(ToString::to_string),
                 sync_uri: moving.destination().sync.as_ref().map(ToString::to_string),
@@ -133,6 +135,7 @@ impl MoveStore {
         if self.dry_run {
             return global.output.print(&report, text);
         }
+
         report.bytes = moving.copy_beside().await.map_err(failure_of)?;
         let about = format!(
             "{} MB are copied. For the rest, the daemons of cluster {} stop now; start them again with the new store.",
@@ -140,18 +143,25 @@ impl MoveStore {
             moving.cluster
         );
         confirm::typed(&about, &moving.cluster, self.yes)?;
+
         report.bytes += moving.finish().await.map_err(failure_of)?;
         report.left_behind = moving.left_behind().await;
         report.done = true;
         global.output.print(&report, text)?;
         if global.output == Format::Table {
-            errln!("{}", next(&report));
+            errln!("{}", next_steps(&report));
         }
         Ok(())
     }
 
     fn destination(&self, from: &StoreUris) -> StoreUris {
-        let stays = |apart: &Option<StoreUri>| if self.to.is_some() { None } else { apart.clone() };
+        let stays = |separate_store: &Option<StoreUri>| {
+            if self.to.is_some() {
+                None
+            } else {
+                separate_store.clone()
+            }
+        };
         StoreUris {
             blocks: self.to.clone().unwrap_or_else(|| from.blocks.clone()),
             oplog: self.to_oplog.clone().or_else(|| stays(&from.oplog)),
@@ -171,10 +181,10 @@ fn text(report: &MoveReport) -> String {
     )
 }
 
-fn next(report: &MoveReport) -> String {
+fn next_steps(report: &MoveReport) -> String {
     let mut lines =
         vec!["Now put this into the settings of every daemon (with its options), and start them:".to_owned()];
-    let NewPlaces {
+    let NewStores {
         uri,
         oplog_uri,
         sync_uri,
@@ -189,9 +199,10 @@ fn next(report: &MoveReport) -> String {
             lines.push(format!("    {key}: {value}"));
         }
     }
-    for place in &report.left_behind {
+
+    for store in &report.left_behind {
         lines.push(format!(
-            "{place} still has all its data. Remove it when `headwater verify data NAME --full` has passed."
+            "{store} still has all its data. Remove it when `headwater verify data NAME --full` has passed."
         ));
     }
     lines.join("\n")

@@ -86,22 +86,25 @@ impl Bundle {
     pub async fn run(self, global: Global) -> Outcome {
         let file = &self.to_file;
         if !self.dry_run && file.exists() {
-            let failure = CommandError::new(Exit::Conflict, format!("{} already exists", file.display()));
-            return Err(failure.help("choose another name with --to, or remove it"));
+            let error = CommandError::new(Exit::Conflict, format!("{} already exists", file.display()));
+            return Err(error.help("choose another name with --to, or remove it"));
         }
+
         let sections = self.collect(&global).await?;
         let text = format!("{:#}", document(&sections));
         if self.dry_run {
             return output::print(&text);
         }
+
         errln!("{}\n", overview(&sections));
         confirm::typed(
             &format!("{} will be written; nothing is sent anywhere.", file.display()),
             "yes",
             self.yes,
         )?;
+
         let written = File::create_new(file).and_then(|mut new| new.write_all(text.as_bytes()));
-        written.map_err(|e| file_error("write", file, &e))?;
+        written.map_err(|error| file_error("write", file, &error))?;
         let result = json!({ "file": file.to_string_lossy(), "bytes": text.len() });
         global.output.print(&result, |_| {
             format!("Wrote {} ({}).", file.display(), output::bytes(text.len() as u64))
@@ -112,13 +115,14 @@ impl Bundle {
     async fn collect(&self, global: &Global) -> Outcome<Vec<Section>> {
         let mut sections = Vec::new();
         for file in &self.log_file {
-            let lines = end_of(file).map_err(|e| file_error("read", file, &e))?;
+            let lines = end_of(file).map_err(|error| file_error("read", file, &error))?;
             sections.push(Section {
                 name: format!("log {}", file.display()),
                 about: "the end of this file",
                 content: Ok(json!(lines)),
             });
         }
+
         if let Some(file) = &self.config {
             // The error may quote a secret from the file.
             let content = match daemon::settings([], Some(file)) {
@@ -133,18 +137,23 @@ impl Bundle {
                 content: Ok(content),
             });
         }
+
         let client = &global.client();
-        let asked = SECTIONS.map(|(name, route, about)| async move {
-            let content = async { client.clone()?.get_patiently(route).await }.await;
+        let requests = SECTIONS.map(|(name, route, about)| async move {
+            let content = match client {
+                Ok(client) => client.get_patiently(route).await,
+                Err(error) => Err(error.clone()),
+            };
             Section {
                 name: name.to_owned(),
                 about,
                 content,
             }
         });
-        sections.extend(join_all(asked).await);
+        sections.extend(join_all(requests).await);
+
         match sections.first().map(|first| &first.content) {
-            Some(Err(failure)) if sections.iter().all(|section| section.content.is_err()) => Err(failure.clone()),
+            Some(Err(error)) if sections.iter().all(|section| section.content.is_err()) => Err(error.clone()),
             _ => Ok(sections),
         }
     }
@@ -160,9 +169,10 @@ fn document(sections: &[Section]) -> Value {
     for section in sections {
         all.insert(
             section.name.clone(),
-            section.content.clone().unwrap_or_else(|failure| failure.json()),
+            section.content.clone().unwrap_or_else(|error| error.json()),
         );
     }
+
     let mut all = Value::Object(all);
     redact(&mut all);
     all
@@ -184,7 +194,7 @@ fn overview(sections: &[Section]) -> String {
             output::bytes(format!("{content:#}").len() as u64),
             section.about.to_owned(),
         ],
-        Err(failure) => vec![section.name.clone(), "missing".to_owned(), failure.message.clone()],
+        Err(error) => vec![section.name.clone(), "missing".to_owned(), error.message.clone()],
     };
     format!(
         "{}\n\nPasswords and keys are removed. Names of hosts, users and collections stay, and logs may quote an _id or a \
@@ -201,6 +211,7 @@ fn end_of(path: &Path) -> io::Result<Vec<String>> {
     if skipped > 0 {
         file.seek(SeekFrom::Start(skipped))?;
     }
+
     let mut bytes = Vec::new();
     let is_full = file.take(SUPPORT_LOG_FILE_MAX_BYTES).read_to_end(&mut bytes)? as u64 == SUPPORT_LOG_FILE_MAX_BYTES;
     let text = String::from_utf8_lossy(&bytes);

@@ -101,7 +101,8 @@ fn every_command_that_a_message_names_exists_with_its_options() {
     let code = ["src", "actors", "cluster", "config", "crates"]
         .map(|directory| code_below(&root.join(directory)))
         .concat();
-    let (mut all, mut seen) = (Cli::command(), 0);
+    let mut all = Cli::command();
+    let mut seen = 0;
     all.build();
     for advice in code
         .split("`headwater ")

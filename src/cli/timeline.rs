@@ -42,6 +42,7 @@ impl Timeline {
         if let Some(name) = &self.name {
             return format.print(&of(client, name).await?, text);
         }
+
         let views: Vec<DeploymentView> = client.get("/api/v1/deployments").await?;
         let mut all = Vec::new();
         for DeploymentView { name, .. } in views {
@@ -66,7 +67,7 @@ fn all_text(all: &[Named]) -> String {
         all => {
             let texts = all
                 .iter()
-                .map(|one| format!("== {}\n{}", one.deployment, text(&one.timeline)));
+                .map(|named| format!("== {}\n{}", named.deployment, text(&named.timeline)));
             texts.collect::<Vec<_>>().join("\n\n")
         }
     }
@@ -80,6 +81,7 @@ fn text(timeline: &TimelineView) -> String {
         Some(_) => restore_point::short_position,
         None => restore_point::position,
     };
+
     let row = |range: &TimelineRange| {
         let length = range.range.to.t.saturating_sub(range.range.from.t);
         let set = if has_several_incarnations {
@@ -95,11 +97,14 @@ fn text(timeline: &TimelineView) -> String {
             seconds(u64::from(length)),
         ]
     };
+
     let rows = timeline.ranges.iter().map(row).collect();
     let header = ["replica set", "any point in time from", "to", "length"];
     let mut ranges = table(&header, rows, "Nothing can be restored yet; see headwater status.");
+
     for range in &timeline.whole_cluster {
-        let (from, to) = (restore_point::position(range.from), restore_point::position(range.to));
+        let from = restore_point::position(range.from);
+        let to = restore_point::position(range.to);
         ranges.push_str(&format!("\nthe whole cluster: any point in time from {from} to {to}"));
     }
     if let Some(range) = timeline.ranges.iter().find(|range| range.damaged) {

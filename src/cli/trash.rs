@@ -66,11 +66,13 @@ impl Trash {
                     CommandError::new(Exit::NotFound, format!("there is no trash entry {id}"))
                         .help("`headwater trash list` lists them")
                 })?;
+
                 let about = format!(
                     "{}: {}. After the purge that cannot be reverted.",
                     entry.deployment, entry.what
                 );
                 confirm::typed(&about, entry.deployment.as_str(), yes)?;
+
                 let seal = key.seal_purge(&entry);
                 let entry: TrashEntryView = client.post(&format!("{PATH}/{id}/purge"), &TrashPurge { seal }).await?;
                 format.print(&entry, |entry| match entry.kind.as_str() {
@@ -85,7 +87,7 @@ impl Trash {
 /// The trash. A daemon of an earlier release has none.
 pub async fn read(client: &Client) -> Outcome<TrashView> {
     match client.get(PATH).await {
-        Err(failure) if failure.exit == Exit::NotFound => Ok(TrashView::default()),
+        Err(error) if error.exit == Exit::NotFound => Ok(TrashView::default()),
         answer => answer,
     }
 }
@@ -114,7 +116,7 @@ fn restored(entry: &TrashEntryView) -> String {
 
 fn list(view: &TrashView) -> String {
     let row = |entry: &TrashEntryView| {
-        let known = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+        let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let until = match entry.held_by.first() {
             Some(number) => format!("the release of hold {number}"),
             None => entry.until.clone(),
@@ -123,13 +125,14 @@ fn list(view: &TrashView) -> String {
             entry.id.to_string(),
             entry.deployment.to_string(),
             entry.what.clone(),
-            known(&entry.by),
-            known(&entry.deleted),
+            or_dash(&entry.by),
+            or_dash(&entry.deleted),
             until,
         ]
     };
     let header = ["id", "deployment", "what", "by", "at", "kept until"];
     let entries = table(&header, view.entries.iter().map(row).collect(), "The trash is empty.");
+
     let delay = match (view.delay_seconds, view.next_delay_seconds) {
         (None | Some(0), _) => {
             "Deletions are immediately permanent: set store.deletionDelay to keep them in the trash.".to_owned()

@@ -26,7 +26,7 @@ fn without_variables(command: Command, is_ignored: fn(&OsStr) -> bool) -> Comman
             argument
         }
     });
-    command.mut_subcommands(|below| without_variables(below, is_ignored))
+    command.mut_subcommands(|subcommand| without_variables(subcommand, is_ignored))
 }
 
 fn is_set_to_nothing(variable: &OsStr) -> bool {

@@ -39,7 +39,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Whether a flag gives it, and not only the variable.
+    /// Whether a flag gives the connection string or its login, and not only the variable.
     pub fn is_on_command_line(&self) -> bool {
         // The value cannot tell, since a script may pass the variable to the flag.
         let is_flag = |argument: &str| matches!(argument.split('=').next(), Some("--uri" | "--user"));
@@ -55,6 +55,7 @@ impl Source {
             file_flag: "--uri-file",
             variable: "HEADWATER_SOURCE_URI",
         };
+
         // A file named on the command line counts more than a variable that was set for all commands.
         let is_of_environment = typed::variable(NAMES.variable) == self.uri;
         let uri = match (&self.uri, &self.uri_file) {
@@ -67,13 +68,13 @@ impl Source {
             (_, Some(file)) => from_file(file)?,
             (uri, None) => uri.clone().unwrap_or_default(),
         };
+
         let user = self.user_file.as_deref().map(secret_in_file).transpose()?;
         let password = self.password_file.as_deref().map(secret_in_file).transpose()?;
         let password = password.or_else(|| secret_in_variable("HEADWATER_SOURCE_PASSWORD"));
-        let whole = headwater_mongo::with_login(&uri, user.as_deref().or(self.user.as_deref()), password.as_deref());
-        NAMES.with_password(
-            whole.map_err(|fault| CommandError::new(Exit::Usage, format!("cannot add the login: {fault}")))?,
-        )
+        let uri = headwater_mongo::with_login(&uri, user.as_deref().or(self.user.as_deref()), password.as_deref())
+            .map_err(|error| CommandError::new(Exit::Usage, format!("cannot add the login: {error}")))?;
+        NAMES.with_password(uri)
     }
 }
 
@@ -83,7 +84,7 @@ pub fn secret_in_file(path: &Path) -> Outcome<String> {
     secret.ok_or_else(|| CommandError::new(Exit::Usage, format!("{} is empty", path.display())))
 }
 
-/// The same in a variable; `None` if it is unset or empty.
+/// A user or a password in a variable; `None` if it is unset or empty.
 pub fn secret_in_variable(name: &str) -> Option<String> {
     written::secret(&std::env::var(name).ok()?).map(str::to_owned)
 }
@@ -112,10 +113,12 @@ impl Names {
         if !std::io::stdin().is_terminal() {
             return Err(self.no_password(&user));
         }
+
         // The prompt names the hosts: the servers of a sharded cluster may have users of the same name.
         let hosts = redact::hosts(&uri);
         let typed = rpassword::prompt_password(format!("Password of the MongoDB user {user} at {hosts}: "));
-        let typed = typed.map_err(|e| CommandError::new(Exit::Failed, format!("cannot read the password: {e}")))?;
+        let typed =
+            typed.map_err(|error| CommandError::new(Exit::Failed, format!("cannot read the password: {error}")))?;
         if typed.is_empty() {
             Err(CommandError::new(
                 Exit::Interrupted,
@@ -189,6 +192,7 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
             targets.extend(found);
         }
     }
+
     if targets.is_empty() {
         let message = format!("{} does not contain connection strings", path.display());
         Err(CommandError::new(Exit::Usage, message).help(HELP))
@@ -200,13 +204,15 @@ pub fn targets_from_file(path: &Path) -> Outcome<Vec<Target>> {
 /// Reads a small file; `-` is standard input. `action` is for the error.
 fn text_of(path: &Path, action: &str) -> Outcome<String> {
     let mut bytes = Vec::new();
-    if path.as_os_str() == "-" {
+    let read = if path.as_os_str() == "-" {
         std::io::stdin().lock().take(FILE_MAX_BYTES).read_to_end(&mut bytes)
     } else {
         std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes))
-    }
-    .and_then(|_| written::text(&bytes).map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e)))
-    .map_err(|e| file_error(action, path, &e))
+    };
+    read.and_then(|_| {
+        written::text(&bytes).map_err(|error| std::io::Error::new(std::io::ErrorKind::InvalidData, error))
+    })
+    .map_err(|error| file_error(action, path, &error))
 }
 
 #[cfg(test)]

@@ -34,8 +34,8 @@ fn typed_subcommands<'a>(program: &'a Command, arguments: &[OsString]) -> Vec<&'
     let mut words = arguments.iter().skip(1).map(|word| word.to_string_lossy());
     while let Some(word) = words.next() {
         let command = path.last().copied().unwrap_or(program);
-        if let Some(below) = command.find_subcommand(&*word) {
-            path.push(below);
+        if let Some(subcommand) = command.find_subcommand(&*word) {
+            path.push(subcommand);
             continue;
         }
 

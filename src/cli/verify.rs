@@ -8,8 +8,8 @@ use clap::Subcommand;
 use headwater_client::client::Client;
 use headwater_client::failure::Outcome;
 
-use crate::cli::verify::data::{Compared, Past, Stored};
-use crate::cli::verify::restore::Tested;
+use crate::cli::verify::data::{VerifyData, VerifySource, VerifyStatus};
+use crate::cli::verify::restore::VerifyRestore;
 use crate::output::Format;
 
 /// Verify that backups are intact and can be restored.
@@ -36,33 +36,33 @@ pub enum Verify {
   headwater verify data shop --full --copy vault
   # Only one member of a sharded cluster
   headwater verify data shop/sh0\n")]
-    Data(Stored),
+    Data(VerifyData),
     /// Run a replay check: a point in time is built in two ways, which must agree. `restore --verify` tests with a server
     #[command(before_help = "Examples:
   headwater verify restore shop
   headwater verify restore shop --at -15m
   headwater verify restore shop/sh0\n")]
-    Restore(Tested),
+    Restore(VerifyRestore),
     /// Compare the backup with its source and repair the backup. Covers all definitions and a subset of the documents,
     /// or all with --full
     #[command(before_help = "Examples:
   headwater verify source shop
   headwater verify source shop --full
   headwater verify source shop --full --dry-run\n")]
-    Source(Compared),
+    Source(VerifySource),
     /// Show recent verifications, their schedule, and known damage
     #[command(before_help = "Examples:\n  headwater verify status shop\n")]
-    Status(Past),
+    Status(VerifyStatus),
 }
 
 impl Verify {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         match self {
-            Verify::Data(stored) => stored.run(client, format).await,
-            Verify::Restore(tested) => tested.run(client, format).await,
-            Verify::Source(compared) => compared.run(client, format).await,
-            Verify::Status(past) => past.run(client, format).await,
+            Verify::Data(command) => command.run(client, format).await,
+            Verify::Restore(command) => command.run(client, format).await,
+            Verify::Source(command) => command.run(client, format).await,
+            Verify::Status(command) => command.run(client, format).await,
         }
     }
 }

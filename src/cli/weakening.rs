@@ -1,4 +1,4 @@
-//! Says how a change of settings weakens the protection of a deployment, so that a terminal can ask first. Pure.
+//! Says how a change of settings weakens the protection of a deployment, so that a terminal can ask first. No I/O.
 
 use headwater_model::retention::{PERIODS, Retention};
 use headwater_model::{DeploymentName, NamespaceFilter};
@@ -15,7 +15,13 @@ pub fn of_retention(name: &DeploymentName, before: Retention, after: Retention) 
             period.of(after)
         ));
     }
-    (!shorter.is_empty()).then(|| format!("This shortens the retention of {name}: {}.", shorter.join(", ")))
+    if shorter.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "This shortens the retention of {name}: {}.",
+        shorter.join(", ")
+    ))
 }
 
 /// `None` if the patterns alone show that no collection leaves the backup.
@@ -24,8 +30,12 @@ pub fn of_filter(name: &DeploymentName, before: &NamespaceFilter, after: &Namesp
     let drops_an_include = before.include.iter().any(|pattern| !after.include.contains(pattern));
     let includes_less = !after.include.is_empty() && (before.include.is_empty() || drops_an_include);
 
-    (excludes_more || includes_less)
-        .then(|| format!("The backup of {name} will keep {after}. Until now, it has kept {before}."))
+    if !excludes_more && !includes_less {
+        return None;
+    }
+    Some(format!(
+        "The backup of {name} will keep {after}. Until now, it has kept {before}."
+    ))
 }
 
 /// What `--new-source` ends.

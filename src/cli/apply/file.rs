@@ -30,7 +30,8 @@ pub enum Origin<'a> {
     Variable(&'a str),
 }
 
-/// What is kept there. Blanks and quotes belong to a user or a password, but not to a connection string.
+/// The kind of value that a file or variable holds.
+/// Blanks and quotes belong to a user or a password, but not to a connection string.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Uri,
@@ -101,11 +102,14 @@ impl Filter {
             if text.contains("://") {
                 Err("a connection string is not a pattern".to_owned())
             } else {
-                Pattern::new(text).map_err(|fault| fault.to_string())
+                Pattern::new(text).map_err(|error| error.to_string())
             }
         };
-        let patterns =
-            |key, all: &[Scalar]| Result::from_iter(all.iter().filter_map(|one| one.get(key, pattern).transpose()));
+        let patterns = |key, values: &[Scalar]| {
+            let parsed = values.iter().filter_map(|value| value.get(key, pattern).transpose());
+            parsed.collect::<Result<Vec<_>, _>>()
+        };
+
         let filter = NamespaceFilter {
             include: patterns("include", &self.include)?,
             exclude: patterns("exclude", &self.exclude)?,
@@ -127,18 +131,25 @@ struct Schedule {
 pub fn parse(text: &str, fetch: Fetch<'_>) -> Result<Vec<Wanted>, String> {
     let file = yaml::read::<File>(text)?.filter(|file| !file.deployments.is_empty());
     let file = file.ok_or("the file has no deployments; name at least one under `deployments:`")?;
+
     let mut wanted = BTreeMap::new();
     for (name, entry) in file.deployments {
-        let name = DeploymentName::new(written::value(&name)).map_err(|e| yaml::without_uris(&e.to_string()))?;
-        let named = |fault| format!("deployment {name}: {fault}");
-        let one = Wanted {
+        let name =
+            DeploymentName::new(written::value(&name)).map_err(|error| yaml::without_uris(&error.to_string()))?;
+        let with_name = |error| format!("deployment {name}: {error}");
+        let deployment = Wanted {
             name: name.clone(),
-            uri: entry.uri(fetch).map_err(named)?,
-            encrypt: entry.encrypt.get("encrypt", on_or_off).map_err(named)?,
-            filter: entry.filter.as_ref().map(Filter::parse).transpose().map_err(named)?,
-            schedule: entry.schedule(&name).map_err(named)?,
+            uri: entry.uri(fetch).map_err(with_name)?,
+            encrypt: entry.encrypt.get("encrypt", on_or_off).map_err(with_name)?,
+            filter: entry
+                .filter
+                .as_ref()
+                .map(Filter::parse)
+                .transpose()
+                .map_err(with_name)?,
+            schedule: entry.schedule(&name).map_err(with_name)?,
         };
-        if wanted.insert(name.clone(), one).is_some() {
+        if wanted.insert(name.clone(), deployment).is_some() {
             return Err(format!("deployment {name} appears twice"));
         }
     }
@@ -149,7 +160,8 @@ pub fn parse(text: &str, fetch: Fetch<'_>) -> Result<Vec<Wanted>, String> {
 fn one_of(
     key: &str,
     inline: Option<String>,
-    [file, variable]: [&Scalar; 2],
+    file: &Scalar,
+    variable: &Scalar,
     part: Part,
     fetch: Fetch<'_>,
 ) -> Result<Option<String>, String> {
@@ -165,6 +177,7 @@ fn one_of(
         file.get(&format!("{key}File"), |name| from(name, Origin::File(name)))?,
         variable.get(&format!("{key}Env"), |name| from(name, Origin::Variable(name)))?,
     ];
+
     let mut given = given.into_iter().flatten();
     match (given.next(), given.next()) {
         (value, None) => Ok(value),
@@ -174,37 +187,44 @@ fn one_of(
 
 impl Deployment {
     fn uri(&self, fetch: Fetch<'_>) -> Result<String, String> {
-        let inline = |uri: &str| match redact::has_secret(uri) {
-            true => Err(
-                "a password does not belong in this file; use passwordFile, passwordEnv, uriFile or uriEnv".to_owned(),
-            ),
-            false if uri.starts_with('$') || uri.contains("${") => {
+        let inline = |uri: &str| {
+            if redact::has_secret(uri) {
+                Err(
+                    "a password does not belong in this file; use passwordFile, passwordEnv, uriFile or uriEnv"
+                        .to_owned(),
+                )
+            } else if uri.starts_with('$') || uri.contains("${") {
                 Err("variables are not expanded; use uriEnv".to_owned())
+            } else {
+                Ok(uri.to_owned())
             }
-            false => Ok(uri.to_owned()),
         };
         let uri = one_of(
             "uri",
             self.uri.get("uri", inline)?,
-            [&self.uri_file, &self.uri_env],
+            &self.uri_file,
+            &self.uri_env,
             Part::Uri,
             fetch,
         )?;
         let uri = uri.ok_or("set exactly one of uri, uriFile and uriEnv")?;
+
         let user = self.user.get("user", |user| Ok(user.to_owned()))?;
-        let user = one_of("user", user, [&self.user_file, &self.user_env], Part::Login, fetch)?;
+        let user = one_of("user", user, &self.user_file, &self.user_env, Part::Login, fetch)?;
         let password = one_of(
             "password",
             None,
-            [&self.password_file, &self.password_env],
+            &self.password_file,
+            &self.password_env,
             Part::Login,
             fetch,
         )?;
+
         let uri = headwater_mongo::with_login(&uri, user.as_deref(), password.as_deref())?;
         if headwater_mongo::lacks_password(&uri).is_some() {
             return Err("the connection string has a user but no password; set passwordFile or passwordEnv".to_owned());
         }
-        headwater_mongo::check(&uri).map_err(|fault| format!("the connection string is invalid: {fault}"))?;
+        headwater_mongo::check(&uri).map_err(|error| format!("the connection string is invalid: {error}"))?;
         Ok(uri)
     }
 
@@ -213,19 +233,20 @@ impl Deployment {
             schedule, retention, ..
         } = self;
         let reference = schedule.reference_time.get("referenceTime", schedule::reference)?;
-        let (reference, its_zone) = reference.map_or((None, None), |found| (Some(found.time), found.zone));
-        let zone = schedule.zone.get("zone", |zone| match its_zone {
+        let (reference, reference_zone) = reference.map_or((None, None), |found| (Some(found.time), found.zone));
+        let zone = schedule.zone.get("zone", |zone| match reference_zone {
             Some(_) => Err("referenceTime has a time zone too; remove one of them".to_owned()),
             None => Ok(zone.to_owned()),
         })?;
+
         let change = ScheduleChange {
             interval_seconds: schedule.interval.get("interval", deployment::interval_seconds)?,
             reference,
-            zone: zone.or(its_zone),
+            zone: zone.or(reference_zone),
             retention: retention.parse(|period, value| value.get(period.name, parser(period.unit)))?,
             stop_balancer: schedule.stop_balancer.get("stopBalancer", on_or_off)?,
         };
-        headwater_api::check_schedule(name, &change).map_err(|fault| yaml::without_uris(&fault))?;
+        headwater_api::check_schedule(name, &change).map_err(|error| yaml::without_uris(&error))?;
         Ok(change)
     }
 }

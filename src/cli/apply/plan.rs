@@ -68,10 +68,10 @@ pub struct Entry {
     pub warnings: Vec<String>,
     pub errors: Vec<String>,
     pub applied: bool,
-    /// What a terminal asks about first.
+    /// The changes that weaken the protection, which a user at a terminal must confirm.
     #[serde(skip)]
     pub weakenings: Vec<String>,
-    /// These hold the password.
+    /// The requests to send. They are never printed, since they hold the password.
     #[serde(skip)]
     pub requests: Vec<Request>,
 }
@@ -79,12 +79,14 @@ pub struct Entry {
 /// Plans one deployment.
 pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry {
     let (before, after) = match current {
-        Some(current) => (complete(&current.schedule), complete(&current.preview)),
+        Some(current) => (as_change(&current.schedule), as_change(&current.preview)),
         None => (ScheduleChange::default(), wanted.schedule.clone()),
     };
-    let known = current.map(|current| &current.deployment);
-    let shown = redact::uri(&wanted.uri);
-    let is_moved = known.is_some_and(|known| known.uri != shown || new_source);
+    let existing = current.map(|current| &current.deployment);
+    let is_new = existing.is_none();
+    let redacted_uri = redact::uri(&wanted.uri);
+    let is_moved = existing.is_some_and(|existing| existing.uri != redacted_uri || new_source);
+
     let mut requests = vec![if is_moved {
         Request::Source(ChangeSource {
             uri: wanted.uri.clone(),
@@ -94,48 +96,54 @@ pub fn of(wanted: &Wanted, current: Option<&Current>, new_source: bool) -> Entry
         Request::Add(AddDeployment {
             name: wanted.name.clone(),
             uri: wanted.uri.clone(),
-            snapshot_interval_seconds: after.interval_seconds.filter(|_| known.is_none()),
+            snapshot_interval_seconds: if is_new { after.interval_seconds } else { None },
             encrypt: wanted.encrypt,
-            filter: wanted.filter.clone().filter(|_| known.is_none()),
-            stop_balancer: known.is_none() && after.stop_balancer == Some(true),
+            filter: if is_new { wanted.filter.clone() } else { None },
+            stop_balancer: is_new && after.stop_balancer == Some(true),
         })
     }];
     if before != after {
         requests.push(Request::Schedule(schedule_request(&wanted.schedule, &before, &after)));
     }
+
     let old = settings(
-        known.map(|known| known.uri.clone()),
-        known.map(|known| known.encryption.is_some()),
+        existing.map(|existing| existing.uri.clone()),
+        existing.map(|existing| existing.encryption.is_some()),
         &before,
     );
-    let mut changes: Vec<Change> = std::iter::zip(old, settings(Some(shown), wanted.encrypt, &after))
+    let mut changes: Vec<Change> = std::iter::zip(old, settings(Some(redacted_uri), wanted.encrypt, &after))
         .filter(|(old, new)| old != new)
         .filter_map(|((key, from), (_, to))| Some(Change { key, from, to: to? }))
         .collect();
-    if let Some(filter) = wanted
-        .filter
-        .as_ref()
-        .filter(|filter| known.is_none_or(|known| known.filter != **filter))
+
+    if let Some(filter) = &wanted.filter
+        && existing.is_none_or(|existing| existing.filter != *filter)
     {
-        let (from, to) = (known.map(|known| known.filter.to_string()), filter.to_string());
         changes.push(Change {
             key: "filter".to_owned(),
-            from,
-            to,
+            from: existing.map(|existing| existing.filter.to_string()),
+            to: filter.to_string(),
         });
-        // It comes first, so that a new source is never read without it.
-        requests.splice(..0, known.map(|_| Request::Filter(filter.clone())));
+        if !is_new {
+            // The filter comes first, so that a new source is never read without it.
+            requests.insert(0, Request::Filter(filter.clone()));
+        }
     }
+
     let mut notes = current.map_or_else(Vec::new, |current| notes(current, new_source));
-    if let Some(known) = known.filter(|known| wanted.filter.is_none() && !known.filter.is_empty()) {
+    if let Some(existing) = existing
+        && wanted.filter.is_none()
+        && !existing.filter.is_empty()
+    {
         notes.push(format!(
             "its filter still keeps {}; `filter: {{}}` removes it",
-            known.filter
+            existing.filter
         ));
     }
+
     Entry {
         name: wanted.name.clone(),
-        action: match known {
+        action: match existing {
             None => Action::Add,
             Some(_) if is_moved || !changes.is_empty() => Action::Update,
             Some(_) => Action::Unchanged,
@@ -168,7 +176,8 @@ pub fn check(entries: &[Entry]) -> Outcome {
 fn schedule_request(wanted: &ScheduleChange, before: &ScheduleChange, after: &ScheduleChange) -> ScheduleChange {
     let mut request = wanted.clone();
     if (&before.reference, &before.zone) == (&after.reference, &after.zone) {
-        (request.reference, request.zone) = (None, None);
+        request.reference = None;
+        request.zone = None;
     }
     request
 }
@@ -181,6 +190,7 @@ fn conflicts(wanted: &Wanted, current: &Current) -> Vec<String> {
     {
         found.push("encryption is fixed when a deployment is added. Correct `encrypt`, or use a new name".to_owned());
     }
+
     // A deployment that no agent has reached has nothing to lose.
     let has_backups = !current.deployment.replica_sets.is_empty() || !current.schedule.snapshots.is_empty();
     let hours = current.preview.retention.point_in_time_window_hours;
@@ -213,6 +223,7 @@ fn notes(current: &Current, new_source: bool) -> Vec<String> {
         "the backup was stopped; unless it only lacked its password after a recovery, it needs `headwater deployment restart {}`",
         current.deployment.name
     );
+
     let notes = [
         is_shorter.then_some("the shorter retention applies to new snapshots; existing ones keep their expiry dates"),
         new_source.then_some("a new initial sync starts, and the snapshots stay"),
@@ -221,7 +232,7 @@ fn notes(current: &Current, new_source: bool) -> Vec<String> {
     notes.into_iter().flatten().map(str::to_owned).collect()
 }
 
-fn complete(view: &ScheduleView) -> ScheduleChange {
+fn as_change(view: &ScheduleView) -> ScheduleChange {
     ScheduleChange {
         interval_seconds: Some(view.interval_seconds),
         reference: Some(view.reference.clone()),
@@ -232,20 +243,20 @@ fn complete(view: &ScheduleView) -> ScheduleChange {
 }
 
 /// Every setting as the file would spell it.
-fn settings(uri: Option<String>, encrypt: Option<bool>, of: &ScheduleChange) -> Vec<(String, Option<String>)> {
-    let interval = of.interval_seconds.map(|s| duration_text(s.saturating_mul(1000)));
+fn settings(uri: Option<String>, encrypt: Option<bool>, schedule: &ScheduleChange) -> Vec<(String, Option<String>)> {
+    let interval = schedule.interval_seconds.map(|s| duration_text(s.saturating_mul(1000)));
     let general = [
         ("uri", uri),
         ("encrypt", encrypt.map(|on| on.to_string())),
         ("schedule.interval", interval),
-        ("schedule.referenceTime", of.reference.clone()),
-        ("schedule.zone", of.zone.clone()),
-        ("schedule.stopBalancer", of.stop_balancer.map(|on| on.to_string())),
+        ("schedule.referenceTime", schedule.reference.clone()),
+        ("schedule.zone", schedule.zone.clone()),
+        ("schedule.stopBalancer", schedule.stop_balancer.map(|on| on.to_string())),
     ];
 
     let mut settings = Vec::from(general.map(|(key, value)| (key.to_owned(), value)));
     for period in PERIODS {
-        let count = of.retention.get(period);
+        let count = schedule.retention.get(period);
         let value = count.map(|count| format!("{count}{}", period.unit.suffix()));
         settings.push((format!("retention.{}", period.name), value));
     }

@@ -15,7 +15,11 @@ pub struct Report {
 
 impl Report {
     pub fn text(&self) -> String {
-        let mut lines = Vec::from_iter(self.dry_run.then(|| preview::HEAD.to_owned()));
+        let mut lines = Vec::new();
+        if self.dry_run {
+            lines.push(preview::HEAD.to_owned());
+        }
+
         for entry in &self.deployments {
             let verb = match (entry.action, entry.applied) {
                 _ if !entry.errors.is_empty() => "failed",
@@ -34,11 +38,13 @@ impl Report {
             lines.extend(entry.warnings.iter().map(|warning| format!("  warning: {warning}")));
             lines.extend(entry.errors.iter().map(|error| format!("  error: {error}")));
         }
+
         lines.extend(
             self.not_in_file
                 .iter()
                 .map(|name| format!("{name}: not in the file, left as it is")),
         );
+
         if self.deployments.iter().any(|entry| entry.action != Action::Add) {
             lines.push(
                 "\nChanges to credentials and connection options take effect too, but are not listed.".to_owned(),

@@ -22,34 +22,52 @@ pub async fn run(command: &Apply, global: &Global) -> Outcome {
     if command.file.as_os_str() == "-" {
         return Err(CommandError::new(Exit::Usage, "--watch cannot read standard input again").help("name a file"));
     }
+
+    // Fail at once if the connection options are wrong.
     global.client()?;
     let mut wanted = command.read()?;
+
     let follow = async {
-        let (mut due, mut pause, mut reported) = (Some(Instant::now()), READ_EVERY, None);
+        // When to apply the file next. `None` while its current content is applied.
+        let mut due = Some(Instant::now());
+        let mut pause = READ_EVERY;
+        let mut reported_error: Option<String> = None;
         loop {
             if due.is_some_and(|due| due <= Instant::now()) {
                 // The key and the authorities may have been renewed too.
-                let applied = async { command.apply(&global.client()?, &wanted, global.output).await }.await;
-                due = applied.err().map(|failure| {
+                let outcome = match global.client() {
+                    Ok(client) => command.apply(&client, &wanted, global.output).await,
+                    Err(error) => Err(error),
+                };
+                due = None;
+                if let Err(error) = outcome {
                     pause = LONGEST_PAUSE.min(pause * 2);
-                    errln!("error: {}; trying again in {} s", failure.one_line(), pause.as_secs());
-                    Instant::now() + pause
-                });
+                    errln!("error: {}; trying again in {} s", error.one_line(), pause.as_secs());
+                    due = Some(Instant::now() + pause);
+                }
             }
+
             tokio::time::sleep(READ_EVERY).await;
-            let (found, fault) = match command.read() {
-                Ok(found) => (Some(found), None),
-                Err(failure) => (None, Some(failure.one_line())),
-            };
-            if let Some(fault) = fault.as_ref().filter(|_| fault != reported) {
-                errln!("error: {fault}; waiting for a change");
-            }
-            reported = fault;
-            if let Some(found) = found.filter(|found| *found != wanted) {
-                (wanted, due, pause) = (found, Some(Instant::now()), READ_EVERY);
+            match command.read() {
+                Ok(found) => {
+                    reported_error = None;
+                    if found != wanted {
+                        wanted = found;
+                        due = Some(Instant::now());
+                        pause = READ_EVERY;
+                    }
+                }
+                Err(error) => {
+                    let message = error.one_line();
+                    if reported_error.as_ref() != Some(&message) {
+                        errln!("error: {message}; waiting for a change");
+                    }
+                    reported_error = Some(message);
+                }
             }
         }
     };
+
     tokio::select! {
         () = signals::stop_requested() => Ok(()),
         never = follow => never,

@@ -81,6 +81,7 @@ impl Recover {
     /// Runs the command.
     pub async fn run(self, global: Global) -> Outcome {
         logging::start(logging::LogFormat::Text, true);
+
         let text = |path: &PathBuf| path.display().to_string();
         let flags = [
             (settings_keys::NODE_DIR, "--dir", self.dir.as_ref().map(text)),
@@ -97,20 +98,23 @@ impl Recover {
             owner::require_of_node(&settings)?;
             recover::require_fresh(&settings.dir).await?;
         }
+
         let access = if self.dry_run { Access::Read } else { Access::Write };
         let mut recovery = Recovery::open(&settings, access, None).await?;
         recovery.check().await?;
-        let plan = recovery.plan().map_err(|nothing| {
-            let failure = CommandError::new(Exit::NotFound, nothing.to_string());
-            failure.help("pass the same --store and settings file that the lost daemons used")
+        let plan = recovery.plan().map_err(|error| {
+            let error = CommandError::new(Exit::NotFound, error.to_string());
+            error.help("pass the same --store and settings file that the lost daemons used")
         })?;
+
         let format = global.output;
         if self.dry_run {
             print_report(format, &plan.report, None)?;
             return completeness(&plan.report);
         }
+
         if !self.yes {
-            errln!("{}\n", shown(&plan.report));
+            errln!("{}\n", report_text(&plan.report));
         }
         let former = plan.report.former_cluster.as_deref().unwrap_or("recover");
         let about = format!(
@@ -118,20 +122,23 @@ impl Recover {
             settings.store
         );
         confirm::typed(&about, former, self.yes)?;
+
         if !self.force
             && let Some(object) = recovery.sign_of_life(KNOCK_ANSWERED_WITHIN).await?
         {
             let message = format!("the former cluster is still running: it just wrote {object}; nothing was done");
-            let failure = CommandError::new(Exit::Conflict, message);
-            return Err(failure.help("use that cluster, or stop its daemons first; --force revokes their access"));
+            let error = CommandError::new(Exit::Conflict, message);
+            return Err(error.help("use that cluster, or stop its daemons first; --force revokes their access"));
         }
+
         let begun = recovery.begin(&settings, &plan).await?;
         keys::of_node(&settings.dir)?;
         let cluster_key = keys::of_cluster(&settings.dir, settings.cluster_key.as_deref(), true)?;
         keys::keep_of_cluster(&settings.dir, &cluster_key)?;
+
         print_report(format, &plan.report, Some((&begun.cluster, settings.dir.as_path())))?;
         if format == Format::Table {
-            errln!("{}", next(&self.daemon_command(), &settings, &plan.report));
+            errln!("{}", next_steps(&self.daemon_command(), &settings, &plan.report));
         }
         completeness(&plan.report)
     }
@@ -165,7 +172,7 @@ fn print_report(format: Format, report: &Report, done: Option<(&String, &Path)>)
         not_read: &NOT_READ,
         report,
     };
-    format.print(&output, |output| shown(output.report))
+    format.print(&output, |output| report_text(output.report))
 }
 
 /// The exit code: success only if nothing is lost.
@@ -179,7 +186,7 @@ fn completeness(report: &Report) -> Outcome {
     }
 }
 
-fn shown(report: &Report) -> String {
+fn report_text(report: &Report) -> String {
     let unknown = "(unknown)";
     let mut out = format!(
         "store of cluster {}, read from {}\n\n",
@@ -189,12 +196,14 @@ fn shown(report: &Report) -> String {
             .as_deref()
             .unwrap_or("images and oplog, without a catalog")
     );
+
     let rows = report.deployments.iter().map(deployment_row).collect();
     out += &table(
         &["deployment", "source", "streams"],
         rows,
         "No deployment can be recovered.",
     );
+
     out += "\n\n";
     let rows = report.replica_sets.iter().map(set_row).collect();
     let header = [
@@ -207,12 +216,14 @@ fn shown(report: &Report) -> String {
         "snapshots",
     ];
     out += &table(&header, rows, "No replica set can be recovered.");
+
     if !report.losses.is_empty() {
         out += "\n\nlost, missing or damaged:";
         for loss in &report.losses {
             out += &format!("\n  {loss}");
         }
     }
+
     out += "\n\nnot read; `headwater verify data NAME` on a daemon reads them:";
     for part in NOT_READ {
         out += &format!("\n  {part}");
@@ -253,8 +264,9 @@ fn set_row(set: &SetReport) -> Vec<String> {
     ]
 }
 
-fn next(daemon: &str, settings: &Settings, report: &Report) -> String {
-    let (dir, address) = (&settings.dir, node::advertised(settings));
+fn next_steps(daemon: &str, settings: &Settings, report: &Report) -> String {
+    let dir = &settings.dir;
+    let address = node::advertised(settings);
     let path = |path: &Path| quoted(&path.display().to_string());
     let service = match settings.tls.as_ref().map(|tls| &tls.ca) {
         Some(Some(ca_file)) => format!("https://{address} --ca-file {}", path(ca_file)),
@@ -266,6 +278,7 @@ fn next(daemon: &str, settings: &Settings, report: &Report) -> String {
     } else {
         ""
     };
+
     let mut out = format!(
         "\nThe new cluster is created. next:\n  {daemon}\n  headwater agent --service {service} --key-file {agent}\n\
          {secrets}Keys are new: {admin} for you, {agent} for agents, {cluster} for the daemons that join.",

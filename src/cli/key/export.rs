@@ -52,33 +52,37 @@ struct Exported {
 impl Export {
     /// Runs the command.
     pub async fn run(self, format: Format) -> Outcome {
-        let folder = &self.to_dir;
-        if folder.exists() {
-            let failure = CommandError::new(Exit::Conflict, format!("{} already exists", folder.display()));
-            return Err(failure.help("choose another name: an older kit may have keys that this one lacks"));
+        let directory = &self.to_dir;
+        if directory.exists() {
+            let error = CommandError::new(Exit::Conflict, format!("{} already exists", directory.display()));
+            return Err(error.help("choose another name: an older kit may have keys that this one lacks"));
         }
+
         let flags = daemon::store_flags(self.store, self.master_key_file);
         let (settings, kit) = daemon::resolved(flags, self.config.as_deref(), |sources| {
             Ok((Settings::resolve(sources)?, Kit::plan(sources)?))
         })?;
+
         let mut files = vec![(recovery_kit::SETTINGS.to_owned(), kit.settings.clone())];
         files.extend(kit.second_settings.clone());
         for (name, file) in kit.copies.clone() {
-            let content = read_pem(&file).map_err(|e| file_error("read", &file, &e))?;
+            let content = read_pem(&file).map_err(|error| file_error("read", &file, &error))?;
             files.push((name, String::from_utf8_lossy(&content).into_owned()));
         }
+
         let deployments = recoverable(&settings).await?;
         files.insert(0, ("README.txt".to_owned(), kit.instructions(&deployments)));
         if !self.dry_run {
-            write(folder, &files)?;
+            write(directory, &files)?;
         }
+
         let exported = Exported {
             done: !self.dry_run,
             files: files.into_iter().map(|(name, _)| name).collect(),
             deployments,
             not_included: kit.not_included,
         };
-        format.print(&exported, |exported| shown(exported, folder))
+        format.print(&exported, |exported| exported_text(exported, directory))
     }
 }
 
@@ -86,14 +90,16 @@ impl Export {
 async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
     let help = "pass the settings of a daemon that has run: --config, or --store and --master-key-file";
     let empty = || CommandError::new(Exit::NotFound, format!("{} contains no backups", settings.store)).help(help);
-    // Opening a directory as a store would create folders in it, which the daemon's user may not be able to use.
-    if matches!(&settings.store, StoreUri::File(folder) if matches!(folder.join(layout::CLAIM).try_exists(), Ok(false)))
+
+    // Opening a directory as a store would create subdirectories in it, which the daemon's user may not be able to use.
+    if matches!(&settings.store, StoreUri::File(directory) if matches!(directory.join(layout::CLAIM).try_exists(), Ok(false)))
     {
         return Err(empty());
     }
+
     let recovery = Recovery::open(settings, Access::Read, None)
         .await
-        .map_err(|failure| failure.help(help))?;
+        .map_err(|error| error.help(help))?;
     let plan = recovery.plan().map_err(|_| empty())?;
     Ok(plan
         .report
@@ -103,19 +109,20 @@ async fn recoverable(settings: &Settings) -> Outcome<Vec<String>> {
         .collect())
 }
 
-fn write(folder: &Path, files: &[(String, String)]) -> Outcome {
-    std::fs::create_dir(folder).map_err(|e| file_error("create the directory", folder, &e))?;
+fn write(directory: &Path, files: &[(String, String)]) -> Outcome {
+    std::fs::create_dir(directory).map_err(|error| file_error("create the directory", directory, &error))?;
+
     // The instructions are written last, so a kit that has them is complete.
-    files
-        .iter()
-        .rev()
-        .try_for_each(|(name, text)| keys::write_private(&folder.join(name), text))?;
-    std::fs::File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(|e| file_error("write", folder, &e))
+    for (name, text) in files.iter().rev() {
+        keys::write_private(&directory.join(name), text)?;
+    }
+
+    std::fs::File::open(directory)
+        .and_then(|directory| directory.sync_all())
+        .map_err(|error| file_error("write", directory, &error))
 }
 
-fn shown(exported: &Exported, folder: &Path) -> String {
+fn exported_text(exported: &Exported, directory: &Path) -> String {
     let opened = if exported.deployments.is_empty() {
         "no deployment yet".to_owned()
     } else {
@@ -125,7 +132,7 @@ fn shown(exported: &Exported, folder: &Path) -> String {
         "{} {}: {}.\nThese settings and keys open the store, which has {opened}.\n\nNot in the kit:\n- {}\n\n\
          Keep the kit in a safe place, and export again after changing the master key or the store's credentials.",
         if exported.done { "Wrote" } else { "Would write" },
-        folder.display(),
+        directory.display(),
         exported.files.join(", "),
         exported.not_included.join("\n- "),
     )

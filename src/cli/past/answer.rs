@@ -38,6 +38,7 @@ impl Facts {
         if format == Format::Json {
             return;
         }
+
         for (name, position) in [("at", self.at), ("from", self.from), ("to", self.to)] {
             if let Some(position) = position {
                 output::remark(&format!("{name:4} {}", restore_point::position(position)));
@@ -64,7 +65,7 @@ pub struct Answer {
     pub facts: Facts,
     response: reqwest::Response,
     lines: VecDeque<Vec<u8>>,
-    /// The begin of a line whose end has not arrived.
+    /// The start of a line whose end has not arrived.
     partial: Vec<u8>,
     /// Shown on a terminal until the first result.
     spinner: ProgressBar,
@@ -95,7 +96,7 @@ impl Answer {
                 PastLine::Count(count) => self.facts.count = Some(count),
                 PastLine::Remark(remark) => self.facts.remarks.push(remark),
                 PastLine::Progress(read) => self.show_progress(read),
-                PastLine::Error(refusal) => break Err(refusal.into()),
+                PastLine::Error(error) => break Err(error.into()),
                 PastLine::End(read) => {
                     self.facts.bytes_read = read;
                     break Ok(None);
@@ -103,6 +104,7 @@ impl Answer {
                 result => break Ok(Some(result)),
             }
         };
+
         if !self.spinner.is_finished() {
             self.spinner.finish_and_clear();
         }
@@ -122,8 +124,9 @@ impl Answer {
     async fn line(&mut self) -> Outcome<PastLine> {
         loop {
             if let Some(line) = self.lines.pop_front() {
-                return serde_json::from_slice(&line).map_err(|e| headwater_client::client::unreadable(&e));
+                return serde_json::from_slice(&line).map_err(|error| headwater_client::client::unreadable(&error));
             }
+
             let Some(chunk) = next_piece(&mut self.response).await? else {
                 return Err(
                     CommandError::new(Exit::Unreachable, "the answer is incomplete").help("run the command again")

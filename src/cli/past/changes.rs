@@ -22,7 +22,7 @@ use crate::output::{Format, table_with_minor, terminal, times};
 
 /// The table shows so much of a list of paths; JSON has all.
 const FIELDS_WIDTH: usize = 40;
-/// It shows so many rows of each incident, and of ordinary changes, so that it fits a screen. A command names as many.
+/// The table shows this many rows of each incident, and of ordinary changes, so that it fits a screen. A command names as many.
 const ROWS_SHOWN: usize = 8;
 const NOTHING_STANDS_OUT: &str = "Nothing stands out. If you know of a mistake, give its rows to undo as --row ID, or narrow the search with\n\
                                   --ns-include, --op, --fields or --filter, which prints the command.";
@@ -70,7 +70,8 @@ impl Changes {
         }
 
         let mut answer = Answer::ask(client, &source, "changes", &request).await?;
-        let (mut bursts, mut incidents) = (Vec::new(), Vec::new());
+        let mut bursts = Vec::new();
+        let mut incidents = Vec::new();
         while let Some(line) = answer.next().await? {
             match line {
                 PastLine::Burst(burst) => bursts.push(*burst),
@@ -78,11 +79,13 @@ impl Changes {
                 _ => {}
             }
         }
+
         if !request.find_incidents {
             let remark = "a daemon is older than 0.4.0 and finds no incidents; select a row by the options of undo";
             answer.facts.remarks.push(remark.to_owned());
         }
         answer.facts.report(format);
+
         let mut result = json!(answer.facts);
         result["bursts"] = json!(bursts);
         result["incidents"] = json!(incidents);
@@ -103,13 +106,11 @@ impl Changes {
             if selection.is_narrowed() {
                 let is_whole = (bursts.len() as u64) < self.limit;
                 let found = found_selection(&selection, &answer.facts, &bursts, is_whole);
-                if !is_offered(&bursts, &incidents) {
-                    parts.extend(found.map(|found| {
-                        format!(
-                            "To take back all that this search has found:\n  {}",
-                            undo_command(&source, &found)
-                        )
-                    }));
+                if let Some(found) = found
+                    && !is_offered(&bursts, &incidents)
+                {
+                    let command = undo_command(&source, &found);
+                    parts.push(format!("To take back all that this search has found:\n  {command}"));
                 }
             } else if request.find_incidents && !bursts.is_empty() && incidents.iter().all(is_lesser) {
                 parts.push(NOTHING_STANDS_OUT.to_owned());
@@ -119,17 +120,19 @@ impl Changes {
     }
 }
 
-/// The place of the incident that has a row.
+/// The index of the incident to which a row belongs.
 fn incident_of(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
     incidents
         .iter()
-        .position(|one| one.id.is_some() && one.id == burst.incident)
+        .position(|incident| incident.id.is_some() && incident.id == burst.incident)
 }
 
-/// The place of the incident that leaves a row.
+/// The index of the incident whose undo would leave this row as it is.
 fn left_by(burst: &Burst, incidents: &[Incident]) -> Option<usize> {
-    let leaves = |one: &Incident| one.left.iter().any(|left| Some(&left.row) == burst.row.as_ref());
-    incidents.iter().position(|one| !is_lesser(one) && leaves(one))
+    let leaves = |incident: &Incident| incident.left.iter().any(|left| Some(&left.row) == burst.row.as_ref());
+    incidents
+        .iter()
+        .position(|incident| !is_lesser(incident) && leaves(incident))
 }
 
 fn note(burst: &Burst, incidents: &[Incident]) -> String {

@@ -40,7 +40,7 @@ pub fn value_at<'a>(fields: &[(String, &'a str)], path: &str) -> Option<&'a str>
             rest => {
                 let below = rest.strip_prefix('.')?;
                 let mut members = self::fields(value);
-                members.extend(items(value).enumerate().map(|(at, item)| (at.to_string(), item)));
+                members.extend(items(value).enumerate().map(|(index, item)| (index.to_string(), item)));
                 value_at(&members, below)
             }
         })
@@ -69,7 +69,7 @@ pub fn cell(value: &str) -> String {
     let wrappers = ["{\"$oid\":", "{\"$date\":", "{\"$numberDecimal\":"];
     let inner = wrappers
         .iter()
-        .find_map(|begin| value.strip_prefix(begin)?.strip_suffix('}'));
+        .find_map(|prefix| value.strip_prefix(prefix)?.strip_suffix('}'));
     serde_json::from_str(inner.unwrap_or(value)).unwrap_or_else(|_| value.to_owned())
 }
 

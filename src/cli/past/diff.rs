@@ -79,8 +79,11 @@ impl Diff {
             Second::PointInTime(at) => (at, false),
             Second::Source => (At::Latest, true),
         };
-        let given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
-        let given = given.or_else(|| typed::variable(URI.variable).filter(|_| to_source));
+        let mut given = uri::from_file_or(self.to_uri_file.as_deref(), self.to_uri)?;
+        if given.is_none() && to_source {
+            given = typed::variable(URI.variable);
+        }
+
         let request = DiffRequest {
             namespaces: self.ns,
             from: snapshot_id::of_point_in_time(client, &source.deployment, self.from).await?,
@@ -90,11 +93,13 @@ impl Diff {
             show: self.show,
             options: self.limits.options(&source),
         };
+
         let mut answer = Answer::ask(client, &source, "diff", &request).await?;
-        let (mut listing, mut collections) = (Listing::new(format, "documents"), Vec::new());
+        let mut listing = Listing::new(format, "documents");
+        let mut collections = Vec::new();
         while let Some(line) = answer.next().await? {
             match line {
-                PastLine::Difference(difference) => listing.add(&shown(&difference, format))?,
+                PastLine::Difference(difference) => listing.add(&difference_text(&difference, format))?,
                 PastLine::Collection(collection) => collections.push(collection),
                 _ => {}
             }
@@ -102,6 +107,7 @@ impl Diff {
                 return Ok(());
             }
         }
+
         answer.facts.report(format);
         if format != Format::Json {
             return print(&text(&collections));
@@ -112,7 +118,7 @@ impl Diff {
     }
 }
 
-fn shown(difference: &DocumentDiff, format: Format) -> String {
+fn difference_text(difference: &DocumentDiff, format: Format) -> String {
     let DocumentDiff {
         namespace,
         before,
@@ -124,6 +130,7 @@ fn shown(difference: &DocumentDiff, format: Format) -> String {
             &[("before", before), ("after", after)],
         );
     }
+
     let sides = [('-', before), ('+', after)].into_iter();
     let lines =
         sides.filter_map(|(sign, document)| Some(printable(&format!("{sign} {namespace} {}", document.as_ref()?))));
@@ -131,13 +138,13 @@ fn shown(difference: &DocumentDiff, format: Format) -> String {
 }
 
 fn text(collections: &[CollectionDiff]) -> String {
-    let row = |one: &CollectionDiff| {
+    let row = |collection: &CollectionDiff| {
         vec![
-            printable(&one.namespace),
-            one.added.to_string(),
-            one.removed.to_string(),
-            one.changed.to_string(),
-            one.definition.join(", "),
+            printable(&collection.namespace),
+            collection.added.to_string(),
+            collection.removed.to_string(),
+            collection.changed.to_string(),
+            collection.definition.join(", "),
         ]
     };
     let header = ["collection", "added", "removed", "changed", "definition"];

@@ -11,7 +11,7 @@ use super::{printable, quoted};
 use crate::cli::deployment_name::Named;
 use crate::output::pairs;
 
-/// A command names so many collections, and otherwise their databases.
+/// A command names at most this many collections, and otherwise their databases.
 const COLLECTIONS_NAMED: usize = 6;
 /// So many additions and small changes get a line.
 const LESSER_SHOWN: usize = 5;
@@ -33,7 +33,7 @@ pub(super) fn label(number: usize, incident: &Incident) -> String {
     }
 }
 
-/// Whether an incident is only listed, apart from those that destroy data.
+/// Whether an incident destroys no data, so that it gets a line in a list instead of a paragraph.
 pub(super) fn is_lesser(incident: &Incident) -> bool {
     incident.harm != Harm::Destruction && incident.selection.is_none()
 }
@@ -116,6 +116,7 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
     }
 
     let summary = printable(&incident.summary);
+    // The label begins with "incident", which gets a capital here.
     format!(
         "I{}: {summary}\n{}",
         &label(number, incident)[1..],
@@ -125,45 +126,46 @@ fn paragraph(source: &Named, number: usize, incident: &Incident) -> String {
 
 /// The commands that show the collections of an incident as they were before it.
 fn ways_to_read(source: &Named, incident: &Incident) -> Vec<(&'static str, String)> {
-    let (name, before, last) = (&source.deployment, Ts::from(incident.before), Ts::from(incident.last));
+    let name = &source.deployment;
+    let before = Ts::from(incident.before);
+    let last = Ts::from(incident.last);
+
     let is_system = |namespace: &str| {
         namespace
             .split_once('.')
             .is_some_and(|(_, name)| name.starts_with("system."))
     };
-    let parts = || incident.parts.iter().filter(|part| !is_system(&part.namespace));
-    let whole = |part: &str| Namespace::parse(part).map_or(part.to_owned(), |part| part.as_users_see().to_string());
-    let wholes = incident.parts.iter().map(|part| whole(&part.namespace));
-    let mut names: BTreeSet<String> = wholes.filter(|name| !is_system(name)).collect();
+    let visible_name =
+        |part: &str| Namespace::parse(part).map_or(part.to_owned(), |part| part.as_users_see().to_string());
+    let visible_names = incident.parts.iter().map(|part| visible_name(&part.namespace));
+    let mut names: BTreeSet<String> = visible_names.filter(|name| !is_system(name)).collect();
     if names.len() > COLLECTIONS_NAMED {
         names = names
             .iter()
             .filter_map(|name| Some(format!("{}.*", name.split_once('.')?.0)))
             .collect();
     }
-    let each = |flag: &str| String::from_iter(names.iter().map(|name| format!(" --{flag} {}", quoted(name))));
+
+    let mut lines = Vec::new();
     // A query reads one collection.
-    let look = parts()
-        .find(|part| !part.is_database)
-        .map(|part| quoted(&part.namespace));
-    let mut lines = Vec::from_iter(look.map(|ns| ("  look", format!("headwater query {name} {ns} --at {before}"))));
+    let first_collection = incident
+        .parts
+        .iter()
+        .find(|part| !is_system(&part.namespace) && !part.is_database);
+    if let Some(part) = first_collection {
+        let namespace = quoted(&part.namespace);
+        lines.push(("  look", format!("headwater query {name} {namespace} --at {before}")));
+    }
     if !names.is_empty() {
-        lines.extend([
-            (
-                "  compare",
-                format!(
-                    "headwater diff {name}{} --from {before} --to {last} --show",
-                    each("ns-include")
-                ),
-            ),
-            (
-                "  restore",
-                format!(
-                    "headwater restore {name} --at {before}{} --to-dir ./dump",
-                    each("ns-include")
-                ),
-            ),
-        ]);
+        let includes = String::from_iter(names.iter().map(|name| format!(" --ns-include {}", quoted(name))));
+        lines.push((
+            "  compare",
+            format!("headwater diff {name}{includes} --from {before} --to {last} --show"),
+        ));
+        lines.push((
+            "  restore",
+            format!("headwater restore {name} --at {before}{includes} --to-dir ./dump"),
+        ));
     }
     lines
 }

@@ -1,4 +1,4 @@
-//! What to run after an undo with conflicts. Pure.
+//! What to run after an undo with conflicts. This module does no I/O.
 //!
 //! The commands are made from the typed arguments, so that they have every option, also those that name the service.
 
@@ -38,9 +38,9 @@ impl Arguments {
     /// Removes flags with their values, and returns them.
     fn take(&mut self, flags: &[&str]) -> Arguments {
         let mut taken = Vec::new();
-        while let Some(place) = self.0.iter().position(|word| flags.contains(&word.as_str())) {
-            let end = self.0.len().min(place + 2);
-            taken.extend(self.0.drain(place..end));
+        while let Some(index) = self.0.iter().position(|word| flags.contains(&word.as_str())) {
+            let end = self.0.len().min(index + 2);
+            taken.extend(self.0.drain(index..end));
         }
         Arguments(taken)
     }

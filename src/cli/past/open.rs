@@ -95,7 +95,7 @@ impl Open {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         self.check()?;
-        let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
+        let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
         let account = self
             .password_file
             .as_deref()
@@ -105,6 +105,7 @@ impl Open {
         if let Some(program) = &self.mongod {
             return self.by_mongod(program, password, client, format).await;
         }
+
         let tls = self
             .tls_cert
             .as_deref()
@@ -112,7 +113,7 @@ impl Open {
             .map(|(cert, key)| TlsAcceptor::open(cert, key));
         let tls = tls
             .transpose()
-            .map_err(|e| CommandError::new(Exit::Usage, e.to_string()))?;
+            .map_err(|error| CommandError::new(Exit::Usage, error.to_string()))?;
         let (listener, address) = listen(self.listen).await?;
 
         let source = Named::or_only(client, self.source.clone()).await?;
@@ -140,7 +141,7 @@ impl Open {
             idle_timeout,
         };
         tokio::select! {
-            () = headwater_wire::serve(host, listener, settings) => errln!("Closed after {} without a query.", self.silence()),
+            () = headwater_wire::serve(host, listener, settings) => errln!("Closed after {} without a query.", self.idle_timeout_text()),
             () = stop_requested() => {}
         }
         Ok(())
@@ -150,8 +151,8 @@ impl Open {
         let is_protected = self.password_file.is_some() && self.tls_cert.is_some();
         match self.listen {
             Some(address) if !address.ip().is_loopback() && self.mongod.is_some() => {
-                let failure = CommandError::new(Exit::Usage, "--mongod listens on the loopback interface only");
-                Err(failure.help("omit --listen, and forward the port with ssh"))
+                let error = CommandError::new(Exit::Usage, "--mongod listens on the loopback interface only");
+                Err(error.help("omit --listen, and forward the port with ssh"))
             }
             Some(address) if !address.ip().is_loopback() && !is_protected => {
                 let message = format!("other machines can reach {address}, so it requires authentication and TLS");
@@ -165,7 +166,7 @@ impl Open {
         }
     }
 
-    fn silence(&self) -> String {
+    fn idle_timeout_text(&self) -> String {
         readable::seconds(self.idle_timeout / 1000)
     }
 
@@ -185,13 +186,14 @@ impl Open {
         if format == Format::Json {
             return print(&json!({ "uri": uri, "at": at, "remarks": remarks }).to_string());
         }
+
         for remark in remarks {
             output::remark(&format!("warning: {}", printable(remark)));
         }
         output::remark(&format!("{name} at {} is open, read-only.", position(at)));
         errln!(
             "It closes with Ctrl-C, or after {} without a query. Connect mongosh, Compass or mongodump to:",
-            self.silence()
+            self.idle_timeout_text()
         );
         print(uri)
     }
@@ -205,7 +207,8 @@ fn account(user: &str, file: &Path, host: &Host) -> Outcome<(Account, Zeroizing<
             format!("the password in {} cannot be used: {reason}", file.display()),
         )
     };
-    let password = Zeroizing::new(read_text(file).map_err(|e| unusable(&e.to_string()))?);
+    let password = Zeroizing::new(read_text(file).map_err(|error| unusable(&error.to_string()))?);
+
     let mut salt = [0; _];
     host.entropy.fill(&mut salt);
     let password = password.trim_end_matches(['\r', '\n']);
@@ -217,12 +220,14 @@ fn account(user: &str, file: &Path, host: &Host) -> Outcome<(Account, Zeroizing<
 async fn listen(given: Option<SocketAddr>) -> Outcome<(TcpListener, SocketAddr)> {
     let address = given.unwrap_or((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into());
     let bound = match TcpListener::bind(address).await {
-        Err(e) if e.kind() == ErrorKind::AddrInUse && given.is_none() => TcpListener::bind((address.ip(), 0)).await,
+        Err(error) if error.kind() == ErrorKind::AddrInUse && given.is_none() => {
+            TcpListener::bind((address.ip(), 0)).await
+        }
         bound => bound,
     };
     let bound = bound.and_then(|listener| listener.local_addr().map(|address| (listener, address)));
-    bound.map_err(|e| {
-        CommandError::new(Exit::Failed, format!("cannot listen on {address}: {e}"))
+    bound.map_err(|error| {
+        CommandError::new(Exit::Failed, format!("cannot listen on {address}: {error}"))
             .help("choose another address with --listen")
     })
 }
@@ -240,7 +245,9 @@ impl Api {
             .post_stream(&format!("/api/v1/deployments/{}/{route}", self.deployment), request)
             .await?;
         let next = async |mut response| Ok(next_piece(&mut response).await?.map(|piece| (piece, response)));
-        Ok(futures::stream::try_unfold(response, next).map_err(refusal).boxed())
+        Ok(futures::stream::try_unfold(response, next)
+            .map_err(request_error)
+            .boxed())
     }
 }
 
@@ -258,16 +265,16 @@ impl Request for Relayed {
 #[async_trait]
 impl Daemon for Api {
     async fn ask(&self, route: &str, request: Value) -> Result<Chunks, RequestError> {
-        self.post(route, &Relayed(request)).await.map_err(refusal)
+        self.post(route, &Relayed(request)).await.map_err(request_error)
     }
 }
 
-fn refusal(failure: CommandError) -> RequestError {
-    let kind = match failure.exit {
+fn request_error(error: CommandError) -> RequestError {
+    let kind = match error.exit {
         Exit::Unreachable | Exit::Retry => RequestErrorKind::Unavailable,
         Exit::Auth => RequestErrorKind::Forbidden,
         Exit::Usage => RequestErrorKind::Invalid,
         _ => RequestErrorKind::Internal,
     };
-    RequestError::new(kind, failure.message)
+    RequestError::new(kind, error.message)
 }

@@ -88,8 +88,9 @@ impl Query {
                 CommandError::new(Exit::Usage, "--fields does not apply to JSON output").help("use --projection")
             );
         }
+
         let source = Named::or_only(client, self.source).await?;
-        let screen = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
+        let default_limit = (format == Format::Table && !self.count && self.limit.is_none()).then_some(TABLE_ROWS);
         let request = QueryRequest {
             namespace: self.namespace,
             at: snapshot_id::of_point_in_time(client, &source.deployment, self.at).await?,
@@ -97,11 +98,12 @@ impl Query {
             projection: self.projection,
             sort: self.sort,
             collation: self.collation,
-            limit: self.limit.or(screen),
+            limit: self.limit.or(default_limit),
             count: self.count,
             canonical: self.canonical || format == Format::Csv,
             options: self.limits.options(&source),
         };
+
         let mut answer = Answer::ask(client, &source, "query", &request).await?;
         let mut pages = Pages {
             format,
@@ -115,6 +117,7 @@ impl Query {
             documents: Vec::new(),
             bytes: 0,
         };
+
         while let Some(line) = answer.next().await? {
             let PastLine::Document(document) = line else { continue };
             pages.add(document)?;
@@ -122,6 +125,7 @@ impl Query {
                 return Ok(());
             }
         }
+
         let count = answer.facts.count.unwrap_or_default();
         match format {
             _ if self.count => format.print(&answer.facts, |_| count.to_string())?,
@@ -129,7 +133,8 @@ impl Query {
             Format::Table if count == 0 => print("No document matches.")?,
             Format::Table | Format::Csv => pages.print()?,
         }
-        if screen == Some(count) {
+
+        if default_limit == Some(count) {
             answer.facts.remarks.push(format!(
                 "the table is limited to {count} documents; pass --limit or --output json for more"
             ));
@@ -166,6 +171,7 @@ impl Pages {
     fn print(&mut self) -> Outcome {
         let documents = std::mem::take(&mut self.documents);
         self.bytes = 0;
+
         // Each page of a table has its own header, while CSV can have only one.
         let has_header = self.listing.is_empty || self.format == Format::Table;
         if !self.are_columns_given {
@@ -177,10 +183,12 @@ impl Pages {
                 return Err(CommandError::new(Exit::Usage, message).help("name the columns with --fields"));
             }
         }
+
         let rows = documents
             .iter()
             .map(|document| columns::row(&columns::fields(document), &self.columns, self.cell));
-        let mut rows = has_header.then(|| self.columns.clone()).into_iter().chain(rows);
+        let header = if has_header { Some(self.columns.clone()) } else { None };
+        let mut rows = header.into_iter().chain(rows);
         match self.format {
             Format::Csv => rows.try_for_each(|row| self.listing.add(&columns::csv(&row))),
             _ => {

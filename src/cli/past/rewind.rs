@@ -81,11 +81,13 @@ impl Rewind {
         if self.writing.dry_run || writes(&plan.view) == 0 {
             return format.print(&plan, |plan| plan_text(&plan.view));
         }
+
         if format == Format::Table {
             errln!("{}", plan_text(&plan.view));
         }
         let about = format!("This changes {} on {}.", self.ns, redact::hosts(&request.uri));
         confirm::typed(&about, &self.ns, self.writing.yes)?;
+
         request.dry_run = false;
         // Documents that are written while the user reads the plan are not in it, so they are left alone.
         request.keep_newer = request
@@ -95,11 +97,12 @@ impl Rewind {
         let done = follow(client, &source, &request).await?;
         done.facts.report_beyond(&plan.facts, format);
         format.print(&done, |done| self.done_text(&source.deployment, done))?;
+
         match done.view.refused {
             0 => Ok(()),
-            refused => {
-                let failure = CommandError::new(Exit::Conflict, format!("the server rejected {refused} of the writes"));
-                Err(failure.help("fix the cause and run the command again; it writes only what is left"))
+            rejected => {
+                let error = CommandError::new(Exit::Conflict, format!("the server rejected {rejected} of the writes"));
+                Err(error.help("fix the cause and run the command again; it writes only what is left"))
             }
         }
     }
@@ -137,16 +140,20 @@ impl Rewind {
                 format!("headwater diff {name} --ns-include {ns} --from {from} --show"),
             ));
         }
-        let run = view.run.as_ref().filter(|_| !is_rehearsal(view.server.as_ref()));
-        lines.extend(run.map(|run| ("undo", undo_command(name, run))));
+        if let Some(run) = &view.run
+            && !is_rehearsal(view.server.as_ref())
+        {
+            lines.push(("undo", undo_command(name, run)));
+        }
         pairs(&lines)
     }
 }
 
 async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Outcome<Report> {
     let mut answer = Answer::ask(client, source, "rewind", request).await?;
-    let (mut view, spinner) = (RewindView::default(), ProgressBar::new_spinner());
-    while let Some(line) = answer.next().await.map_err(|failure| interrupted(failure, &view))? {
+    let mut view = RewindView::default();
+    let spinner = ProgressBar::new_spinner();
+    while let Some(line) = answer.next().await.map_err(|error| interrupted(error, &view))? {
         let PastLine::Rewind(progress) = line else { continue };
         view = progress;
         match view.snapshot.as_ref().or(view.run.as_ref()) {
@@ -161,9 +168,9 @@ async fn follow(client: &Client, source: &Named, request: &RewindRequest) -> Out
     })
 }
 
-fn interrupted(failure: CommandError, view: &RewindView) -> CommandError {
-    let Some(snapshot) = &view.snapshot else { return failure };
-    failure.help(format!(
+fn interrupted(error: CommandError, view: &RewindView) -> CommandError {
+    let Some(snapshot) = &view.snapshot else { return error };
+    error.help(format!(
         "at least {} of {} writes are done, and snapshot {snapshot} has the previous state; run the command again for \
          the rest",
         view.written,

@@ -99,8 +99,14 @@ impl Selecting {
 
 /// A selection as options for a shell. Its times must be positions.
 pub(super) fn options(selection: &Selection) -> String {
-    let list = |values: &[String]| Vec::from_iter((!values.is_empty()).then(|| values.join(",")));
-    let one = |value: &Option<String>| Vec::from_iter(value.clone());
+    let list = |values: &[String]| {
+        if values.is_empty() {
+            Vec::new()
+        } else {
+            vec![values.join(",")]
+        }
+    };
+    let optional = |value: &Option<String>| Vec::from_iter(value.clone());
     let position = |at: &Option<At>| match at {
         Some(At::Position(position)) => vec![Ts::from(*position).to_string()],
         _ => Vec::new(),
@@ -108,18 +114,18 @@ pub(super) fn options(selection: &Selection) -> String {
     let operations = Vec::from_iter(selection.operations.iter().copied().map(operation_name));
 
     let flags = [
-        ("incident", one(&selection.incident)),
+        ("incident", optional(&selection.incident)),
         ("row", list(&selection.rows)),
         ("except-row", list(&selection.except_rows)),
         ("written-by", list(&selection.written_by)),
         ("ns-include", selection.namespaces.clone()),
         ("op", list(&operations)),
         ("fields", selection.fields.clone()),
-        ("session", one(&selection.session)),
-        ("transaction", one(&selection.transaction)),
-        ("filter", one(&selection.filter)),
-        ("filter-before", one(&selection.filter_before)),
-        ("filter-after", one(&selection.filter_after)),
+        ("session", optional(&selection.session)),
+        ("transaction", optional(&selection.transaction)),
+        ("filter", optional(&selection.filter)),
+        ("filter-before", optional(&selection.filter_before)),
+        ("filter-after", optional(&selection.filter_after)),
         ("since", position(&selection.since)),
         ("until", position(&selection.until)),
     ];

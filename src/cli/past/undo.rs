@@ -30,7 +30,7 @@ use crate::cli::deployment_name::{self, Named};
 use crate::output::{self, Format, counted, pairs};
 use crate::{confirm, signals};
 
-/// The conflicts that are printed of each kind and path, and the paths that are told apart: about a screen.
+/// How many conflicts of a group are printed, and how many groups have their own path. Both fill about a screen.
 const SHOWN: usize = 10;
 
 /// Take back selected changes at the source, and keep all others.
@@ -106,9 +106,11 @@ impl Undo {
             keep_fields: self.keep_field,
             prefer: self.prefer,
             ids: self.id,
+            // Without --yes, the first request only makes the plan that the user confirms.
             dry_run: self.writing.dry_run || !self.writing.yes,
             options: self.limits.options(&source),
         };
+
         let follow = async |request: &UndoRequest| {
             // The file is created first, so that a wrong path stops the command before it writes.
             let file = self.conflicts.as_deref().map(ConflictFile::create).transpose()?;
@@ -121,14 +123,18 @@ impl Undo {
             )
             .await
         };
+
         let mut report = follow(&request).await?;
         report.facts.report(format);
-        if request.dry_run && !self.writing.dry_run && (report.view.write > 0 || !report.view.definitions.is_empty()) {
+
+        let has_work = report.view.write > 0 || !report.view.definitions.is_empty();
+        if request.dry_run && !self.writing.dry_run && has_work {
             if format == Format::Table {
                 output::remark(&report.text(&source.deployment));
             }
             let about = format!("This changes the live data on {}.", redact::hosts(&request.uri));
             confirm::typed(&about, source.deployment.as_str(), false)?;
+
             // What is written while the user reads the plan is not selected.
             request.selection.since = report.facts.from.map(At::Position);
             request.selection.until = report.facts.to.map(At::Position);
@@ -136,6 +142,7 @@ impl Undo {
             let plan = std::mem::replace(&mut report, follow(&request).await?);
             report.facts.report_beyond(&plan.facts, format);
         }
+
         format.print(&report, |report| report.text(&source.deployment))?;
         let conflicts = report.view.conflicts + report.view.definition_conflicts;
         if report.view.is_complete() {
@@ -149,6 +156,7 @@ impl Undo {
             }
             return Ok(());
         }
+
         if conflicts == 0 {
             let message = "the selected changes are reverted, but damage of the incident is left";
             return Err(CommandError::new(Exit::Incomplete, message).help(advice));
@@ -164,7 +172,7 @@ impl Undo {
 }
 
 /// How to repeat a selection, whose times may have been relative.
-fn again(facts: &Facts) -> String {
+fn retry_advice(facts: &Facts) -> String {
     let times = facts
         .from
         .zip(facts.to)
@@ -180,7 +188,8 @@ impl Report {
         mut file: Option<ConflictFile<'_>>,
         format: Format,
     ) -> Outcome<Report> {
-        let (mut report, spinner) = (Report::default(), ProgressBar::new_spinner());
+        let mut report = Report::default();
+        let spinner = ProgressBar::new_spinner();
         let receiving = async {
             while let Some(line) = answer.next().await? {
                 match line {
@@ -193,8 +202,9 @@ impl Report {
                         if conflict.kind == ConflictKind::Definition {
                             conflict.detail = Subject::named(name).complete(&conflict.detail);
                         }
-                        file.iter_mut()
-                            .try_for_each(|file| file.with(|out| writeln!(out, "{}", json!(conflict))))?;
+                        if let Some(file) = &mut file {
+                            file.with(|out| writeln!(out, "{}", json!(conflict)))?;
+                        }
                         report.add(conflict, format);
                     }
                     _ => {}
@@ -202,29 +212,31 @@ impl Report {
             }
             file.iter_mut().try_for_each(|file| file.with(Write::flush))
         };
+
         let received = tokio::select! {
             received = receiving => received,
-            // A handler would stay, and the question after a plan could then not be interrupted.
+            // A signal handler cannot be removed, so a dry run installs none: Ctrl-C must still work at the confirmation.
             () = signals::stop_or_hangup(), if !request.dry_run => {
                 Err(CommandError::new(Exit::Interrupted, "interrupted; the daemon stops writing within seconds"))
             }
         };
+
         report.facts = answer.facts;
         match (received, &report.view) {
             (Ok(()), _) => Ok(report),
             (
-                Err(failure),
+                Err(error),
                 UndoView {
                     run: Some(run),
                     written,
                     write,
                     ..
                 },
-            ) => Err(failure.help(format!(
+            ) => Err(error.help(format!(
                 "run {run} has written at least {written} of {write} documents; {}",
-                again(&report.facts)
+                retry_advice(&report.facts)
             ))),
-            (Err(failure), _) => Err(failure),
+            (Err(error), _) => Err(error),
         }
     }
 
@@ -249,35 +261,43 @@ impl Report {
         if format == Format::Json {
             return self.conflict_list.push(conflict);
         }
+
         let mut group = (conflict.namespace.clone(), conflict.kind, conflict.path.clone());
         if self.groups.len() >= SHOWN && !self.groups.contains_key(&group) {
             group.2 = None;
         }
         let (count, first) = self.groups.entry(group).or_default();
         *count += 1;
-        first.extend((*count <= SHOWN).then_some(conflict));
+        if *count <= SHOWN {
+            first.push(conflict);
+        }
     }
 
     fn text(&self, name: &DeploymentName) -> String {
-        let (view, documents) = (&self.view, |count: u64| counted(count as usize, "document"));
-        let (changes, names) = (counted(view.changes as usize, "change"), view.namespaces.join(", "));
+        let view = &self.view;
+        let documents = |count: u64| counted(count as usize, "document");
+        let changes = counted(view.changes as usize, "change");
+        let names = view.namespaces.join(", ");
         let mut lines = vec![(
             "selected",
             format!("{changes} of {} in {names}", documents(view.documents)),
         )];
-        lines.extend((!view.sessions.is_empty()).then(|| ("sessions", view.sessions.join(", "))));
-        lines.extend((view.uncertain > 0).then(|| {
+        if !view.sessions.is_empty() {
+            lines.push(("sessions", view.sessions.join(", ")));
+        }
+        if view.uncertain > 0 {
             let count = view.uncertain;
-            (
+            lines.push((
                 "uncertain",
                 format!("about {count} of these may be ordinary writes; --filter-after can leave them out"),
-            )
-        }));
+            ));
+        }
         lines.extend(view.server.iter().map(|server| ("server", server.to_string())));
         if let Some(example) = &view.example {
             let [now, then] = [&example.before, &example.after].map(|state| state.as_deref().unwrap_or("missing"));
             lines.push(("example", format!("{now} → {then}")));
         }
+
         lines.extend(view.definitions.iter().map(|step| ("step", step.clone())));
         lines.push(match view.run {
             Some(_) => ("written", documents(view.written)),
@@ -296,6 +316,7 @@ impl Report {
                 format!("{}, left as later writes or deletions made them", view.superseded),
             ));
         }
+
         lines.push(("conflicts", (view.conflicts + view.definition_conflicts).to_string()));
         for ((namespace, kind, path), (count, first)) in &self.groups {
             let kind = json!(kind).as_str().unwrap_or_default().replace('_', " ");
@@ -306,13 +327,15 @@ impl Report {
                 ("", format!("  {id}{}", conflict.detail))
             }));
         }
+
         lines.extend(view.left.iter().map(|text| ("left", text.clone())));
-        lines.extend(
-            view.run
-                .iter()
-                .filter(|_| view.written > 0 && !is_rehearsal(view.server.as_ref()))
-                .map(|run| ("undo", undo_command(name, run))),
-        );
+        if let Some(run) = &view.run
+            && view.written > 0
+            && !is_rehearsal(view.server.as_ref())
+        {
+            lines.push(("undo", undo_command(name, run)));
+        }
+
         pairs(&Vec::from_iter(
             lines
                 .into_iter()
@@ -321,16 +344,23 @@ impl Report {
     }
 }
 
-struct ConflictFile<'a>(&'a Path, BufWriter<File>);
+/// The file of `--conflicts`.
+struct ConflictFile<'a> {
+    path: &'a Path,
+    writer: BufWriter<File>,
+}
 
 impl ConflictFile<'_> {
     fn create(path: &Path) -> Outcome<ConflictFile<'_>> {
         let file = File::create(path).map_err(|error| file_error("write", path, &error))?;
-        Ok(ConflictFile(path, BufWriter::new(file)))
+        Ok(ConflictFile {
+            path,
+            writer: BufWriter::new(file),
+        })
     }
 
     fn with(&mut self, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Outcome {
-        write(&mut self.1).map_err(|error| file_error("write", self.0, &error))
+        write(&mut self.writer).map_err(|error| file_error("write", self.path, &error))
     }
 }
 

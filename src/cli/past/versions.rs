@@ -57,8 +57,10 @@ impl Versions {
             until: resolved(client, &source, self.until).await?,
             options: self.limits.options(&source),
         };
+
         let mut answer = Answer::ask(client, &source, "versions", &request).await?;
-        let (mut listing, mut previous) = (Listing::new(format, "versions"), String::new());
+        let mut listing = Listing::new(format, "versions");
+        let mut previous = String::new();
         while let Some(line) = answer.next().await? {
             let PastLine::Version(version) = line else { continue };
             listing.add(&match format {
@@ -70,6 +72,7 @@ impl Versions {
             })?;
             previous = version.document.unwrap_or_default();
         }
+
         if listing.is_empty && format != Format::Json {
             print("No such document was found. Check the name of the collection and the type of the _id.")?;
         }
@@ -90,6 +93,7 @@ fn text(previous: &str, version: &DocumentVersion) -> String {
     if version.fields.is_empty() {
         lines.extend(version.document.as_deref().map(printable));
     }
+
     let sides = [previous, version.document.as_deref().unwrap_or_default()].map(columns::fields);
     for path in &version.fields {
         let [old, new] = sides

@@ -42,8 +42,10 @@ impl Setup {
     pub fn settings(&self) -> Outcome<Settings> {
         let config = self.config.as_deref();
         let configured_dir = daemon::resolved([], config, |sources| text_of(sources, NODE_DIR))?;
-        let default_dir = configured_dir.is_empty().then(|| local::data_dir(&typed::variable));
-        let dir = self.dir.clone().or(default_dir);
+        let mut dir = self.dir.clone();
+        if dir.is_none() && configured_dir.is_empty() {
+            dir = Some(local::data_dir(&typed::variable));
+        }
         let encrypt = self.master_key_file.is_some().then(|| "on".to_owned());
 
         let flags = [
@@ -59,8 +61,8 @@ impl Setup {
         ];
         let settings = daemon::settings(flags, config)?;
         if settings.tls.is_some() {
-            let failure = CommandError::new(Exit::Usage, "a quickstart does not support TLS, but net.tls is set");
-            return Err(failure.help("use the commands `daemon` and `agent` for TLS, or remove net.tls"));
+            let error = CommandError::new(Exit::Usage, "a quickstart does not support TLS, but net.tls is set");
+            return Err(error.help("use the commands `daemon` and `agent` for TLS, or remove net.tls"));
         }
         Ok(settings)
     }

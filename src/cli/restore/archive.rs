@@ -35,15 +35,17 @@ pub enum Sink {
 }
 
 impl Sink {
-    /// Refuses before the restore starts what would fail at its end.
+    /// Rejects before the restore starts what would fail at its end.
     pub fn check(&self) -> Outcome {
         match self {
             Sink::File(path) if path.symlink_metadata().is_ok() => {
-                let failure = CommandError::new(Exit::Conflict, format!("{} already exists", path.display()));
-                Err(failure.help("choose another name, or remove it"))
+                let error = CommandError::new(Exit::Conflict, format!("{} already exists", path.display()));
+                Err(error.help("choose another name, or remove it"))
             }
             Sink::Stdout | Sink::File(_) => Ok(()),
-            Sink::Directory(path) => check_root(path).map_err(|e| CommandError::new(Exit::Conflict, e.to_string())),
+            Sink::Directory(path) => {
+                check_root(path).map_err(|error| CommandError::new(Exit::Conflict, error.to_string()))
+            }
         }
     }
 
@@ -69,20 +71,21 @@ impl Sink {
     pub async fn receive(&self, client: &Client, started: &RestoreView) -> Outcome<RestoreView> {
         let mut progress = Progress::start();
         let outcome = tokio::select! {
-            // The handlers must be there before the first file.
+            // The signal handlers must be installed before the first file is created.
             biased;
             () = signals::stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "interrupted; the partial archive was discarded")),
-            outcome = self.take(client, started, &mut progress) => outcome,
+            outcome = self.download(client, started, &mut progress) => outcome,
         };
         progress.end();
         outcome
     }
 
-    async fn take(&self, client: &Client, started: &RestoreView, progress: &mut Progress) -> Outcome<RestoreView> {
+    async fn download(&self, client: &Client, started: &RestoreView, progress: &mut Progress) -> Outcome<RestoreView> {
         let mut stream = client
             .stream(&format!("/api/v1/restores/{}/archive", started.id))
             .await?;
         let mut writing = Writing::begin(self, !started.plan.accounts.is_empty())?;
+
         let mut received = 0;
         while let Some(piece) = next_piece(&mut stream).await.transpose() {
             let Ok(piece) = piece else {
@@ -94,7 +97,8 @@ impl Sink {
             received += piece.len() as u64;
             progress.show("receiving", received, started.bytes_total);
         }
-        writing.durable().await?;
+
+        writing.make_durable().await?;
         let done = final_state(client, started.id).await?;
         writing.keep().await?;
         Ok(done)
@@ -103,22 +107,22 @@ impl Sink {
 
 /// The error of a stream that broke off. The daemon is asked for it, since it knows why.
 pub async fn interrupted(client: &Client, id: u64) -> CommandError {
-    let why = restores::of(client, id).await.ok().and_then(|view| view.error);
-    interruption(why.as_deref().unwrap_or("the connection was lost"))
+    let reason = restores::of(client, id).await.ok().and_then(|view| view.error);
+    interruption(reason.as_deref().unwrap_or("the connection was lost"))
 }
 
-fn interruption(why: &str) -> CommandError {
-    let help = if why.contains(FAILED_BY_DOUBT) {
+fn interruption(reason: &str) -> CommandError {
+    let help = if reason.contains(FAILED_BY_DOUBT) {
         "fix the rules, and restore again"
     } else {
         "the incomplete archive was discarded; run the command again"
     };
-    CommandError::new(Exit::Failed, format!("the archive stream was interrupted: {why}")).help(help)
+    CommandError::new(Exit::Failed, format!("the archive stream was interrupted: {reason}")).help(help)
 }
 
 /// Waits until the service reports the end of a restore whose stream has ended.
 pub async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
-    let said = async {
+    let reported = async {
         loop {
             if let Some(end) = restore::ended(restores::of(client, id).await?) {
                 return end;
@@ -126,22 +130,23 @@ pub async fn final_state(client: &Client, id: u64) -> Outcome<RestoreView> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    let silent = || {
+
+    let timed_out = || {
         CommandError::new(
             Exit::Failed,
             "the stream ended, but the service does not report the restore as finished",
         )
     };
-    tokio::time::timeout(LAST_REPORT_WITHIN, said)
+    tokio::time::timeout(LAST_REPORT_WITHIN, reported)
         .await
-        .unwrap_or_else(|_| Err(silent().help("run the command again")))
+        .unwrap_or_else(|_| Err(timed_out().help("run the command again")))
 }
 
 enum Writing {
     Stdout(tokio::io::Stdout),
     File {
         file: DumpFile,
-        aside: TempFile,
+        temporary: TempFile,
     },
     Directory {
         extraction: Box<ArchiveToDirectory>,
@@ -151,25 +156,25 @@ enum Writing {
 }
 
 impl Writing {
-    /// Creates the file or directory together with what removes it. An interruption could part the two at any `await`.
+    /// Creates the file or directory together with the guard that removes it. It is not async, so Ctrl-C cannot come in between.
     fn begin(sink: &Sink, has_accounts: bool) -> Outcome<Self> {
         match sink {
             Sink::Stdout => Ok(Writing::Stdout(tokio::io::stdout())),
             Sink::File(path) => {
-                let aside = TempFile::of(path);
+                let temporary = TempFile::of(path);
                 let made = std::fs::OpenOptions::new()
                     .write(true)
                     .create_new(true)
                     .mode(file_mode(has_accounts))
-                    .open(&aside.path);
-                let file = made.map_err(|e| file_error("make", &aside.path, &e))?;
+                    .open(&temporary.path);
+                let file = made.map_err(|error| file_error("make", &temporary.path, &error))?;
                 Ok(Writing::File {
                     file: DumpFile::new(file),
-                    aside,
+                    temporary,
                 })
             }
             Sink::Directory(path) => {
-                let extraction = ArchiveToDirectory::create(path).map_err(|e| extraction_error(path, &e))?;
+                let extraction = ArchiveToDirectory::create(path).map_err(|error| extraction_error(path, &error))?;
                 Ok(Writing::Directory {
                     extraction: Box::new(extraction),
                     path: path.clone(),
@@ -181,18 +186,24 @@ impl Writing {
 
     async fn write(&mut self, piece: &[u8]) -> Outcome {
         match self {
-            Writing::Stdout(out) => out.write_all(piece).await.map_err(|e| stdout_error(&e)),
-            Writing::File { file, aside } => file.append(piece).map_err(|e| file_error("write", &aside.path, &e)),
-            Writing::Directory { extraction, path, .. } => {
-                extraction.write(piece).await.map_err(|e| extraction_error(path, &e))
-            }
+            Writing::Stdout(out) => out.write_all(piece).await.map_err(|error| stdout_error(&error)),
+            Writing::File { file, temporary } => file
+                .append(piece)
+                .map_err(|error| file_error("write", &temporary.path, &error)),
+            Writing::Directory { extraction, path, .. } => extraction
+                .write(piece)
+                .await
+                .map_err(|error| extraction_error(path, &error)),
         }
     }
 
-    async fn durable(&mut self) -> Outcome {
+    async fn make_durable(&mut self) -> Outcome {
         match self {
-            Writing::Stdout(out) => out.flush().await.map_err(|e| stdout_error(&e)),
-            Writing::File { file, aside } => file.sync().await.map_err(|e| file_error("write", &aside.path, &e)),
+            Writing::Stdout(out) => out.flush().await.map_err(|error| stdout_error(&error)),
+            Writing::File { file, temporary } => file
+                .sync()
+                .await
+                .map_err(|error| file_error("write", &temporary.path, &error)),
             Writing::Directory { .. } => Ok(()),
         }
     }
@@ -200,12 +211,12 @@ impl Writing {
     async fn keep(self) -> Outcome {
         match self {
             Writing::Stdout(_) => Ok(()),
-            Writing::File { aside, .. } => aside.keep(),
+            Writing::File { temporary, .. } => temporary.keep(),
             Writing::Directory { extraction, path, .. } => extraction
                 .finish()
                 .await
                 .map(drop)
-                .map_err(|e| extraction_error(&path, &e)),
+                .map_err(|error| extraction_error(&path, &error)),
         }
     }
 }
@@ -247,14 +258,15 @@ impl TempFile {
             Err(_) if self.target.symlink_metadata().is_err() => std::fs::rename(&self.path, &self.target),
             named => named,
         };
-        named.map_err(|e| file_error("name", &self.target, &e))?;
-        let folder = self
+        named.map_err(|error| file_error("name", &self.target, &error))?;
+
+        let directory = self
             .target
             .parent()
-            .filter(|p| !p.as_os_str().is_empty())
+            .filter(|parent| !parent.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
-        let synced = std::fs::File::open(folder).and_then(|folder| folder.sync_all());
-        synced.map_err(|e| file_error("sync", folder, &e))
+        let synced = std::fs::File::open(directory).and_then(|directory| directory.sync_all());
+        synced.map_err(|error| file_error("sync", directory, &error))
     }
 }
 
@@ -316,7 +328,7 @@ mod tests {
         assert_eq!(names(), 0);
         let mut writing = Writing::begin(&Sink::File(target.clone()), false).unwrap();
         writing.write(b"whole").await.unwrap();
-        writing.durable().await.unwrap();
+        writing.make_durable().await.unwrap();
         writing.keep().await.unwrap();
         assert_eq!(names(), 1);
         assert_eq!(std::fs::read(&target).unwrap(), b"whole");

@@ -13,7 +13,7 @@ use headwater_protocol::admin::{ClusterHosts, ReplicaSetHosts, RestorePlanView, 
 use headwater_restore::dbpath::check;
 
 use super::mongod_conf::MongodConf;
-use super::receive::{Directories, failure, free_bytes, unfinished};
+use super::receive::{Directories, free_bytes, unfinished, writer_error};
 use crate::cli::typed;
 
 /// The bounds within which MongoDB takes a twentieth of the free space for the oplog. The lower one holds for users too.
@@ -82,7 +82,7 @@ fn cluster_member(text: &str) -> Result<(String, String), &'static str> {
 }
 
 fn oplog_size(text: &str) -> Result<u64, String> {
-    match quantity::bytes(text).map_err(|e| e.to_string())? {
+    match quantity::bytes(text).map_err(|error| error.to_string())? {
         // Users write the least size of MongoDB as 990MB.
         size @ 990_000_000..=OPLOG_MAX_BYTES => Ok(size.max(OPLOG_BYTES.0)),
         _ => Err("MongoDB accepts 990MiB to 1PiB; write a size with its unit, such as 20GiB".to_owned()),
@@ -111,14 +111,17 @@ fn hosts(list: &str) -> impl Iterator<Item = String> {
 impl Dbpath {
     /// The servers that start on the directories.
     pub fn topology(&self) -> Topology {
-        let (mut members, mut sets) = (BTreeMap::<String, Vec<String>>::new(), BTreeMap::new());
+        let mut members = BTreeMap::<String, Vec<String>>::new();
+        let mut sets = BTreeMap::new();
         for (name, list) in &self.cluster_member {
-            let (set, list) = list
-                .split_once('/')
-                .map_or((None, list.as_str()), |(set, list)| (Some(set), list));
-            sets.extend(set.map(|set| (name.clone(), written::value(set).to_owned())));
+            let mut list = list.as_str();
+            if let Some((set, rest)) = list.split_once('/') {
+                sets.insert(name.clone(), written::value(set).to_owned());
+                list = rest;
+            }
             members.entry(name.clone()).or_default().extend(hosts(list));
         }
+
         match &self.replica_set {
             Some(name) => Topology::ReplicaSet(ReplicaSetHosts {
                 name: name.clone(),
@@ -155,9 +158,10 @@ impl Dbpath {
                 (Some(cluster.set_of(only)), Some(role))
             }),
         };
+
         // One file cannot fit all members of a cluster.
         match member.and_then(|(set, role)| conf.misfit(set, role)) {
-            Some(why) => Err(CommandError::new(Exit::Conflict, why)),
+            Some(reason) => Err(CommandError::new(Exit::Conflict, reason)),
             None => Ok(()),
         }
     }
@@ -184,25 +188,27 @@ impl Dbpath {
             Some(root) => root.to_owned(),
             None if *self == Dbpath::default() => return Ok(None),
             None => {
-                let failure = CommandError::new(
+                let error = CommandError::new(
                     Exit::Usage,
                     "an option for data directories is given without --to-dbpath",
                 );
-                return Err(failure.help("`headwater restore --help` lists these options; omit them"));
+                return Err(error.help("`headwater restore --help` lists these options; omit them"));
             }
         };
-        check(&self.topology()).map_err(|why| CommandError::new(Exit::Usage, why))?;
+
+        check(&self.topology()).map_err(|reason| CommandError::new(Exit::Usage, reason))?;
         let paths = self.paths(&root);
         for path in paths.values() {
-            Claim::check(path, unfinished(self.if_empty)).map_err(|e| failure(path, e))?;
+            Claim::check(path, unfinished(self.if_empty)).map_err(|error| writer_error(path, error))?;
         }
-        let usual = (free_bytes(&root).unwrap_or(0) / 20).clamp(OPLOG_BYTES.0, OPLOG_BYTES.1);
+
+        let default_oplog_bytes = (free_bytes(&root).unwrap_or(0) / 20).clamp(OPLOG_BYTES.0, OPLOG_BYTES.1);
         let oplog_bytes = self
             .oplog_size
             .or(conf.oplog_bytes.map(|bytes| bytes.min(OPLOG_MAX_BYTES)));
         let options = Options {
             compressor: self.compressor.or(conf.compressor).unwrap_or_default(),
-            oplog_bytes: oplog_bytes.unwrap_or(usual).next_multiple_of(1 << 20),
+            oplog_bytes: oplog_bytes.unwrap_or(default_oplog_bytes).next_multiple_of(1 << 20),
             subdirectories: Subdirectories {
                 per_database: self.directory_per_db || conf.subdirectories.per_database,
                 for_indexes: self.directory_for_indexes || conf.subdirectories.for_indexes,

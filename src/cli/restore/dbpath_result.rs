@@ -35,7 +35,7 @@ pub struct Done {
 
 #[derive(Serialize)]
 struct Start {
-    /// Where it runs; `None` if that is free.
+    /// Where the command runs; `None` if any host will do.
     host: Option<String>,
     command: String,
 }
@@ -50,37 +50,52 @@ pub struct Servers<'a> {
 
 impl Done {
     pub fn new(mut restore: RestoreView, mut directories: Vec<Written>, servers: &Servers<'_>, at: &At) -> Done {
-        directories.sort_by_key(|one| !one.replica_set.as_ref().is_some_and(|set| set.is_config));
-        restore.documents_done = directories.iter().map(|one| one.documents).sum();
-        restore.bytes_done = directories.iter().map(|one| one.bytes).sum();
+        // The config servers come first, since they are started first.
+        directories.sort_by_key(|directory| !directory.replica_set.as_ref().is_some_and(|set| set.is_config));
+        restore.documents_done = directories.iter().map(|directory| directory.documents).sum();
+        restore.bytes_done = directories.iter().map(|directory| directory.bytes).sum();
+
         let is_cluster = matches!(servers.topology, Topology::Cluster(_));
         let is_merged = !is_cluster && !restore.plan.members.is_empty();
         let mut warnings = list_unwritten(&mut restore, &directories, is_merged);
-        let paths = Vec::from_iter(directories.iter().map(|one| path(&one.path))).join(" ");
+        let paths = Vec::from_iter(directories.iter().map(|directory| path(&directory.path))).join(" ");
         if directories
             .iter()
-            .any(|one| one.path.metadata().is_ok_and(|found| found.uid() == 0))
+            .any(|directory| directory.path.metadata().is_ok_and(|found| found.uid() == 0))
         {
             warnings.push(format!(
                 "only root can open the files; for a server that runs as mongodb: chown -R mongodb: {paths}"
             ));
         }
-        let mut start: Vec<Start> = directories.iter().flat_map(|one| starts(one, servers)).collect();
+
+        let mut start: Vec<Start> = directories
+            .iter()
+            .flat_map(|directory| starts(directory, servers))
+            .collect();
         let at = match at {
             At::Snapshot(id) => format!("snapshot:{id}"),
             _ => Ts::from(restore.plan.at).to_string(),
         };
+
         let arguments = std::env::args_os()
             .skip(1)
             .map(|argument| argument.to_string_lossy().into_owned());
-        let again = repeated(arguments, &at);
-        let again = |directory: &Written| format!("{again} --to-dbpath {}", path(&directory.path));
+        let command = repeated(arguments, &at);
+        let command_for = |directory: &Written| format!("{command} --to-dbpath {}", path(&directory.path));
+
         let (repeat, uri): (Vec<String>, String) = match servers.topology {
             Topology::Standalone => (Vec::new(), LOCAL.to_owned()),
-            Topology::ReplicaSet(set) => (
-                directories.iter().filter(|_| set.hosts.len() > 1).map(again).collect(),
-                format!("mongodb://{}/?replicaSet={}", set.hosts.join(","), set.name),
-            ),
+            Topology::ReplicaSet(set) => {
+                let repeat = if set.hosts.len() > 1 {
+                    directories.iter().map(command_for).collect()
+                } else {
+                    Vec::new()
+                };
+                (
+                    repeat,
+                    format!("mongodb://{}/?replicaSet={}", set.hosts.join(","), set.name),
+                )
+            }
             Topology::Cluster(cluster) => {
                 let config = cluster.address(restore.plan.replica_set.set());
                 start.push(Start {
@@ -88,18 +103,20 @@ impl Done {
                     command: format!("mongos --configdb {}", quoted(&config)),
                 });
                 let of_member = |member: &String| {
-                    let is_own = |one: &&Written| {
-                        one.replica_set
+                    let is_own = |directory: &&Written| {
+                        directory
+                            .replica_set
                             .as_ref()
                             .is_some_and(|set| set.name == cluster.set_of(member))
                     };
                     // With --only-member, every host has the same path.
                     let directory = directories.iter().find(is_own).or(directories.first())?;
-                    Some(format!("{} --only-member {member}", again(directory)))
+                    Some(format!("{} --only-member {member}", command_for(directory)))
                 };
                 (cluster.hosts.keys().filter_map(of_member).collect(), LOCAL.to_owned())
             }
         };
+
         if repeat.iter().any(|command| command.contains("***")) {
             warnings.push("replace *** with the credentials in the commands for other hosts".to_owned());
         }
@@ -122,12 +139,13 @@ impl Done {
         let servers = self
             .directories
             .first()
-            .map(|one| one.servers.join(" or "))
+            .map(|directory| directory.servers.join(" or "))
             .unwrap_or_default();
         let mut lines = vec![(
             "servers",
             format!("MongoDB {servers}, run by the owner of the files, with your settings for authentication and TLS"),
         )];
+
         if !self.repeat.is_empty() {
             lines.push((
                 "other hosts",
@@ -135,6 +153,7 @@ impl Done {
             ));
             lines.extend(self.repeat.iter().map(|command| ("", command.clone())));
         }
+
         lines.extend(self.start.iter().map(|Start { host, command }| match host {
             Some(host) => ("start", format!("{command}  # on {host}")),
             None => ("start", command.clone()),
@@ -147,8 +166,9 @@ impl Done {
 
 /// Adds the indexes that were not written to the lists of a restore. Returns the warnings.
 fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged: bool) -> Vec<String> {
-    let (mut warnings, mut seen) = (BTreeSet::new(), BTreeSet::new());
-    for index in directories.iter().flat_map(|one| &one.unwritten_indexes) {
+    let mut warnings = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    for index in directories.iter().flat_map(|directory| &directory.unwritten_indexes) {
         let name = printable(&format!("index {} of {}", index.name, index.namespace));
         let (list, fix) = match index.built_by {
             Builder::Start => (&mut restore.remarks, "the server builds it during its first start"),
@@ -162,11 +182,13 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged:
                 "remove the duplicates, and `headwater build-indexes DIR --to-uri URI` builds it",
             ),
         };
+
         let line = format!("{name}: {}; {fix}", index.reason);
-        // Each shard reports it.
+        // Each shard reports the same index.
         if seen.insert(line.clone()) {
             list.push(line);
         }
+
         if is_merged && (index.unique || index.built_by == Builder::Start) {
             warnings.insert(format!(
                 "{name} was not checked for equal keys on different shards; if its build fails, restore with --to-uri"
@@ -178,9 +200,10 @@ fn list_unwritten(restore: &mut RestoreView, directories: &[Written], is_merged:
             ));
         }
     }
+
     let unusual = directories
         .iter()
-        .flat_map(|one| &one.collation_versions)
+        .flat_map(|directory| &directory.collation_versions)
         .filter(|version| *version != USUAL_ICU);
     warnings.extend(unusual.map(|version| {
         format!(
@@ -201,6 +224,7 @@ fn starts(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
     words.extend(servers.conf.map(|conf| format!("--config {}", path(conf))));
     words.extend(servers.subdirectories.arguments().map(str::to_owned));
     let command = words.join(" ");
+
     let Some(Seed {
         name,
         members,
@@ -209,6 +233,7 @@ fn starts(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
     else {
         return vec![Start { host: None, command }];
     };
+
     let role = match (is_config, is_cluster) {
         (true, _) => " --configsvr",
         (_, true) => " --shardsvr",
@@ -216,10 +241,8 @@ fn starts(directory: &Written, servers: &Servers<'_>) -> Vec<Start> {
     };
     let start = |member: &String| {
         let (host, port) = member.rsplit_once(':').unwrap_or_default();
-        let (ipv6, host) = (
-            if host.starts_with('[') { " --ipv6" } else { "" },
-            host.trim_matches(['[', ']']),
-        );
+        let ipv6 = if host.starts_with('[') { " --ipv6" } else { "" };
+        let host = host.trim_matches(['[', ']']);
         Start {
             host: Some(host.to_owned()),
             command: format!("{command} --replSet {name}{role}{ipv6} --bind_ip {host} --port {port}"),

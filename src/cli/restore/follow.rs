@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The same during a promotion, for which applications wait.
 const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How many requests in a row may fail before the command stops following the restore: with the usual pause, a minute.
-const LOOKS_THAT_MAY_FAIL: u32 = 120;
+const MAX_FAILED_POLLS: u32 = 120;
 
 /// The advice for a restore without a daemon, which nothing can resume.
 const BEGIN_AGAIN: &str = "what it wrote stays at the target; the same command with --drop starts over";
@@ -32,9 +32,9 @@ pub async fn follow(client: &Client, id: u64) -> Outcome<RestoreView> {
         () = signals::stop_requested() => if client.is_of_own_process {
             Err(CommandError::new(Exit::Interrupted, "the restore ends with this command").help(BEGIN_AGAIN))
         } else {
-            let failure = CommandError::new(Exit::Interrupted, format!("restore {id} continues without this command"));
+            let error = CommandError::new(Exit::Interrupted, format!("restore {id} continues without this command"));
             let help = format!("follow it again with `headwater restores wait {id}`; end it with `headwater restores cancel {id}`");
-            Err(failure.help(help))
+            Err(error.help(help))
         }
     };
     progress.end();
@@ -57,34 +57,40 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
                 {
                     pause = PROMOTION_POLL_INTERVAL;
                 }
+
                 if view.state == RestoreState::Running && view.error != held_up_by {
                     let cancel = if client.is_of_own_process {
                         "retrying until this command is interrupted".to_owned()
                     } else {
                         format!("retrying until `headwater restores cancel {id}`")
                     };
-                    if let Some(why) = &view.error {
-                        progress.say(&format!("held up: {why} ({cancel})"));
+                    if let Some(reason) = &view.error {
+                        progress.say(&format!("held up: {reason} ({cancel})"));
                     }
                     held_up_by.clone_from(&view.error);
                 }
-                if let (Some(other), false) = (view.waits_for, is_wait_shown) {
+
+                if let Some(other) = view.waits_for
+                    && !is_wait_shown
+                {
                     progress.say(&format!(
                         "restore {other} of the same replica set comes first; this one begins when it ends"
                     ));
                     is_wait_shown = true;
                 }
+
                 let step = view.step.clone();
-                let (done, total) = (view.bytes_done, view.bytes_total);
+                let done = view.bytes_done;
+                let total = view.bytes_total;
                 match ended(view) {
-                    Some(Err(failure)) if client.is_of_own_process => return Err(failure.help(BEGIN_AGAIN)),
+                    Some(Err(error)) if client.is_of_own_process => return Err(error.help(BEGIN_AGAIN)),
                     Some(end) => return end,
                     None => progress.show(&step, done, total),
                 }
             }
-            Err(failure) if is_transient(&failure) && failed < LOOKS_THAT_MAY_FAIL => failed += 1,
-            Err(failure) => {
-                return Err(failure.help(format!(
+            Err(error) if is_transient(&error) && failed < MAX_FAILED_POLLS => failed += 1,
+            Err(error) => {
+                return Err(error.help(format!(
                     "restore {id} may still be running; `headwater restores wait {id}` follows it"
                 )));
             }
@@ -93,8 +99,8 @@ async fn watch(client: &Client, id: u64, progress: &mut Progress) -> Outcome<Res
     }
 }
 
-fn is_transient(failure: &CommandError) -> bool {
-    matches!(failure.exit, Exit::Unreachable | Exit::Retry)
+fn is_transient(error: &CommandError) -> bool {
+    matches!(error.exit, Exit::Unreachable | Exit::Retry)
 }
 
 /// The result of a restore; `None` while it runs. One whose target differs is a result too, since its report is printed.
@@ -109,9 +115,9 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
         ))),
         RestoreState::Failed if verdict::differs(&view) => Some(Ok(view)),
         RestoreState::Failed => {
-            let why = view.error.unwrap_or_else(|| "the daemon reported no cause".to_owned());
-            let message = format!("restore {} failed: {why}", view.id);
-            if why.starts_with(FAILED_BY_DOUBT) {
+            let reason = view.error.unwrap_or_else(|| "the daemon reported no cause".to_owned());
+            let message = format!("restore {} failed: {reason}", view.id);
+            if reason.starts_with(FAILED_BY_DOUBT) {
                 return Some(Err(
                     CommandError::new(Exit::Failed, message).help("fix the rules, and restore again")
                 ));
@@ -122,16 +128,16 @@ pub fn ended(view: RestoreView) -> Option<Outcome<RestoreView>> {
             } else {
                 Exit::Failed
             };
-            let failure = CommandError::new(exit, message);
+            let error = CommandError::new(exit, message);
             let help = format!(
                 "fix the cause, then continue where it stopped with `headwater restores resume {}`",
                 view.id
             );
             // An interrupted archive cannot be resumed, so the advice would be wrong.
             Some(Err(if ["archive", "dbpath"].contains(&view.plan.to.as_str()) {
-                failure
+                error
             } else {
-                failure.help(help)
+                error.help(help)
             }))
         }
     }

@@ -24,25 +24,23 @@ pub struct TypedAt {
 
 impl TypedAt {
     pub fn parse(text: &str, now: &Zoned) -> Result<TypedAt, String> {
-        let (at, later) = (
-            crate::at::parse(text, now)?,
-            now.saturating_add(SignedDuration::from_hours(400 * 24)),
-        );
+        let at = crate::at::parse(text, now)?;
+        // A text that is relative, or lacks its date or year, means something else more than a year later.
+        let later = now.saturating_add(SignedDuration::from_hours(400 * 24));
         let is_fixed = at != At::Latest && crate::at::parse(text, &later).is_ok_and(|then| then == at);
         Ok(TypedAt { at, is_fixed })
     }
 
-    /// Rejects one that members, or attempts, would each understand differently.
+    /// Rejects a point in time that members, or attempts, would each understand differently.
     pub fn require_fixed(&self) -> Outcome {
         if self.is_fixed {
             return Ok(());
         }
-        let failure = CommandError::new(
+        let error = CommandError::new(
             Exit::Usage,
             "--if-empty needs a fixed point in time, so that all members get the same data",
         );
-        Err(failure
-            .help("pass a snapshot id, a position or a date with its time; `headwater timeline NAME` shows them"))
+        Err(error.help("pass a snapshot id, a position or a date with its time; `headwater timeline NAME` shows them"))
     }
 }
 
@@ -71,22 +69,23 @@ impl NothingToDo {
             return Ok(None);
         };
         if found.len() < paths.len() {
-            let failure = CommandError::new(
+            let error = CommandError::new(
                 Exit::Conflict,
                 format!("only some directories are complete, such as {}", first.display()),
             );
-            return Err(failure.help("write each of the others with --only-member"));
+            return Err(error.help("write each of the others with --only-member"));
         }
+
         let mut warnings = Vec::new();
         for (path, finished) in &found {
             let shown = path.display();
             match (&finished.stamp, finished.is_opened) {
-                (Some(own), true) if own == stamp => {}
-                (Some(own), false) if own == stamp => warnings.extend(unbuilt(path)),
+                (Some(recorded), true) if recorded == stamp => {}
+                (Some(recorded), false) if recorded == stamp => warnings.extend(unbuilt(path)),
                 (_, true) | (None, false) if rejects_other => {
-                    let why =
+                    let message =
                         format!("nothing was restored, since {shown} has a database that is not from this restore");
-                    return Err(CommandError::new(Exit::Conflict, why)
+                    return Err(CommandError::new(Exit::Conflict, message)
                         .help("if you do not need that database, stop its server and empty the directory; or restore elsewhere"));
                 }
                 (_, true) => warnings.push(format!("{shown} has a database that is not from this restore")),
@@ -95,13 +94,14 @@ impl NothingToDo {
                 )),
                 // Members of different points in time would start, and disagree without an error.
                 (Some(_), false) => {
-                    let why =
+                    let message =
                         format!("{shown} has the finished restore of another point in time, or with other options");
-                    return Err(CommandError::new(Exit::Conflict, why)
+                    return Err(CommandError::new(Exit::Conflict, message)
                         .help("no server has opened it; empty it, or restore elsewhere"));
                 }
             }
         }
+
         Ok(Some(NothingToDo {
             skipped: paths,
             warnings,
@@ -118,7 +118,7 @@ impl NothingToDo {
     }
 }
 
-/// What the first run has said of a directory that still lacks indexes.
+/// Repeats the advice of the first run for a directory that still lacks indexes.
 fn unbuilt(path: &Path) -> Option<String> {
     let lacks_any = [PENDING_INDEXES, SEARCH_INDEXES]
         .iter()

@@ -53,7 +53,9 @@ fn settings(text: &str) -> Result<Settings, String> {
     if let Some(old) = lines.map(of_line).collect() {
         return Ok(old);
     }
-    let (whole, mut settings) = (yaml::read::<BTreeMap<String, Value>>(text)?, Settings::new());
+
+    let whole = yaml::read::<BTreeMap<String, Value>>(text)?;
+    let mut settings = Settings::new();
     for (name, value) in whole.unwrap_or_default() {
         flatten(name.to_lowercase(), &value, &mut settings);
     }
@@ -65,10 +67,10 @@ impl MongodConf {
     pub fn read(path: &Path) -> Outcome<MongodConf> {
         let mut bytes = Vec::new();
         let read = std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes));
-        read.map_err(|e| file_error("read", path, &e))?;
-        let text = written::text(&bytes).map_err(|e| e.to_string());
+        read.map_err(|error| file_error("read", path, &error))?;
+        let text = written::text(&bytes).map_err(|error| error.to_string());
         let conf = text.and_then(|text| MongodConf::parse(&text));
-        conf.map_err(|why| CommandError::new(Exit::Usage, format!("{}: {why}", path.display())))
+        conf.map_err(|reason| CommandError::new(Exit::Usage, format!("{}: {reason}", path.display())))
     }
 
     fn parse(text: &str) -> Result<MongodConf, String> {
@@ -82,6 +84,8 @@ impl MongodConf {
                 "only mongod can expand {name}; specify the file that `mongod --outputConfig` prints"
             ));
         }
+
+        // A setting has a new name in YAML, and an old one in `name = value` lines.
         let get = |new: &str, old: &str| {
             [new, old]
                 .iter()
@@ -93,6 +97,7 @@ impl MongodConf {
             Some("true") => Ok(true),
             Some(_) => Err(format!("{new} is neither true nor false")),
         };
+
         let engine = get("storage.engine", "storageEngine").filter(|engine| *engine != "wiredTiger");
         if engine.is_some() || flag("security.enableEncryption", "enableEncryption")? {
             return Err(
@@ -100,16 +105,19 @@ impl MongodConf {
                     .to_owned(),
             );
         }
+
         let mut role = get("sharding.clusterRole", "");
         for old in ["configsvr", "shardsvr"] {
             role = role.or(flag(old, old)?.then_some(old));
         }
+
         let oplog = get("replication.oplogSizeMB", "oplogSize")
             .map(str::parse::<u64>)
             .transpose();
         let oplog = oplog.map_err(|_| "replication.oplogSizeMB is no whole number".to_owned())?;
         let compressor = "storage.wiredTiger.collectionConfig.blockCompressor";
         let set = get("replication.replSetName", "replSet").or_else(|| get("replication.replSet", ""));
+
         Ok(MongodConf {
             subdirectories: Subdirectories {
                 per_database: flag("storage.directoryPerDB", "directoryperdb")?,
@@ -128,25 +136,29 @@ impl MongodConf {
 
     /// Why a server with these settings would not work on the directory of this replica set, with this role in a cluster.
     pub fn misfit(&self, set: Option<&str>, role: Option<&str>) -> Option<String> {
-        if let Some(own) = self.role.as_deref().filter(|own| Some(*own) != role) {
+        if let Some(configured) = self.role.as_deref().filter(|configured| Some(*configured) != role) {
             return Some(format!(
-                "the mongod.conf has the role {own}, and the directory is for {}; specify the file of that server, or write a \
+                "the mongod.conf has the role {configured}, and the directory is for {}; specify the file of that server, or write a \
                  cluster's member with --cluster-member and --only-member",
                 role.unwrap_or("no sharded cluster")
             ));
         }
-        let own = self.set.as_deref().filter(|own| Some(*own) != set)?;
+
+        let configured = self.set.as_deref().filter(|configured| Some(*configured) != set)?;
         Some(match (set, role) {
             (Some(set), Some(_)) => format!(
-                "the mongod.conf has the replica set {own}, and the directory is for {set}; write --cluster-member MEMBER={own}/HOST:PORT"
+                "the mongod.conf has the replica set {configured}, and the directory is for {set}; \
+                 write --cluster-member MEMBER={configured}/HOST:PORT"
             ),
             (Some(set), None) => {
                 format!(
-                    "the mongod.conf has the replica set {own}, and the directory is for {set}; write --replica-set {own}"
+                    "the mongod.conf has the replica set {configured}, and the directory is for {set}; write --replica-set {configured}"
                 )
             }
             (None, _) => {
-                format!("the mongod.conf has the replica set {own}; add --replica-set {own} --member HOST:PORT")
+                format!(
+                    "the mongod.conf has the replica set {configured}; add --replica-set {configured} --member HOST:PORT"
+                )
             }
         })
     }

@@ -17,11 +17,11 @@ pub async fn check(program: &Path, plan: &RestorePlanView) -> Outcome {
     let release = Mongod::find(program).await?.release;
     match servers_for(plan.feature_compatibility.as_deref().unwrap_or_default()) {
         Ok(servers) if !servers.contains(&release.as_str()) => {
-            let why = format!(
+            let message = format!(
                 "mongod {release} does not start on this directory, which is for {}",
                 servers.join(" or ")
             );
-            Err(CommandError::new(Exit::Conflict, why)
+            Err(CommandError::new(Exit::Conflict, message)
                 .help("specify another program with --mongod=PATH, or omit that option"))
         }
         _ => Ok(()),
@@ -29,18 +29,25 @@ pub async fn check(program: &Path, plan: &RestorePlanView) -> Outcome {
 }
 
 /// Completes the directories. One whose build fails is still usable, and keeps its list of missing indexes.
-pub async fn complete(program: &Path, subdirectories: Subdirectories, done: &mut RestoreView, all: &mut [Written]) {
-    for directory in all.iter_mut().filter(|one| !one.unwritten_indexes.is_empty()) {
+pub async fn complete(
+    program: &Path,
+    subdirectories: Subdirectories,
+    done: &mut RestoreView,
+    directories: &mut [Written],
+) {
+    for directory in directories
+        .iter_mut()
+        .filter(|directory| !directory.unwritten_indexes.is_empty())
+    {
         match build(program, subdirectories, directory, done.plan.rules.is_some()).await {
             Ok(rejected) => {
                 directory.unwritten_indexes.clear();
                 done.left_out.extend(rejected);
             }
-            Err(failure) => {
+            Err(error) => {
                 let path = directory.path.display();
-                done.left_out
-                    .push(format!("the indexes of {path}: {}", failure.message));
-                if failure.exit == Exit::Interrupted {
+                done.left_out.push(format!("the indexes of {path}: {}", error.message));
+                if error.exit == Exit::Interrupted {
                     return;
                 }
             }
@@ -57,6 +64,7 @@ async fn build(
 ) -> Outcome<Vec<String>> {
     let mut mongod = Mongod::find(program).await?;
     mongod.enter(&directory.path)?;
+
     let work = async {
         let uri = mongod.start_privately(subdirectories).await?;
         let target = Target::new(&uri, 1)
@@ -71,6 +79,7 @@ async fn build(
         () = stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "their build was interrupted")),
         rejected = work => rejected,
     };
-    let left = mongod.leave().await;
-    rejected.and_then(|rejected| left.map(|()| rejected))
+
+    let shutdown = mongod.leave().await;
+    rejected.and_then(|rejected| shutdown.map(|()| rejected))
 }

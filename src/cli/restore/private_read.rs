@@ -20,15 +20,15 @@ use crate::signals::stop_or_hangup;
 pub async fn read_back(
     program: &Path,
     subdirectories: Subdirectories,
-    all: &[Written],
+    directories: &[Written],
     sent: &Sent,
     has_rules: bool,
 ) -> Outcome<ReadBackReport> {
     let mut findings = Findings::default();
-    for (directory, collections) in all.iter().zip(&sent.directories) {
+    for (directory, collections) in directories.iter().zip(&sent.directories) {
         errln!("reading {} back", directory.path.display());
         let member = match &directory.replica_set {
-            Some(set) if all.len() > 1 => Some(set.name.clone()),
+            Some(set) if directories.len() > 1 => Some(set.name.clone()),
             _ => None,
         };
         let reading = Reading {
@@ -72,8 +72,8 @@ impl Reading<'_> {
             () = stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "the command was interrupted")),
             outcome = self.read_all(subdirectories, collections) => outcome,
         };
-        let left = self.mongod.leave().await;
-        outcome.and(left)
+        let shutdown = self.mongod.leave().await;
+        outcome.and(shutdown)
     }
 
     async fn read_all(&mut self, subdirectories: Subdirectories, collections: &[SentCollection]) -> Outcome {
@@ -82,6 +82,7 @@ impl Reading<'_> {
             let difference = "a file is so damaged that the server does not start".to_owned();
             self.record("*".to_owned(), 0, Some(difference));
         }
+
         let target = Target::new(&started?, 1)
             .await
             .map_err(server_error)?

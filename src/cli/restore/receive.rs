@@ -64,11 +64,13 @@ pub fn check_space(path: &Path, plan: &RestorePlanView) -> Outcome {
     let data = plan
         .namespaces
         .iter()
-        .map(|one| one.bytes + one.documents * INDEX_BYTES);
+        .map(|namespace| namespace.bytes + namespace.documents * INDEX_BYTES);
     let needed = data.sum::<u64>() + plan.bytes_left_out + JOURNAL_BYTES;
     match free_bytes(path) {
         Some(free) if free < needed => {
-            let (path, free, needed) = (path.display(), bytes(free), bytes(needed));
+            let path = path.display();
+            let free = bytes(free);
+            let needed = bytes(needed);
             Err(CommandError::new(
                 Exit::Conflict,
                 format!("{path} has {free} free, and the restore needs about {needed} before compression"),
@@ -79,43 +81,48 @@ pub fn check_space(path: &Path, plan: &RestorePlanView) -> Outcome {
 }
 
 /// An error of the writer, with its fix.
-pub fn failure(path: &Path, error: Error) -> CommandError {
-    let of = |exit| CommandError::new(exit, error.to_string());
+pub fn writer_error(path: &Path, error: Error) -> CommandError {
+    let with_exit = |exit| CommandError::new(exit, error.to_string());
     match &error {
-        Error::Occupied { .. } => of(Exit::Conflict),
-        Error::Version { .. } => of(Exit::Conflict).help("restore through a server, with --to-uri"),
-        Error::Collection { .. } => {
-            of(Exit::Conflict).help("leave it out with --ns-exclude, and add it to the started server with --to-uri")
-        }
-        Error::File(e)
+        Error::Occupied { .. } => with_exit(Exit::Conflict),
+        Error::Version { .. } => with_exit(Exit::Conflict).help("restore through a server, with --to-uri"),
+        Error::Collection { .. } => with_exit(Exit::Conflict)
+            .help("leave it out with --ns-exclude, and add it to the started server with --to-uri"),
+        Error::File(error)
             if matches!(
-                e.kind(),
+                error.kind(),
                 ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge
             ) =>
         {
-            file_error("write", path, e)
+            file_error("write", path, error)
                 .help("no server starts on the unfinished directory; free some space, and run the command again")
         }
-        Error::File(e) => file_error("write", path, e),
-        _ => of(Exit::Failed).help("no server starts on the unfinished directory; run the command again"),
+        Error::File(error) => file_error("write", path, error),
+        _ => with_exit(Exit::Failed).help("no server starts on the unfinished directory; run the command again"),
     }
 }
 
 impl Directories {
     /// Rejects a plan that cannot succeed on this machine.
     pub fn check(&self, plan: &RestorePlanView) -> Outcome {
-        servers_for(plan.feature_compatibility.as_deref().unwrap_or("unknown")).map_err(|e| failure(&self.root, e))?;
-        let mut databases = plan.namespaces.iter().filter_map(|one| one.to.split('.').next());
+        servers_for(plan.feature_compatibility.as_deref().unwrap_or("unknown"))
+            .map_err(|error| writer_error(&self.root, error))?;
+
+        let mut databases = plan
+            .namespaces
+            .iter()
+            .filter_map(|namespace| namespace.to.split('.').next());
         if let Some(db) = databases.find(|db| !self.options.subdirectories.allows(db)) {
-            let why =
+            let message =
                 format!("a server with directoryPerDB cannot have a database {db}, since it uses that name itself");
-            return Err(CommandError::new(Exit::Conflict, why).help(format!("add --ns-rename '{db}.*=restored.*'")));
+            return Err(CommandError::new(Exit::Conflict, message).help(format!("add --ns-rename '{db}.*=restored.*'")));
         }
+
         let help = "free some space or choose another disk; --skip-space-check tries anyway";
         // The files that are erased make room, and the first attempt has checked the space.
         let is_repeated = |path: &PathBuf| Claim::check(path, Unfinished::Erase).is_ok_and(|files| !files.is_empty());
         if self.checks_space && !self.paths.values().any(is_repeated) {
-            check_space(&self.root, plan).map_err(|failure| failure.help(help))
+            check_space(&self.root, plan).map_err(|error| error.help(help))
         } else {
             Ok(())
         }
@@ -135,7 +142,9 @@ impl Directories {
         let write = move |pieces: &mut dyn Iterator<Item = Bytes>, watch: &Watch| {
             let claims = paths.into_iter().map(|(name, path)| {
                 let claim = Claim::take(&path, unfinished(stamp.is_some()))?;
-                stamp.iter().try_for_each(|stamp| claim.stamp(stamp))?;
+                if let Some(stamp) = &stamp {
+                    claim.stamp(stamp)?;
+                }
                 Ok((name, claim))
             });
             let claims = claims.collect::<Result<BTreeMap<_, _>, Error>>()?;
@@ -148,6 +157,7 @@ impl Directories {
             let written = headwater_dbpath::write(reader, &claims, options, watch)?;
             Ok((written, sent, claims))
         };
+
         let (done, (written, sent, claims)) = consume(client, started, &root, write).await?;
         let committed = blocking(move || {
             claims
@@ -155,7 +165,7 @@ impl Directories {
                 .try_for_each(|claim| claim.commit(options.subdirectories))
         })
         .await;
-        committed.map_err(|e| failure(&root, e))?;
+        committed.map_err(|error| writer_error(&root, error))?;
         Ok((done, written, sent))
     }
 }
@@ -175,24 +185,28 @@ pub async fn consume<T: Send + 'static>(
     let mut stream = client
         .stream(&format!("/api/v1/restores/{}/archive", started.id))
         .await?;
-    let ((sender, mut pieces), watch) = (mpsc::channel(WAITING_PIECES), Arc::new(Watch::default()));
+
+    let (sender, mut pieces) = mpsc::channel(WAITING_PIECES);
+    let watch = Arc::new(Watch::default());
     let watched = watch.clone();
-    let mut worked = std::pin::pin!(blocking(move || work(
+    let mut worker = std::pin::pin!(blocking(move || work(
         &mut std::iter::from_fn(|| pieces.blocking_recv()),
         &watched
     )));
-    // It ends only if the stream breaks.
+
+    // This future ends only if the stream breaks. At the regular end it closes the channel, and the worker has the result.
     let feed = async move {
         while let Ok(piece) = next_piece(&mut stream).await {
             let Some(piece) = piece else {
                 drop(sender);
                 return std::future::pending().await;
             };
-            // If the work has failed, it tells why.
+            // Sending fails only if the worker has ended, which reports its own error.
             _ = sender.send(piece).await;
         }
         interrupted(client, started.id).await
     };
+
     let mut progress = Progress::start();
     let show = async {
         loop {
@@ -200,19 +214,21 @@ pub async fn consume<T: Send + 'static>(
             tokio::time::sleep(SHOW_EVERY).await;
         }
     };
+
     let outcome = tokio::select! {
-        // The handlers must be there before the first file.
+        // The signal handlers must be installed before the first file is created.
         biased;
         () = signals::stop_or_hangup() => Err(CommandError::new(Exit::Interrupted, "interrupted; none of the data were kept")),
-        outcome = &mut worked => Ok(outcome),
+        outcome = &mut worker => Ok(outcome),
         never = show => never,
-        failure = feed => Err(failure),
+        error = feed => Err(error),
     };
     progress.end();
+
     if outcome.is_err() {
         watch.cancel();
-        drop(worked.await);
+        drop(worker.await);
     }
-    let value = outcome?.map_err(|e| failure(path, e))?;
+    let value = outcome?.map_err(|error| writer_error(path, error))?;
     Ok((final_state(client, started.id).await?, value))
 }

@@ -53,33 +53,45 @@ pub fn read(filter: Option<&String>, file: Option<&Path>) -> Outcome<Option<Rest
             ..RestoreRules::default()
         }));
     };
-    let text = read_text(path).map_err(|e| file_error("read", path, &e))?;
-    file::parse(&text, path).map(Some).map_err(|why| {
-        CommandError::new(Exit::Usage, format!("{}: {why}", path.display()))
+
+    let text = read_text(path).map_err(|error| file_error("read", path, &error))?;
+    file::parse(&text, path).map(Some).map_err(|reason| {
+        CommandError::new(Exit::Usage, format!("{}: {reason}", path.display()))
             .help("nothing was restored; docs/guides/masking.md describes the file")
     })
 }
 
-/// The rule of each collection, up to `most`; empty without rules.
-pub fn text(plan: &RestorePlanView, most: usize) -> String {
+/// The rule of each collection, up to `limit`; empty without rules.
+pub fn text(plan: &RestorePlanView, limit: usize) -> String {
     let Some(rules) = &plan.rules else {
         return String::new();
     };
+
     let mut lines = Vec::new();
-    let names = Vec::from_iter(rules.collections.iter().take(most).map(|one| printable(&one.namespace)));
-    for (one, name) in rules.collections.iter().zip(&names) {
-        let dots = if one.rule.chars().count() > RULE_WIDTH {
+    let names = Vec::from_iter(
+        rules
+            .collections
+            .iter()
+            .take(limit)
+            .map(|collection| printable(&collection.namespace)),
+    );
+    for (collection, name) in rules.collections.iter().zip(&names) {
+        let dots = if collection.rule.chars().count() > RULE_WIDTH {
             "…"
         } else {
             ""
         };
-        lines.push((name.as_str(), printable(&format!("{:.RULE_WIDTH$}{dots}", one.rule))));
+        lines.push((
+            name.as_str(),
+            printable(&format!("{:.RULE_WIDTH$}{dots}", collection.rule)),
+        ));
         lines.extend(
-            one.example
+            collection
+                .example
                 .iter()
                 .map(|example| ("", printable(&format!("example: {example}")))),
         );
-        if let (Some(kept), Some(read)) = (one.documents_kept, one.documents_read)
+        if let (Some(kept), Some(read)) = (collection.documents_kept, collection.documents_read)
             && kept < read
         {
             lines.push(("", format!("keeps {kept} of the {read} documents that were read")));

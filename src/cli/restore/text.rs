@@ -55,15 +55,17 @@ impl Restore {
             facts.push(("", format!("the last change before {}", restore_point::wall_clock(*ms))));
         }
         facts.extend(plan.behind.iter().map(|behind| ("warning", behind.to_string())));
+
         facts.extend([("base", base(plan)), ("plus", oplog(plan)), ("to", self.to(&plan.to))]);
         facts.extend(
             plan.server
                 .iter()
                 .map(|server| ("server", printable(&server.to_string()))),
         );
-        if let Some(why) = &plan.unreachable {
-            facts.push(("waits", format!("{why}; the restore begins when it answers")));
+        if let Some(reason) = &plan.unreachable {
+            facts.push(("waits", format!("{reason}; the restore begins when it answers")));
         }
+
         let search_indexes = plan
             .search_indexes
             .iter()
@@ -77,6 +79,7 @@ impl Restore {
         if plan.verify.is_some() {
             facts.push(("verify", "every document is read back from the target".to_owned()));
         }
+
         let lists = [
             ("warning", &rules::doubts(plan)),
             ("accounts", &plan.accounts),
@@ -103,7 +106,8 @@ impl Restore {
             return pairs(&facts);
         }
 
-        let (namespaces, rules) = (namespaces_text(plan), rules::text(plan, NAMESPACES_SHOWN));
+        let namespaces = namespaces_text(plan);
+        let rules = rules::text(plan, NAMESPACES_SHOWN);
         let namespaces = if rules.is_empty() {
             &namespaces
         } else {
@@ -163,6 +167,7 @@ impl Restore {
             0 if self.destination() == Destination::Archive => chosen,
             documents => format!("{documents} documents ({}) of {chosen}", bytes(done.bytes_done)),
         };
+
         let missing = match (done.left_out.as_slice(), self.destination()) {
             ([], to) if to.is_streamed() => String::new(),
             ([], _) => "; the target rejected nothing".to_owned(),
@@ -176,6 +181,7 @@ impl Restore {
                 format!("; missing or incomplete: {}", few(&names))
             }
         };
+
         let instant = restore_point::position(done.plan.at);
         let to = self.to(&done.plan.to);
         text + &format!("Restored {amount} as of {instant} to {to} in {}{missing}.", span(took))
@@ -200,13 +206,13 @@ pub fn warnings(plan: &RestorePlanView) -> Vec<String> {
 
 /// The image that the restore starts from, as text.
 fn base(plan: &RestorePlanView) -> String {
-    let one = |name: &str| match name {
+    let describe = |name: &str| match name {
         // Such an image lies between two snapshots, and is kept for restores and restarts.
         "waypoint" => "internal snapshot".to_owned(),
         id => format!("snapshot {id}"),
     };
     // Each replica set of a sharded cluster may start from another image.
-    let bases: Vec<String> = plan.base.split(", ").map(one).collect();
+    let bases: Vec<String> = plan.base.split(", ").map(describe).collect();
     format!("{} of {}", bases.join(" and "), restore_point::position(plan.base_at))
 }
 

@@ -51,8 +51,11 @@ pub(super) fn require_equal(restore: &RestoreView) -> Outcome {
         _ => return Ok(()),
     };
 
-    let differing = report.collections.iter().filter(|one| one.difference.is_some());
-    let names: Vec<String> = differing.map(|one| printable(&one.name())).collect();
+    let differing = report
+        .collections
+        .iter()
+        .filter(|collection| collection.difference.is_some());
+    let names: Vec<String> = differing.map(|collection| printable(&collection.name())).collect();
     let help = if restore.plan.to == "dbpath" {
         "start no server on this directory; check the disk, and restore into a new directory or with --to-uri"
     } else if restore.follower.is_some() {

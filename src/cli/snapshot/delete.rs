@@ -9,7 +9,7 @@ use headwater_model::{DeploymentName, SnapshotId};
 use headwater_protocol::admin::SnapshotView;
 use serde_json::json;
 
-use crate::cli::snapshot::{all, one};
+use crate::cli::snapshot::{list_route, snapshot_route};
 use crate::cli::{complete, losses, preview, snapshot_id, timeline, trash};
 use crate::confirm;
 use crate::output::{Format, bytes, counted};
@@ -54,16 +54,17 @@ impl Delete {
     async fn delete_one(self, client: &Client, format: Format, id: SnapshotId) -> Outcome {
         let name = &self.name;
         let id = snapshot_id::full_id(client, name, id).await?;
-        let view: SnapshotView = client.get(&one(name, &id)).await?;
+        let view: SnapshotView = client.get(&snapshot_route(name, &id)).await?;
         let timeline = timeline::of(client, name).await?;
         let lost = losses::lost(&timeline, &[&id]);
-        let outlook = trash::deletion_notice(client).await?;
+        let notice = trash::deletion_notice(client).await?;
         let about = format!(
-            "Snapshot {id} of {name}, created {} ({} of data), will be deleted. {} {outlook}",
+            "Snapshot {id} of {name}, created {} ({} of data), will be deleted. {} {notice}",
             view.created,
             bytes(view.logical_bytes),
             losses::lost_text(&lost)
         );
+
         if self.dry_run {
             let needs_force = losses::is_last_sound(&timeline.snapshots, &id);
             let warning = if needs_force && !self.force {
@@ -71,14 +72,15 @@ impl Delete {
             } else {
                 ""
             };
-            let would = json!({ "snapshots": [id], "no_longer_restorable": lost, "needs_force": needs_force });
-            return preview::print(format, would, &(about + warning));
+            let plan = json!({ "snapshots": [id], "no_longer_restorable": lost, "needs_force": needs_force });
+            return preview::print(format, plan, &(about + warning));
         }
+
         confirm::typed(&about, id.as_str(), self.yes)?;
         let force = if self.force { "?force=true" } else { "" };
-        client.delete(&format!("{}{force}", one(name, &id))).await?;
+        client.delete(&format!("{}{force}", snapshot_route(name, &id))).await?;
         let done = json!({ "deleted": id });
-        format.print(&done, |_| format!("Snapshot {id} of {name} is deleted. {outlook}"))
+        format.print(&done, |_| format!("Snapshot {id} of {name} is deleted. {notice}"))
     }
 
     async fn delete_older(self, client: &Client, format: Format) -> Outcome {
@@ -88,34 +90,41 @@ impl Delete {
             .timestamp()
             .as_millisecond()
             .saturating_sub_unsigned(age_ms);
-        let going = losses::up_to(client.get(&all(name)).await?, last_ms);
-        let ids: Vec<&SnapshotId> = going.iter().map(|view| &view.id).collect();
-        if going.is_empty() && self.dry_run {
-            let would = json!({ "snapshots": ids, "no_longer_restorable": [] });
-            return preview::print(format, would, &format!("No snapshot of {name} is that old."));
+        let old_snapshots = losses::up_to(client.get(&list_route(name)).await?, last_ms);
+        let ids: Vec<&SnapshotId> = old_snapshots.iter().map(|view| &view.id).collect();
+        if old_snapshots.is_empty() && self.dry_run {
+            let plan = json!({ "snapshots": ids, "no_longer_restorable": [] });
+            return preview::print(format, plan, &format!("No snapshot of {name} is that old."));
         }
-        let outlook = trash::deletion_notice(client).await?;
-        if !going.is_empty() {
+
+        let notice = trash::deletion_notice(client).await?;
+        if !old_snapshots.is_empty() {
             let lost = losses::lost(&timeline::of(client, name).await?, &ids);
-            let about = format!("{} {} {outlook}", losses::about(name, &going), losses::lost_text(&lost));
+            let about = format!(
+                "{} {} {notice}",
+                losses::about(name, &old_snapshots),
+                losses::lost_text(&lost)
+            );
             if self.dry_run {
-                let would = json!({ "snapshots": ids, "no_longer_restorable": lost });
-                return preview::print(format, would, &about);
+                let plan = json!({ "snapshots": ids, "no_longer_restorable": lost });
+                return preview::print(format, plan, &about);
             }
             confirm::typed(&about, name.as_str(), self.yes)?;
         }
+
         let mut deleted = Vec::new();
         for id in ids {
-            match client.delete(&one(name, id)).await {
+            match client.delete(&snapshot_route(name, id)).await {
                 Ok(()) => deleted.push(id),
                 // The snapshot has expired in the meantime.
-                Err(failure) if failure.exit == Exit::NotFound => {}
-                Err(failure) => return Err(failure),
+                Err(error) if error.exit == Exit::NotFound => {}
+                Err(error) => return Err(error),
             }
         }
+
         let done = json!({ "deleted": deleted });
         format.print(&done, |_| {
-            format!("Deleted {} of {name}. {outlook}", counted(deleted.len(), "snapshot"))
+            format!("Deleted {} of {name}. {notice}", counted(deleted.len(), "snapshot"))
         })
     }
 }

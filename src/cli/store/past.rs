@@ -48,22 +48,23 @@ impl History {
     pub(super) async fn run(self, host: &Host, format: Format) -> Outcome {
         let flags = daemon::store_flags(self.store, self.master_key_file);
         let settings = daemon::settings(flags, self.config.as_deref())?;
-        let StoreUri::S3(place) = &settings.store else {
-            let failure = CommandError::new(
+        let StoreUri::S3(location) = &settings.store else {
+            let error = CommandError::new(
                 Exit::Usage,
                 format!("Headwater cannot read earlier versions of {}", settings.store),
             );
-            return Err(failure.help("pass a bucket with versioning: --store s3://BUCKET/PREFIX"));
+            return Err(error.help("pass a bucket with versioning: --store s3://BUCKET/PREFIX"));
         };
-        let bucket = S3Bucket::connect(place, host).await.map_err(store_error)?;
+
+        let bucket = S3Bucket::connect(location, host).await.map_err(store_error)?;
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
-        let until = place.as_of.unwrap_or(Timestamp::MAX);
+        let until = location.as_of.unwrap_or(Timestamp::MAX);
         let found = history::catalogs(&bucket, &keyring, until, self.limit.get().into()).await;
-        format.print(&found.map_err(store_error)?, |found| listed(found))
+        format.print(&found.map_err(store_error)?, |found| catalogs_text(found))
     }
 }
 
-fn listed(catalogs: &[PastCatalog]) -> String {
+fn catalogs_text(catalogs: &[PastCatalog]) -> String {
     let number = |count: Option<usize>| count.map_or_else(|| "?".to_owned(), |count| count.to_string());
     let row = |past: &PastCatalog| {
         let removed = past.removed.map_or_else(|| "-".to_owned(), |at| format!("{at:.3}"));
@@ -74,12 +75,14 @@ fn listed(catalogs: &[PastCatalog]) -> String {
             removed,
         ]
     };
+
     let header = ["written", "deployments", "snapshots", "deleted or overwritten"];
     let mut lines = vec![table(
         &header,
         catalogs.iter().map(row).collect(),
         "The bucket has no version of a catalog.",
     )];
+
     let problems: BTreeSet<_> = catalogs.iter().filter_map(|past| past.problem.as_ref()).collect();
     lines.extend(problems.into_iter().map(|problem| format!("?: {problem}")));
     if !catalogs.is_empty() {
@@ -126,6 +129,7 @@ impl CopyStore {
         if !self.dry_run {
             copy.carry_out(&plan).await.map_err(failure_of)?;
         }
+
         let report = CopyReport {
             done: !self.dry_run,
             objects: plan.copy.len(),

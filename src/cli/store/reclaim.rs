@@ -30,7 +30,9 @@ pub struct Reclaim {
 
 impl Reclaim {
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        if let Some(copy) = self.copy.as_ref().filter(|_| self.force) {
+        if let Some(copy) = &self.copy
+            && self.force
+        {
             let about = format!("Any other cluster that writes to the copy {copy} will be locked out of it.");
             confirm::if_interactive(&about, copy, self.yes, format)?;
         }

@@ -114,20 +114,20 @@ fn every_named_command_exists_and_advice_is_complete() {
     let mut mentions: Vec<String> = every_command().into_iter().map(|(name, _)| name).collect();
     mentions.push("headwater COMMAND --help".to_owned());
 
-    let mut faults = Vec::new();
+    let mut problems = Vec::new();
     for (file, words) in advice() {
         let line = words.join(" ");
         let is_description = DESCRIPTIONS.contains(&file.as_str());
         match parser.try_get_matches_from_mut(&words).map_err(|error| error.kind()) {
             Ok(_) if !is_description && lacks_deployment(&parser, &words) => {
-                faults.push(format!("{file}: {line}: it names no deployment"));
+                problems.push(format!("{file}: {line}: it names no deployment"));
             }
             Ok(_) | Err(ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {}
             Err(_) if is_description && mentions.contains(&line) => {}
-            Err(kind) => faults.push(format!("{file}: {line}: {kind}")),
+            Err(kind) => problems.push(format!("{file}: {line}: {kind}")),
         }
     }
-    assert!(faults.is_empty(), "{faults:#?}");
+    assert!(problems.is_empty(), "{problems:#?}");
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn all_advice_is_listed_with_the_test_that_pastes_it() {
 
     let mut general = Vec::new();
     let mut listed = Vec::new();
-    let mut faults = Vec::new();
+    let mut problems = Vec::new();
     for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let fields: Vec<&str> = line.split(" | ").collect();
         match fields[..] {
@@ -147,10 +147,10 @@ fn all_advice_is_listed_with_the_test_that_pastes_it() {
                 listed.push(format!("{file} | {command}"));
                 let is_pasted = read(&format!("tests/tests/end_to_end/{test}")).contains(&format!("\"{command}\""));
                 if !is_pasted && !test.starts_with("not pasted: ") {
-                    faults.push(format!("the test does not have the command: {line}"));
+                    problems.push(format!("the test does not have the command: {line}"));
                 }
             }
-            _ => faults.push(format!("malformed: {line}")),
+            _ => problems.push(format!("malformed: {line}")),
         }
     }
 
@@ -162,10 +162,10 @@ fn all_advice_is_listed_with_the_test_that_pastes_it() {
         let entry = format!("{file} | {name}");
         match listed.iter().position(|known| *known == entry) {
             Some(index) => drop(listed.remove(index)),
-            None => faults.push(format!("missing: {entry} | TEST")),
+            None => problems.push(format!("missing: {entry} | TEST")),
         }
     }
 
-    faults.extend(listed.iter().map(|entry| format!("no such message: {entry}")));
-    assert!(faults.is_empty(), "tests/advice.txt: {faults:#?}");
+    problems.extend(listed.iter().map(|entry| format!("no such message: {entry}")));
+    assert!(problems.is_empty(), "tests/advice.txt: {problems:#?}");
 }

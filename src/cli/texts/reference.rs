@@ -81,10 +81,12 @@ fn the_settings_page_is_current() {
                 "" => "empty".to_owned(),
                 text => format!("`{text}`"),
             };
-            let (path, meaning) = (key.path, markdown(key.meaning));
+            let path = key.path;
+            let meaning = markdown(key.meaning);
             page += &format!("| `{path}` | {default} | {meaning} | `{}` |\n", key.variable());
         }
     }
+
     page += "\n## Former names\n\nThese names of earlier releases still work.\n\n";
     page += "| former name | former variable | current name |\n|---|---|---|\n";
     for (former, key) in FORMER {

@@ -18,7 +18,7 @@ use crate::restore_point;
 
 /// Which stored data are verified.
 #[derive(Debug, Args)]
-pub struct Stored {
+pub struct VerifyData {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
@@ -38,7 +38,7 @@ pub struct Stored {
 
 /// Which verifications are shown.
 #[derive(Debug, Args)]
-pub struct Past {
+pub struct VerifyStatus {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
@@ -54,20 +54,20 @@ pub struct Check {
     #[command(subcommand)]
     verb: Option<CheckCommand>,
     #[command(flatten)]
-    stored: Stored,
+    stored: VerifyData,
 }
 
 #[derive(Debug, Subcommand)]
 enum CheckCommand {
     /// Show recent verifications, their schedule, and known damage
-    Status(Past),
+    Status(VerifyStatus),
 }
 
 impl Check {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         match self.verb {
-            Some(CheckCommand::Status(past)) => past.run(client, format).await,
+            Some(CheckCommand::Status(status)) => status.run(client, format).await,
             None => self.stored.run(client, format).await,
         }
     }
@@ -75,7 +75,7 @@ impl Check {
 
 /// How much of the source is compared.
 #[derive(Debug, Args)]
-pub struct Compared {
+pub struct VerifySource {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
@@ -90,7 +90,7 @@ pub struct Compared {
     no_wait: bool,
 }
 
-impl Compared {
+impl VerifySource {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let name = Named::or_only(client, self.name).await?;
@@ -104,7 +104,7 @@ impl Compared {
     }
 }
 
-impl Past {
+impl VerifyStatus {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let name = Named::or_only(client, self.name).await?;
@@ -117,7 +117,7 @@ impl Past {
     }
 }
 
-impl Stored {
+impl VerifyData {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
         let name = Named::or_only(client, self.name).await?;
@@ -137,21 +137,22 @@ impl Stored {
 
 /// Starts the same check for every member of the deployment, and waits for them if `wait` is set.
 async fn start(client: &Client, format: Format, name: &Named, request: &CheckRequest, wait: bool) -> Outcome {
-    let mut asked = Vec::new();
+    let mut started = Vec::new();
     let members = if request.source {
         name.present_members(client).await?
     } else {
         name.members(client).await?
     };
+
     for member in members {
         let request = CheckRequest {
             replica_set: member,
             ..request.clone()
         };
         let view: CheckView = client.post(&path(&name.deployment, None), &request).await?;
-        asked.push(view);
+        started.push(view);
     }
-    finish(client, format, asked, wait).await
+    finish(client, format, started, wait).await
 }
 
 fn path(name: &DeploymentName, member: Option<&str>) -> String {
@@ -162,7 +163,7 @@ fn path(name: &DeploymentName, member: Option<&str>) -> String {
 /// Prints the result for one replica set, or those for several members of a cluster.
 fn print_all<T: Serialize>(format: Format, all: &[T], text: impl Fn(&T) -> String) -> Outcome {
     match all {
-        [one] => format.print(one, text),
+        [only] => format.print(only, text),
         several => format.print(&several, |several| {
             let texts: Vec<String> = several.iter().map(text).collect();
             texts.join("\n\n")
@@ -183,28 +184,33 @@ fn kind(view: &CheckView) -> &'static str {
 
 /// Waits for the checks if `wait` is set, and prints them. The exit code is that of the worst: damage counts more than a
 /// check that could not run.
-pub async fn finish(client: &Client, format: Format, asked: Vec<CheckView>, wait: bool) -> Outcome {
+pub async fn finish(client: &Client, format: Format, started: Vec<CheckView>, wait: bool) -> Outcome {
     let mut views = Vec::new();
-    for view in asked {
-        views.push(if wait { ended(client, view).await? } else { view });
+    for view in started {
+        views.push(if wait {
+            wait_for_check(client, view).await?
+        } else {
+            view
+        });
     }
     print_all(format, &views, text)?;
+
     let damaged = views.iter().find(|view| view.state == CheckState::Damaged);
     let failed = views.iter().find(|view| view.state == CheckState::Failed);
     match damaged.or(failed) {
         None => Ok(()),
-        Some(view) => Err(failure(view)),
+        Some(view) => Err(check_error(view)),
     }
 }
 
-fn failure(view: &CheckView) -> CommandError {
+fn check_error(view: &CheckView) -> CommandError {
     let set = &view.replica_set;
     if view.state == CheckState::Damaged {
-        let failure = CommandError::new(
+        let error = CommandError::new(
             Exit::Damaged,
             format!("{} found in {set}", counted(view.faults.max(1) as usize, "fault")),
         );
-        return failure.help(match view.copy {
+        return error.help(match view.copy {
             Some(_) => format!(
                 "the primary store could not heal the copy; `headwater snapshot take {}` gives it a new snapshot",
                 set.deployment()
@@ -212,11 +218,12 @@ fn failure(view: &CheckView) -> CommandError {
             None => format!("`headwater verify status {set}` shows what is affected"),
         });
     }
+
     let message = view.error.as_deref().unwrap_or("it could not be completed");
     CommandError::new(Exit::Failed, format!("the {} check of {set}: {message}", kind(view)))
 }
 
-async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
+async fn wait_for_check(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
     let mut progress = Progress::start();
     let set = view.replica_set.clone();
     let path = format!(
@@ -225,11 +232,12 @@ async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
         view.number,
         set.set()
     );
+
     let mut waiting = Waiting::start(format!("the {} check of {set}", kind(&view)));
     while view.state == CheckState::Running {
         // Once the check reads data, its progress is enough.
         if view.bytes == 0
-            && let Some(line) = waiting.line(before(client, &view)).await
+            && let Some(line) = waiting.line(waiting_reason(client, &view)).await
         {
             progress.say(&line);
         }
@@ -242,8 +250,9 @@ async fn ended(client: &Client, mut view: CheckView) -> Outcome<CheckView> {
 }
 
 /// What keeps a check from starting: an earlier one of the same replica set, or a problem of the deployment.
-async fn before(client: &Client, view: &CheckView) -> Option<String> {
-    let (deployment, set) = (view.replica_set.deployment(), view.replica_set.set());
+async fn waiting_reason(client: &Client, view: &CheckView) -> Option<String> {
+    let deployment = view.replica_set.deployment();
+    let set = view.replica_set.set();
     let status: CheckStatus = client.get(&path(deployment, Some(set))).await.ok()?;
     let is_earlier = |other: &&CheckView| {
         other.state == CheckState::Running && other.number < view.number && other.copy == view.copy
@@ -271,6 +280,7 @@ fn verified(view: &CheckView) -> String {
     if view.kind == CheckKind::RestoreVerification {
         return "one point in time, built in two ways".to_owned();
     }
+
     // The images between two snapshots are verified as well.
     let snapshots = format!("{}, internal ones included", counted(view.images as usize, "snapshot"));
     match view.entries {
@@ -303,6 +313,7 @@ pub fn text(view: &CheckView) -> String {
         ("verified", verified(view)),
         ("read", rate(view)),
     ];
+
     facts.extend(view.copy.clone().map(|name| ("copy", name)));
     facts.extend(view.snapshot.as_ref().map(|id| ("snapshot", id.to_string())));
     facts.extend(view.verification.as_ref().map(|verification| {
@@ -323,6 +334,7 @@ pub fn text(view: &CheckView) -> String {
         ("restored", shown)
     }));
     facts.extend(view.error.clone().map(|error| ("error", error)));
+
     let findings = view.findings.iter().map(|finding| format!("fault: {finding}\n"));
     pairs(&facts) + &findings.collect::<String>()
 }
@@ -331,9 +343,10 @@ fn status_text(status: &CheckStatus) -> String {
     let rows = status.checks.iter().map(|view| {
         vec![
             view.number.to_string(),
-            view.copy
-                .iter()
-                .fold(kind(view).to_owned(), |kind, copy| format!("{kind} of {copy}")),
+            match &view.copy {
+                Some(copy) => format!("{} of {copy}", kind(view)),
+                None => kind(view).to_owned(),
+            },
             state(view),
             view.ended
                 .clone()
@@ -341,12 +354,14 @@ fn status_text(status: &CheckStatus) -> String {
             rate(view),
         ]
     });
+
     let mut out = format!("{}\n", status.replica_set);
     out += &table(
         &["check", "kind", "state", "ended", "read"],
         rows.collect(),
         "Nothing was checked yet.",
     );
+
     out.push_str(&format!("\n\nautomatic checks: {}", status.scrub_progress));
     if !status.next_verification.is_empty() {
         out.push_str(&format!("\nautomatic replay checks: {}", status.next_verification));
@@ -395,6 +410,7 @@ fn damage_text(damage: &[DamageView]) -> String {
         } else {
             concerned.join(", ")
         };
+
         let ranges: String = damage.ranges.iter().map(|range| format!("  lost: {range}\n")).collect();
         format!(
             "damage: {} ({}), found {}: {}; affects {concerned}\n{ranges}",

@@ -13,7 +13,7 @@ use crate::output::Format;
 
 /// Which point in time is rebuilt.
 #[derive(Debug, Args)]
-pub struct Tested {
+pub struct VerifyRestore {
     /// Deployment, or NAME/MEMBER for one replica set of a sharded cluster [default: the only one]
     #[arg(add = complete::deployments())]
     name: Option<Named>,
@@ -31,26 +31,27 @@ pub struct Tested {
 pub enum RestoreVerification {
     /// Run a replay check: a point in time is built in two ways, which must agree. `restore --verify` tests with a server
     #[command(before_help = "Examples:\n  headwater proof run shop\n  headwater proof run shop --at latest\n")]
-    Run(Tested),
+    Run(VerifyRestore),
 }
 
-impl Tested {
+impl VerifyRestore {
     /// Runs the command.
     pub async fn run(self, client: &Client, format: Format) -> Outcome {
-        let Tested { name, at, no_wait } = self;
+        let VerifyRestore { name, at, no_wait } = self;
         let at = at.as_deref().map(restore::point_in_time).transpose();
-        let at = at.map_err(|e| CommandError::new(Exit::Usage, e))?;
+        let at = at.map_err(|error| CommandError::new(Exit::Usage, error))?;
         let name = Named::or_only(client, name).await?;
         let at = past::resolved(client, &name, at).await?;
+
         let path = format!("/api/v1/deployments/{}/proof", name.deployment);
-        let mut asked: Vec<CheckView> = Vec::new();
+        let mut started: Vec<CheckView> = Vec::new();
         for member in name.present_members(client).await? {
             let request = VerificationRequest {
                 at: at.clone(),
                 replica_set: member,
             };
-            asked.push(client.post(&path, &request).await?);
+            started.push(client.post(&path, &request).await?);
         }
-        data::finish(client, format, asked, !no_wait).await
+        data::finish(client, format, started, !no_wait).await
     }
 }

@@ -65,10 +65,12 @@ impl<'a> Scalar<'a> {
         if !value.starts_with("{\"$") {
             return serde_json::from_str(value).ok().map(Self::Text);
         }
+
         let fields = fields(value);
         let at = |path| value_at(&fields, path);
         let text = |path| serde_json::from_str::<String>(at(path)?).ok();
         let names: Vec<_> = fields.iter().map(|(name, _)| name.as_str()).collect();
+
         Some(match names[..] {
             [name @ "$symbol"] => Self::Text(text(name)?),
             [name @ "$numberInt"] => Self::Int(text(name)?.parse().ok()?),
@@ -149,13 +151,11 @@ impl<'a> Scalar<'a> {
 fn double(number: f64) -> String {
     let shortest = format!("{number:e}");
     // Of two equally near texts Go takes the even one, as Rust does only with a precision.
-    let decimals = shortest
-        .split(['.', 'e'])
-        .nth(1)
-        .filter(|_| shortest.contains('.'))
-        .map_or(0, str::len);
+    let fraction = shortest.split_once('.').and_then(|(_, rest)| rest.split('e').next());
+    let decimals = fraction.map_or(0, str::len);
     let even = format!("{number:.decimals$e}");
     let scientific = if even.parse() == Ok(number) { even } else { shortest };
+
     let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
     match exponent.parse::<i32>() {
         Ok(exponent @ (..-4 | 6..)) => format!("{digits}e{exponent:+03}"),

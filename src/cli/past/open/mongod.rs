@@ -58,6 +58,7 @@ impl Open {
         client: &Client,
         format: Format,
     ) -> Outcome {
+        // The listener only reserves the port until mongod takes it.
         let (reserved, address) = listen(self.listen).await?;
         let source = Named::or_only(client, self.source.clone()).await?;
         let at: At = snapshot_id::of_point_in_time(client, &source.deployment, self.at.clone()).await?;
@@ -66,13 +67,15 @@ impl Open {
             include: self.ns.clone(),
             ..RestoreRequest::everything(at, Destination::Dbpath(Topology::Standalone))
         };
+
         let plan = restore::plan(client, &source, &request).await?;
         let help = "set TMPDIR to a directory on a larger disk, or choose collections with --ns-include";
-        check_space(&std::env::temp_dir(), &plan).map_err(|failure| failure.help(help))?;
+        check_space(&std::env::temp_dir(), &plan).map_err(|error| error.help(help))?;
+
         let start = async || restore::start(client, &source, request.clone(), &plan).await;
-        let (target, left_out) = match written(mongod, client, &plan, start).await? {
+        let (target, left_out) = match start_on_written_directory(mongod, client, &plan, start).await? {
             Some(filled) => filled,
-            None => loaded(mongod, client, &start().await?).await?,
+            None => start_and_load(mongod, client, &start().await?).await?,
         };
 
         let is_random = password.is_none();
@@ -80,9 +83,11 @@ impl Open {
         create_reader(&target, &self.user, &password)
             .await
             .map_err(server_error)?;
+
         drop((target, reserved));
         mongod.kill().await;
-        let (ip, port) = (address.ip().to_string(), address.port().to_string());
+        let ip = address.ip().to_string();
+        let port = address.port().to_string();
         mongod
             .start(&["--auth", "--ipv6", "--bind_ip", &ip, "--port", &port])
             .await?;
@@ -92,12 +97,13 @@ impl Open {
         let uri = self.uri(address, is_random.then_some(&password));
         let reader = connect(&self.uri(address, Some(&password))).await?;
         self.announce(source.deployment.as_str(), &uri, plan.at, &warnings, format)?;
+
         tokio::select! {
             () = stop_or_hangup() => return Ok(()),
-            failure = mongod.ended() => return Err(failure),
+            error = mongod.ended() => return Err(error),
             idle = until_idle(&reader, Duration::from_millis(self.idle_timeout)) => idle?,
         }
-        errln!("Closed after {} without a query.", self.silence());
+        errln!("Closed after {} without a query.", self.idle_timeout_text());
         Ok(())
     }
 }
@@ -110,25 +116,25 @@ async fn connect(uri: &str) -> Outcome<Target> {
 type Filled = (Target, Vec<String>);
 
 /// Starts the server on a written directory; `None` if that is not possible for this server or these data.
-async fn written(
+async fn start_on_written_directory(
     mongod: &mut Mongod,
     client: &Client,
     plan: &RestorePlanView,
     start: impl AsyncFn() -> Outcome<RestoreView>,
 ) -> Outcome<Option<Filled>> {
-    let instead = |why: &str| {
-        errln!("note: {why}; the data are loaded through the server, which takes longer");
+    let fall_back = |reason: &str| {
+        errln!("note: {reason}; the data are loaded through the server, which takes longer");
         Ok(None)
     };
-    let (compatibility, release) = (
-        plan.feature_compatibility.as_deref().unwrap_or_default(),
-        mongod.release.as_str(),
-    );
+
+    let compatibility = plan.feature_compatibility.as_deref().unwrap_or_default();
+    let release = mongod.release.as_str();
     if !servers_for(compatibility).is_ok_and(|servers| servers.contains(&release)) {
-        return instead(&format!(
+        return fall_back(&format!(
             "no directory is written for mongod {release} if the feature compatibility version is {compatibility}"
         ));
     }
+
     let directories = Directories {
         root: mongod.data(),
         paths: [(String::new(), mongod.data())].into(),
@@ -137,12 +143,13 @@ async fn written(
         stamp: None,
     };
     let (done, written, _) = match directories.receive(client, &start().await?).await {
-        Err(failure) if failure.exit == Exit::Conflict => return instead(&failure.message),
+        Err(error) if error.exit == Exit::Conflict => return fall_back(&error.message),
         received => received?,
     };
+
     let target = match mongod.start_privately(Subdirectories::default()).await {
-        Err(_) if written.iter().any(|one| !one.collation_versions.is_empty()) => {
-            return instead("mongod does not start, probably since it has another version of the collations");
+        Err(_) if written.iter().any(|directory| !directory.collation_versions.is_empty()) => {
+            return fall_back("mongod does not start, probably since it has another version of the collations");
         }
         uri => connect(&uri?).await?,
     };
@@ -151,18 +158,17 @@ async fn written(
 }
 
 /// Starts the server empty, and inserts the data.
-async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> Outcome<Filled> {
+async fn start_and_load(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> Outcome<Filled> {
     let temporary = std::env::temp_dir();
-    let file = tempfile::tempfile().map_err(|e| file_error("create a file in", &temporary, &e))?;
+    let file = tempfile::tempfile().map_err(|error| file_error("create a file in", &temporary, &error))?;
     mongod.empty()?;
     let (done, spool) = consume(client, started, &temporary, |pieces, watch| {
         Spool::fill(file, pieces, watch)
     })
     .await?;
-    let (target, progress) = (
-        connect(&mongod.start_privately(Subdirectories::default()).await?).await?,
-        Mutex::new(Progress::start()),
-    );
+
+    let target = connect(&mongod.start_privately(Subdirectories::default()).await?).await?;
+    let progress = Mutex::new(Progress::start());
     let left_out = spool
         .load(&target, &|step, bytes| {
             progress.lock().show(step, bytes, started.bytes_total)
@@ -173,12 +179,14 @@ async fn loaded(mongod: &mut Mongod, client: &Client, started: &RestoreView) -> 
 }
 
 async fn until_idle(server: &Target, timeout: Duration) -> Outcome {
-    let (mut known, mut since) = (0, Instant::now());
-    while since.elapsed() < timeout {
+    let mut queries_seen = 0;
+    let mut idle_since = Instant::now();
+    while idle_since.elapsed() < timeout {
         tokio::time::sleep(timeout / 10).await;
         let (begun, is_busy) = queries(server).await.map_err(server_error)?;
-        if is_busy || begun != known {
-            (known, since) = (begun, Instant::now());
+        if is_busy || begun != queries_seen {
+            queries_seen = begun;
+            idle_since = Instant::now();
         }
     }
     Ok(())

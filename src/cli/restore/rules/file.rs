@@ -58,6 +58,7 @@ fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(deserializer: 
 pub fn parse(text: &str, path: &Path) -> Result<RestoreRules, String> {
     let file = yaml::read::<File>(text)?.filter(|file| !file.rules.is_empty());
     let file = file.ok_or("the file has no rules; name at least one under `rules:`")?;
+
     // A misplaced secret must not be quoted.
     let of_file = file.secret_file.get("secretFile", |name| {
         uri::secret_in_file(&path.with_file_name(name))
@@ -68,8 +69,9 @@ pub fn parse(text: &str, path: &Path) -> Result<RestoreRules, String> {
     });
     let secret = match (of_file?, of_variable?) {
         (Some(_), Some(_)) => return Err("set only one of secretFile and secretEnv".to_owned()),
-        (one, other) => one.or(other),
+        (in_file, in_variable) => in_file.or(in_variable),
     };
+
     let others = file.others.get("others", |text| match text.to_lowercase().as_str() {
         "reject" => Ok(OtherCollections::Reject),
         "keep" => Ok(OtherCollections::Keep),
@@ -85,7 +87,7 @@ pub fn parse(text: &str, path: &Path) -> Result<RestoreRules, String> {
 
     let mut lists = BTreeMap::new();
     for (name, list) in &file.lists {
-        let values = list.read(path).map_err(|why| format!("the list {name}: {why}"))?;
+        let values = list.read(path).map_err(|reason| format!("the list {name}: {reason}"))?;
         lists.insert(name.clone(), values);
     }
 
@@ -109,32 +111,33 @@ impl List {
             .file
             .get("file", |name| Ok(rules.with_file_name(name)))?
             .ok_or("it names no file")?;
-        let of = self
+        let id_type = self
             .r#type
             .get("type", IdType::parse)?
             .ok_or_else(|| format!("it has no type; {}", IdType::CHOICES))?;
         let column = self.column.get("column", |name| Ok(name.to_owned()))?;
 
-        let values = list::read(&path).and_then(|text| list::values(&text, of, column.as_deref()));
-        values.map_err(|why| format!("{}: {why}", path.display()))
+        let values = list::read(&path).and_then(|text| list::values(&text, id_type, column.as_deref()));
+        values.map_err(|reason| format!("{}: {reason}", path.display()))
     }
 }
 
 impl Rule {
     fn parse(&self, is_version_2: bool) -> Result<RestoreRule, String> {
         let ns = self.ns.get("ns", pattern)?.ok_or("a rule has no ns")?;
-        let named = |why: &str| format!("the rule for {ns}: {why}");
+        let named = |reason: &str| format!("the rule for {ns}: {reason}");
         if self.only.as_ref().is_some_and(Vec::is_empty) || self.mask.as_ref().is_some_and(BTreeMap::is_empty) {
             return Err(named("only or mask is empty; fill it, or remove the key"));
         }
 
         let masks = self.mask.iter().flatten();
-        let masks = masks.map(|(path, with)| mask(written::value(path), with, is_version_2).map_err(|why| named(&why)));
+        let masks =
+            masks.map(|(path, with)| mask(written::value(path), with, is_version_2).map_err(|reason| named(&reason)));
         Ok(RestoreRule {
-            filter: filter("filter", self.filter.as_ref()).map_err(|why| named(&why))?,
+            filter: filter("filter", self.filter.as_ref()).map_err(|reason| named(&reason))?,
             only: paths("only", self.only.as_deref().unwrap_or_default())?,
             mask: masks.collect::<Result<_, _>>()?,
-            spare: filter("spare", self.spare.as_ref()).map_err(|why| named(&why))?,
+            spare: filter("spare", self.spare.as_ref()).map_err(|reason| named(&reason))?,
             may_be_absent: paths("mayBeAbsent", &self.may_be_absent)?,
             unmasked: paths("unmasked", &self.unmasked)?,
             ns,
@@ -163,6 +166,7 @@ fn mask(path: &str, written_as: &Value, is_version_2: bool) -> Result<Mask, Stri
             "the mask of {path} is unknown; write remove, hash, email or {{set: VALUE}}, and a nested field as parent.field"
         )
     };
+
     let (with, optional) = match written_as {
         Value::String(text) => {
             let text = written::value(text).to_lowercase();
@@ -190,6 +194,7 @@ fn mask(path: &str, written_as: &Value, is_version_2: bool) -> Result<Mask, Stri
         }
         _ => return Err(unknown()),
     };
+
     Ok(Mask {
         path: path.to_owned(),
         with,

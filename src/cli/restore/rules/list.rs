@@ -64,35 +64,35 @@ impl IdType {
 
 /// The text of a list's file.
 pub fn read(path: &Path) -> Result<String, String> {
-    let most = limits::RULE_LIST_FILE_MAX_BYTES as u64;
+    let max_bytes = limits::RULE_LIST_FILE_MAX_BYTES as u64;
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(most + 1).read_to_end(&mut bytes));
-    read.map_err(|e| format!("{e}; its path is relative to the rules"))?;
+    let read = File::open(path).and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes));
+    read.map_err(|error| format!("{error}; its path is relative to the rules"))?;
 
-    if bytes.len() as u64 > most {
+    if bytes.len() as u64 > max_bytes {
         return Err(format!(
             "it is larger than {}; save only the ids",
-            readable::bytes(most)
+            readable::bytes(max_bytes)
         ));
     }
-    written::text_of_any_size(&bytes).map_err(|e| e.to_string())
+    written::text_of_any_size(&bytes).map_err(|error| error.to_string())
 }
 
 /// The values of a file in the syntax of mongosh. `column` names them in a table, or in documents of JSON.
-pub fn values(text: &str, of: IdType, column: Option<&str>) -> Result<Vec<String>, String> {
+pub fn values(text: &str, id_type: IdType, column: Option<&str>) -> Result<Vec<String>, String> {
     let cells = if text.trim_start().starts_with(['[', '{']) {
         cells_of_json(text, column)?
     } else if let Some(column) = column {
-        cells_of_table(text, of, column)?
+        cells_of_table(text, id_type, column)?
     } else {
-        cells_of_lines(text, of)?
+        cells_of_lines(text, id_type)?
     };
 
     let literal = |cell: &Cell| {
-        of.literal(&cell.text).map_err(|expected| {
+        id_type.literal(&cell.text).map_err(|expected| {
             format!(
                 "{} does not have {expected}; fix it, or the type of the list",
-                cell.place
+                cell.location
             )
         })
     };
@@ -101,7 +101,7 @@ pub fn values(text: &str, of: IdType, column: Option<&str>) -> Result<Vec<String
 
 /// The text of an id, and where the user finds it.
 struct Cell {
-    place: String,
+    location: String,
     text: String,
 }
 
@@ -109,10 +109,10 @@ struct Cell {
 fn cells_of_json(text: &str, field: Option<&str>) -> Result<Vec<Cell>, String> {
     let mut values = Vec::new();
     for value in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
-        match value.map_err(|e| {
+        match value.map_err(|error| {
             format!(
                 "line {} is not valid JSON; write one id on each line, without brackets",
-                e.line()
+                error.line()
             )
         })? {
             Value::Array(elements) => values.extend(elements),
@@ -126,7 +126,7 @@ fn cells_of_json(text: &str, field: Option<&str>) -> Result<Vec<Cell>, String> {
         let text =
             text.ok_or_else(|| format!("value {number} is not a single id; name the field of the ids with `column`"))?;
         cells.push(Cell {
-            place: format!("value {number}"),
+            location: format!("value {number}"),
             text,
         });
     }
@@ -143,7 +143,7 @@ fn only_scalar(value: &Value) -> Option<String> {
     }
 }
 
-fn cells_of_lines(text: &str, of: IdType) -> Result<Vec<Cell>, String> {
+fn cells_of_lines(text: &str, id_type: IdType) -> Result<Vec<Cell>, String> {
     let rows = rows(text, &SEPARATORS)?;
     if rows.is_empty() {
         return Err("it is empty; a list without ids needs at least a heading, such as `id`".to_owned());
@@ -160,7 +160,7 @@ fn cells_of_lines(text: &str, of: IdType) -> Result<Vec<Cell>, String> {
         };
 
         let is_heading =
-            row.line == rows[0].line && !text.contains(|c: char| c.is_ascii_digit()) && of.literal(text).is_err();
+            row.line == rows[0].line && !text.contains(|c: char| c.is_ascii_digit()) && id_type.literal(text).is_err();
         if !is_heading {
             cells.push(row.cell(text));
         }
@@ -169,7 +169,7 @@ fn cells_of_lines(text: &str, of: IdType) -> Result<Vec<Cell>, String> {
 }
 
 /// Whatever stands above the heading is a title, unless it can be an id: sorting a file moves its heading down.
-fn cells_of_table(text: &str, of: IdType, column: &str) -> Result<Vec<Cell>, String> {
+fn cells_of_table(text: &str, id_type: IdType, column: &str) -> Result<Vec<Cell>, String> {
     let is_column = |cell: &String| cell.eq_ignore_ascii_case(column);
     let heading = rows(text, &SEPARATORS)?
         .into_iter()
@@ -182,7 +182,7 @@ fn cells_of_table(text: &str, of: IdType, column: &str) -> Result<Vec<Cell>, Str
     let separator = SEPARATORS
         .into_iter()
         .rev()
-        .max_by_key(|one| heading_text.matches(*one).count());
+        .max_by_key(|separator| heading_text.matches(*separator).count());
     let mut titles = rows(text, separator.as_slice())?;
     let start = titles.partition_point(|row| row.line < line);
     let mut rows = titles.split_off(start).into_iter();
@@ -193,7 +193,11 @@ fn cells_of_table(text: &str, of: IdType, column: &str) -> Result<Vec<Cell>, Str
     }
 
     for title in &titles {
-        if title.cells.get(position).is_some_and(|cell| of.literal(cell).is_ok()) {
+        if title
+            .cells
+            .get(position)
+            .is_some_and(|cell| id_type.literal(cell).is_ok())
+        {
             return Err(format!(
                 "line {} may have an id, but stands above the heading; make the heading the first line",
                 title.line
@@ -223,7 +227,7 @@ struct Row {
 impl Row {
     fn cell(&self, text: &str) -> Cell {
         Cell {
-            place: format!("line {}", self.line),
+            location: format!("line {}", self.line),
             text: text.to_owned(),
         }
     }
