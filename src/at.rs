@@ -3,7 +3,7 @@
 //! * [`zone`]: dates, times of day and time zones.
 //! * [`copied`]: forms that other output has.
 //!
-//! A text that could mean two instants is refused; the error names both.
+//! A text that could mean two instants is rejected; the error names both.
 
 mod copied;
 mod zone;
@@ -27,6 +27,7 @@ pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
     if let Some(id) = text.strip_prefix("snapshot:") {
         return snapshot(id.trim());
     }
+
     // Dates that other programs print without a zone are in UTC.
     let in_utc = now.with_time_zone(TimeZone::UTC);
     let (text, now) = copied::date(text).map_or((text, now), |text| (text, &in_utc));
@@ -43,12 +44,14 @@ pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
     if let Some(then) = zone::point_in_time(text, now) {
         return then.map(|then| At::WallClock(then.as_millisecond()));
     }
-    if let (4, true) = (text.len(), text.bytes().all(|b| b.is_ascii_digit())) {
+
+    if text.len() == 4 && text.bytes().all(|b| b.is_ascii_digit()) {
         let (hour, minute) = text.split_at(2);
         return Err(format!(
             "{text} may be the time {hour}:{minute} or the end of a snapshot's id: write {hour}:{minute}, or snapshot:{text}"
         ));
     }
+
     // A text with a colon that would be a position before 1973 was meant as a time of day.
     let is_position = |ts: &Ts| !text.contains(':') || ts.seconds() >= 100_000_000;
     match text.parse::<Ts>().ok().filter(is_position) {
@@ -58,25 +61,27 @@ pub fn parse(text: &str, now: &Zoned) -> Result<At, String> {
 }
 
 fn snapshot(id: &str) -> Result<At, String> {
-    SnapshotId::new(id).map(At::Snapshot).map_err(|e| e.to_string())
+    SnapshotId::new(id).map(At::Snapshot).map_err(|error| error.to_string())
 }
 
 /// Parses `-15m`, `-1.5h` and `15 minutes ago`; `None` for other forms.
 fn ago(text: &str, now: &Zoned) -> Option<Result<At, String>> {
     let lower = text.to_lowercase();
     // The names of the zones of Chicago and Santiago end with "ago", too.
-    let before = lower
+    let without_ago = lower
         .strip_suffix("ago")
         .filter(|span| span.ends_with(char::is_whitespace));
-    let span = match (lower.strip_prefix('-'), before) {
+    let span = match (lower.strip_prefix('-'), without_ago) {
         (Some(span), _) | (None, Some(span)) => span.trim(),
         (None, None) => return None,
     };
+
     let Some(ms) = milliseconds(span).ok().or_else(|| in_words(span)) else {
-        let why =
+        let message =
             format!("{text:?} is not a duration; write a number with a unit, such as -15m, -1h30m or '2 hours ago'");
-        return Some(Err(why));
+        return Some(Err(message));
     };
+
     let then = i64::try_from(ms)
         .ok()
         .and_then(|ms| now.timestamp().as_millisecond().checked_sub(ms))
@@ -95,6 +100,7 @@ fn in_words(span: &str) -> Option<u64> {
     ];
     let spaced: String = span.chars().flat_map(with_spaces()).collect();
     let mut words = spaced.split_whitespace().filter(|word| *word != "and");
+
     let mut ms = 0.0;
     while let Some(number) = words.next() {
         let number: f64 = match number {

@@ -51,17 +51,18 @@ fn decide(
         return Ok(());
     }
     if !terminal {
-        let failure = CommandError::new(
+        let error = CommandError::new(
             Exit::Usage,
             format!("{about} This needs a confirmation, and there is no terminal."),
         );
-        return Err(failure.help("pass --yes to confirm from a script"));
+        return Err(error.help("pass --yes to confirm from a script"));
     }
+
     let mut answer = String::new();
     let asked = write!(output, "{about}\nType {name} to continue: ").and_then(|()| output.flush());
     asked
         .and_then(|()| input.read_line(&mut answer))
-        .map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
+        .map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     if answer.trim() == name {
         Ok(())
     } else {

@@ -46,7 +46,10 @@ impl Machine for ThisMachine {
         let (mut found, master_keys) = tokio::join!(join_all(stores), master_keys);
         found.extend(master_keys);
         found.push(of_channels(subject, &self.settings));
-        let (subject, settings, now_ms) = (subject.to_owned(), self.settings.clone(), self.host.clock.now_ms());
+
+        let subject = subject.to_owned();
+        let settings = self.settings.clone();
+        let now_ms = self.host.clock.now_ms();
         let of_files = move || {
             [
                 keys::of_files(&subject, &settings),
@@ -60,7 +63,13 @@ impl Machine for ThisMachine {
 
     async fn store_beside(&self, members: Vec<MachineMarks>) -> Option<StoreUri> {
         let settings = self.settings.clone();
-        let find = move || location::are_here(&members).then(|| location::store_only_here(&settings).cloned())?;
+        let find = move || {
+            if location::are_here(&members) {
+                location::store_only_here(&settings).cloned()
+            } else {
+                None
+            }
+        };
         self.host.blocking(find).await
     }
 
@@ -90,7 +99,8 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
             }
         }
     }];
-    found.push(storage::of_folder(HERE, &settings.dir, &host));
+
+    found.push(storage::of_directory(HERE, &settings.dir, &host));
     for uri in [&settings.store]
         .into_iter()
         .chain(&settings.oplog_store)
@@ -99,6 +109,7 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
     {
         found.push(storage::of_closed_store(HERE, uri, &host).await);
     }
+
     let machine = ThisMachine {
         settings,
         host,
@@ -110,12 +121,12 @@ pub async fn before_start(settings: Settings, host: Host) -> Vec<Diagnosis> {
 
 fn of_channels(subject: &str, settings: &Settings) -> Diagnosis {
     let to = &settings.channels;
-    let found = |text| Diagnosis::new("notifications", subject, text);
+    let diagnosis = |text| Diagnosis::new("notifications", subject, text);
     if to.webhook.is_some() || to.slack.is_some() || to.teams.is_some() || to.pager_duty.is_some() || to.email.is_some()
     {
-        found("a channel is set; `headwater alerts test` sends a message to it")
+        diagnosis("a channel is set; `headwater alerts test` sends a message to it")
     } else {
-        found("no channel is set, so nobody is notified of alerts")
+        diagnosis("no channel is set, so nobody is notified of alerts")
             .warning("set one in the section `alerts`, unless Prometheus watches this daemon")
     }
 }
@@ -124,7 +135,8 @@ fn of_channels(subject: &str, settings: &Settings) -> Diagnosis {
 pub fn system() -> String {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
-    let (version, architecture) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
+    let version = env!("CARGO_PKG_VERSION");
+    let architecture = std::env::consts::ARCH;
     format!(
         "Headwater {version}, Linux {}, {architecture}, {processors} processors",
         kernel.trim()

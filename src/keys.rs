@@ -25,48 +25,48 @@ pub struct Keys {
     pub agent: String,
 }
 
-/// The file with the administrator's key, within a node's folder.
+/// The file with the administrator's key, within a node's directory.
 pub fn admin_file(dir: &Path) -> PathBuf {
     dir.join("admin.key")
 }
 
-/// The file with the agent's key, within a node's folder.
+/// The file with the agent's key, within a node's directory.
 pub fn agent_file(dir: &Path) -> PathBuf {
     dir.join("agent.key")
 }
 
-/// The file with the key that all daemons of a cluster share, within a node's folder.
+/// The file with the key that all daemons of a cluster share, within a node's directory.
 pub fn cluster_file(dir: &Path) -> PathBuf {
     dir.join("cluster.key")
 }
 
-/// The cluster's key: from `file` if one is given, else from the node's folder. Only a node that `begins` a cluster creates
+/// The cluster's key: from `file` if one is given, else from the node's directory. Only a node that `begins` a cluster creates
 /// one.
 pub fn of_cluster(dir: &Path, file: Option<&Path>, begins: bool) -> Outcome<String> {
     let kept = cluster_file(dir);
     match file {
         Some(file) => read(file).map_err(without_cluster_key(&kept)),
         None if kept.exists() || !begins => read(&kept).map_err(without_cluster_key(&kept)),
-        None => keep(&kept, new_cluster_key()),
+        None => write_line(&kept, new_cluster_key()),
     }
 }
 
-/// Stores a cluster key that was given by a setting in the node's folder, for starts without that setting. The caller must
-/// have locked the folder.
+/// Stores a cluster key that was given by a setting in the node's directory, for starts without that setting. The caller must
+/// have locked the directory.
 pub fn keep_of_cluster(dir: &Path, key: &str) -> Outcome {
     let kept = cluster_file(dir);
     // A stored key that differs or cannot be read is replaced: the given one counts.
     if read(&kept).is_ok_and(|known| known == key) {
         return Ok(());
     }
-    keep(&kept, key.to_owned())?;
+    write_line(&kept, key.to_owned())?;
     tracing::info!(file = %kept.display(), "the cluster's key is stored in this node's directory");
     Ok(())
 }
 
 fn without_cluster_key(kept: &Path) -> impl Fn(CommandError) -> CommandError {
-    move |failure| {
-        failure.help(format!(
+    move |error| {
+        error.help(format!(
             "pass the cluster's key with --cluster-key, or copy cluster.key from the directory of a node of the \
              cluster to {}",
             kept.display()
@@ -74,9 +74,9 @@ fn without_cluster_key(kept: &Path) -> impl Fn(CommandError) -> CommandError {
     }
 }
 
-/// Reads the keys in a node's folder, and creates those that are missing.
+/// Reads the keys in a node's directory, and creates those that are missing.
 pub fn of_node(dir: &Path) -> Outcome<Keys> {
-    std::fs::create_dir_all(dir).map_err(|e| file_error("create the directory", dir, &e))?;
+    std::fs::create_dir_all(dir).map_err(|error| file_error("create the directory", dir, &error))?;
     Ok(Keys {
         admin: read_or_make(&admin_file(dir))?,
         agent: read_or_make(&agent_file(dir))?,
@@ -85,21 +85,22 @@ pub fn of_node(dir: &Path) -> Outcome<Keys> {
 
 fn read_or_make(path: &Path) -> Outcome<String> {
     if !path.exists() {
-        return keep(path, new_api_key());
+        return write_line(path, new_api_key());
     }
     let key = read(path)?;
     match access::key_id(&key) {
         Some(_) => Ok(key),
         None => {
-            let failure = CommandError::new(Exit::Auth, format!("{} contains no API key", path.display()));
-            Err(failure.help("remove the file: the daemon creates a new one, and the former key stops working"))
+            let error = CommandError::new(Exit::Auth, format!("{} contains no API key", path.display()));
+            Err(error.help("remove the file: the daemon creates a new one, and the former key stops working"))
         }
     }
 }
 
 /// A random API key.
 pub fn new_api_key() -> String {
-    let (mut id, mut secret) = ([0; 4], [0; 32]);
+    let mut id = [0; 4];
+    let mut secret = [0; 32];
     OsRng.fill_bytes(&mut id);
     OsRng.fill_bytes(&mut secret);
     access::key_text(id, secret)
@@ -113,33 +114,33 @@ pub fn new_cluster_key() -> String {
 /// A key file that does not exist yet. Its name appears only with its whole content.
 pub struct NewFile {
     path: PathBuf,
-    aside: NamedTempFile,
+    temporary: NamedTempFile,
 }
 
 impl NewFile {
     /// Fails if the file exists or cannot be written, so that no key is created in vain.
     pub fn prepare(path: &Path) -> Outcome<NewFile> {
         if path.symlink_metadata().is_ok() {
-            let failure = CommandError::new(Exit::Conflict, format!("{} already exists", path.display()));
-            return Err(failure.help("choose another name: it may hold the only copy of a key"));
+            let error = CommandError::new(Exit::Conflict, format!("{} already exists", path.display()));
+            return Err(error.help("choose another name: it may hold the only copy of a key"));
         }
-        let aside = NamedTempFile::new_in(directory_of(path)).map_err(|e| file_error("write", path, &e))?;
+        let temporary = NamedTempFile::new_in(directory_of(path)).map_err(|error| file_error("write", path, &error))?;
         Ok(NewFile {
             path: path.to_owned(),
-            aside,
+            temporary,
         })
     }
 
     /// Writes the key for its owner alone, and returns a sentence that says so.
     pub fn write(self, key: &str) -> Outcome<String> {
-        let NewFile { path, mut aside } = self;
+        let NewFile { path, mut temporary } = self;
         let write = || {
-            writeln!(aside, "{key}")?;
-            aside.as_file().sync_all()?;
-            aside.persist_noclobber(&path)?;
+            writeln!(temporary, "{key}")?;
+            temporary.as_file().sync_all()?;
+            temporary.persist_noclobber(&path)?;
             std::fs::File::open(directory_of(&path))?.sync_all()
         };
-        write().map_err(|e| file_error("write", &path, &e))?;
+        write().map_err(|error| file_error("write", &path, &error))?;
         Ok(format!("The key is in {}.", path.display()))
     }
 }
@@ -151,13 +152,13 @@ fn directory_of(file: &Path) -> &Path {
 
 /// Reads a key file.
 pub fn read(path: &Path) -> Outcome<String> {
-    let text = read_text(path).map_err(|e| file_error("read the key file", path, &e))?;
-    key_in(&text).map(str::to_owned).map_err(|fault| {
-        let failure = CommandError::new(
+    let text = read_text(path).map_err(|error| file_error("read the key file", path, &error))?;
+    key_in(&text).map(str::to_owned).map_err(|error| {
+        let error = CommandError::new(
             Exit::Auth,
-            format!("{} does not contain a key: {fault}", path.display()),
+            format!("{} does not contain a key: {error}", path.display()),
         );
-        failure.help("a key file must contain one key on one line")
+        error.help("a key file must contain one key on one line")
     })
 }
 
@@ -168,6 +169,7 @@ fn key_in(text: &str) -> Result<&str, String> {
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty());
     let mut lines: Vec<(usize, &str)> = lines.collect();
+
     // Users may choose any text without spaces as the cluster's key, also one with a # or quotes. So a single line is
     // never a comment, and quotes are removed only around generated keys. Otherwise daemons of two releases would read
     // two keys in one file.
@@ -176,18 +178,22 @@ fn key_in(text: &str) -> Result<&str, String> {
     }
     let (number, line) = match lines[..] {
         [] => return Err("it is empty or contains only comments".to_owned()),
-        [one] => one,
+        [only] => only,
         [_, (second, _), ..] => return Err(format!("line {second} is an extra line")),
     };
+
     let bare = written::value(line);
     let is_cluster_key = bare.len() == 2 * KEY_BYTES && bare.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_made = is_cluster_key || access::key_id(bare).is_some();
-    let key = if is_made { bare } else { line };
-    match key.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        true => Err(format!("line {number} contains white space or a control character")),
-        false if key.len() > KEY_MAX_BYTES => Err(format!("line {number} is too long for a key")),
-        false => Ok(key),
+    let is_generated = is_cluster_key || access::key_id(bare).is_some();
+    let key = if is_generated { bare } else { line };
+
+    if key.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Err(format!("line {number} contains white space or a control character"));
     }
+    if key.len() > KEY_MAX_BYTES {
+        return Err(format!("line {number} is too long for a key"));
+    }
+    Ok(key)
 }
 
 /// The id of an agent: created at its first start, and stored in a file.
@@ -195,27 +201,27 @@ pub fn agent_id(path: &Path) -> Outcome<String> {
     if path.exists() {
         read(path)
     } else {
-        keep(path, random_hex(8))
+        write_line(path, random_hex(8))
     }
 }
 
 /// The id of an agent that names no file for it. The directory of a mounted secret is read-only.
 pub fn agent_id_beside(key_file: &Path) -> Outcome<String> {
     let file = key_file.with_file_name("agent.id");
-    agent_id(&file).or_else(|failure| {
+    agent_id(&file).or_else(|error| {
         if file.exists() {
-            return Err(failure);
+            return Err(error);
         }
         tracing::warn!(
             "{}; this agent gets a new id at each start, which delays its work by some seconds: name a writable file \
              with --id-file",
-            failure.message
+            error.message
         );
         Ok(random_hex(8))
     })
 }
 
-fn keep(path: &Path, text: String) -> Outcome<String> {
+fn write_line(path: &Path, text: String) -> Outcome<String> {
     write_private(path, &format!("{text}\n"))?;
     Ok(text)
 }
@@ -229,20 +235,19 @@ fn random_hex(len: usize) -> String {
 /// Writes a file that only its owner can read. After a crash it is complete or absent.
 pub fn write_private(path: &Path, text: &str) -> Outcome {
     use std::os::unix::fs::OpenOptionsExt;
-    let fault = |e| file_error("write", path, &e);
-    let aside = path.with_extension(format!("new-{}", std::process::id()));
+    let temporary = path.with_extension(format!("new-{}", std::process::id()));
     let write = || {
         let mut file = std::fs::OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(&aside)?;
+            .open(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        std::fs::rename(&aside, path)
+        std::fs::rename(&temporary, path)
     };
-    write().map_err(fault)
+    write().map_err(|error| file_error("write", path, &error))
 }
 
 #[cfg(test)]
@@ -275,7 +280,8 @@ mod tests {
     #[test]
     fn a_cluster_key_that_was_named_is_kept_for_the_next_start() {
         let dir = tempfile::tempdir().unwrap();
-        let (named, kept) = (dir.path().join("named"), cluster_file(dir.path()));
+        let named = dir.path().join("named");
+        let kept = cluster_file(dir.path());
         let missing = of_cluster(dir.path(), None, false).unwrap_err();
         assert!(missing.help.unwrap().contains("--cluster-key"));
         for key in ["first", "second"] {
@@ -356,7 +362,8 @@ mod tests {
     fn a_new_key_never_replaces_a_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("k");
-        let (first, second) = (NewFile::prepare(&path).unwrap(), NewFile::prepare(&path).unwrap());
+        let first = NewFile::prepare(&path).unwrap();
+        let second = NewFile::prepare(&path).unwrap();
         first.write("first").unwrap();
         assert!(second.write("second").is_err());
         assert_eq!(NewFile::prepare(&path).err().unwrap().exit, Exit::Conflict);

@@ -25,25 +25,27 @@ pub struct Local {
 
 /// The path of `local.json`; `None` without a home directory.
 pub fn pointer_path(env: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
-    Some(folder(env, "XDG_STATE_HOME", ".local/state")?.join("headwater/local.json"))
+    Some(xdg_directory(env, "XDG_STATE_HOME", ".local/state")?.join("headwater/local.json"))
 }
 
 /// Where a quickstart stores its data by default.
 pub fn data_dir(env: &dyn Fn(&str) -> Option<String>) -> PathBuf {
-    folder(env, "XDG_DATA_HOME", ".local/share").map_or_else(|| "headwater-data".into(), |f| f.join("headwater"))
+    xdg_directory(env, "XDG_DATA_HOME", ".local/share")
+        .map_or_else(|| "headwater-data".into(), |base| base.join("headwater"))
 }
 
-fn folder(env: &dyn Fn(&str) -> Option<String>, variable: &str, in_home: &str) -> Option<PathBuf> {
+fn xdg_directory(env: &dyn Fn(&str) -> Option<String>, variable: &str, in_home: &str) -> Option<PathBuf> {
     let absolute = |name| env(name).map(PathBuf::from).filter(|path| path.is_absolute());
     absolute(variable).or_else(|| Some(absolute("HOME")?.join(in_home)))
 }
 
 /// Writes `local.json`.
 pub fn leave(path: &Path, local: &Local) -> Outcome {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder).map_err(|e| file_error("create the directory", folder, &e))?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(|error| file_error("create the directory", directory, &error))?;
     }
-    let text = serde_json::to_string_pretty(local).map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
+    let text =
+        serde_json::to_string_pretty(local).map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
     keys::write_private(path, &format!("{text}\n"))
 }
 
@@ -60,36 +62,36 @@ pub fn access(
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Outcome<Access> {
     let local = find(env);
-    let asked = checked_urls(services)?;
-    let services = match (&local, asked.is_empty()) {
-        (_, false) => asked,
+    let given = checked_urls(services)?;
+    let services = match (&local, given.is_empty()) {
+        (_, false) => given,
         (Some(local), true) => vec![local.url.clone()],
         (None, true) => vec![format!("http://{}", headwater_config::settings::DEFAULT_LISTEN)],
     };
+
     // The quickstart's own key is sent only to the quickstart.
-    let own = local
+    let quickstart_key = local
         .filter(|local| services.iter().all(|url| *url == local.url))
         .map(|local| local.key_file);
-    match key_file.map(Path::to_owned).or(own) {
+    match key_file.map(Path::to_owned).or(quickstart_key) {
         Some(path) => Ok(Access {
             services,
             key: keys::read(&path)?,
             ca_pem: ca_certificates::read(ca_file)?,
         }),
         None => {
-            let failure = CommandError::new(Exit::Auth, "no API key was found for this service");
-            Err(failure
-                .help("pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory"))
+            let error = CommandError::new(Exit::Auth, "no API key was found for this service");
+            Err(error.help("pass --key-file or set HEADWATER_KEY_FILE; the key is admin.key in the daemon's directory"))
         }
     }
 }
 
-/// Checks the addresses of a service. Empty entries of a list are ignored; a list without any address is refused.
+/// Checks the addresses of a service. Empty entries of a list are ignored; a list without any address is rejected.
 pub fn checked_urls(texts: &[String]) -> Outcome<Vec<String>> {
     let is_empty = |text: &String| written::value(text).is_empty();
     let all_empty = texts.iter().all(is_empty);
-    let said = texts.iter().filter(|text| all_empty || !is_empty(text));
-    said.map(|text| checked_url(text)).collect()
+    let entries = texts.iter().filter(|text| all_empty || !is_empty(text));
+    entries.map(|text| checked_url(text)).collect()
 }
 
 /// Checks an address of a service, and removes a slash at its end.
@@ -100,8 +102,8 @@ fn checked_url(text: &str) -> Outcome<String> {
     match address {
         Some((scheme, host)) => Ok(format!("{scheme}://{host}")),
         None => {
-            let failure = CommandError::new(Exit::Usage, format!("{text:?} is not the address of a service"));
-            Err(failure.help("write http://HOST:PORT, or https://HOST:PORT for a service with TLS"))
+            let error = CommandError::new(Exit::Usage, format!("{text:?} is not the address of a service"));
+            Err(error.help("write http://HOST:PORT, or https://HOST:PORT for a service with TLS"))
         }
     }
 }

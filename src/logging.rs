@@ -32,11 +32,12 @@ pub fn start(format: LogFormat, quiet: bool) {
         "info,openraft=warn,openraft::replication=off,openraft::core::raft_core=off,openraft::engine=off,\
          openraft::raft::impl_raft_blocking_write=off,actix_server=warn"
     };
-    let wished = std::env::var("HEADWATER_LOG").unwrap_or_default();
-    let filter = match written::value(&wished) {
+    let requested = std::env::var("HEADWATER_LOG").unwrap_or_default();
+    let filter = match written::value(&requested) {
         "" => EnvFilter::new(default),
-        wished => EnvFilter::try_new(with_parts(wished)).unwrap_or_else(|_| EnvFilter::new(default)),
+        requested => EnvFilter::try_new(with_parts(requested)).unwrap_or_else(|_| EnvFilter::new(default)),
     };
+
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(recent_log::Tee::default().with_filter(|_| !HAS_ENDED.load(Ordering::Relaxed)))
@@ -77,7 +78,9 @@ fn with_parts(filter: &str) -> String {
     let mut added = String::new();
     for (former, parts) in FORMER_CRATES {
         let name = format!("headwater_{former}");
-        let levels = filter.split(',').filter_map(|one| one.trim().strip_prefix(&name));
+        let levels = filter
+            .split(',')
+            .filter_map(|directive| directive.trim().strip_prefix(&name));
         for level in levels.filter(|rest| !rest.starts_with(char::is_alphabetic)) {
             added.extend(parts.iter().map(|part| format!("headwater_{part}{level},")));
         }

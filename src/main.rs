@@ -1,4 +1,7 @@
 //! The `headwater` binary: command line and wiring, no decisions about backups.
+//!
+//! Begin at [`cli`], which parses the command line and has a module for each command. [`node`] turns settings into a running
+//! daemon or agent, and [`output`] prints results. Most commands only call a daemon's HTTP API, through `headwater_client`.
 
 mod at;
 mod cli;

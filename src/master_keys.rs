@@ -15,7 +15,7 @@ use headwater_model::{MasterKeyId, written};
 use headwater_store::sealed::{KeyError, Keyring, MasterKey, MasterKeys, Secret, key_file};
 
 /// How long the command may take.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The keyring of a daemon with these settings.
 pub fn keyring(source: Option<&MasterKeySource>, host: &Host) -> Keyring {
@@ -60,20 +60,22 @@ impl KeyFile {
     async fn read(&self) -> Result<Vec<MasterKey>, KeyError> {
         let path = self.path.clone();
         let read = self.host.blocking(move || read(&path)).await;
-        read.map_err(|fault| KeyError(format!("the file {} cannot be used: {fault}", self.path.display())))
+        read.map_err(|error| KeyError(format!("the file {} cannot be used: {error}", self.path.display())))
     }
 }
 
 fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
     use std::os::unix::fs::MetadataExt;
-    let about = std::fs::metadata(path).map_err(|e| e.to_string())?;
+    let metadata = std::fs::metadata(path).map_err(|error| error.to_string())?;
     // Kubernetes and the packages give a file of root to the daemon through its group.
-    let is_own = std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == about.uid()) && about.uid() != 0;
-    let (others, fix) = if is_own { (0o077, "600") } else { (0o007, "o-rwx") };
-    if about.mode() & others != 0 {
+    let is_own =
+        std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == metadata.uid()) && metadata.uid() != 0;
+    let (forbidden_bits, fix) = if is_own { (0o077, "600") } else { (0o007, "o-rwx") };
+    if metadata.mode() & forbidden_bits != 0 {
         tracing::warn!(file = %path.display(), "other users of the machine can read the master keys; chmod {fix}");
     }
-    let text = read_text(path).map_err(|e| e.to_string())?;
+
+    let text = read_text(path).map_err(|error| error.to_string())?;
     key_file::parse(&text)
 }
 
@@ -88,13 +90,13 @@ impl MasterKeys for KeyFile {
 
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError> {
         let found = self.read().await?.into_iter().find(|key| key.id == *id);
-        let none = || {
+        let missing = || {
             KeyError(format!(
                 "it is not in the file {}; add its line there, no restart is needed",
                 self.path.display()
             ))
         };
-        found.ok_or_else(none)
+        found.ok_or_else(missing)
     }
 }
 
@@ -111,7 +113,7 @@ impl MasterKeys for KeyCommand {
     }
 
     async fn key(&self, id: &MasterKeyId) -> Result<MasterKey, KeyError> {
-        let fault = |what: &str| {
+        let key_error = |what: &str| {
             KeyError(format!(
                 "the command {:?} {what}; try it manually with HEADWATER_MASTER_KEY_NAME={id}",
                 // An argument or a variable may be a token, and this text reaches logs and support bundles.
@@ -122,8 +124,9 @@ impl MasterKeys for KeyCommand {
                     .unwrap_or_default()
             ))
         };
+
         let mut parts = self.command.split_whitespace();
-        let program = parts.next().ok_or_else(|| fault("is empty"))?;
+        let program = parts.next().ok_or_else(|| key_error("is empty"))?;
         let running = tokio::process::Command::new(program)
             .args(parts)
             .env("HEADWATER_MASTER_KEY_NAME", id.as_str())
@@ -131,18 +134,19 @@ impl MasterKeys for KeyCommand {
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .output();
-        let output = tokio::time::timeout(COMMAND_PATIENCE, running)
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, running)
             .await
-            .map_err(|_| fault("took too long"))?
-            .map_err(|e| fault(&format!("could not be run: {e}")))?;
+            .map_err(|_| key_error("took too long"))?
+            .map_err(|error| key_error(&format!("could not be run: {error}")))?;
+
         let printed = zeroize::Zeroizing::new(output.stdout);
         if !output.status.success() {
-            return Err(fault(&format!("exited with {}", output.status)));
+            return Err(key_error(&format!("exited with {}", output.status)));
         }
         let secret = std::str::from_utf8(&printed)
             .ok()
             .and_then(|text| Secret::from_hex(written::value(text)));
-        let secret = secret.ok_or_else(|| fault("printed something other than 64 hexadecimal digits"))?;
+        let secret = secret.ok_or_else(|| key_error("printed something other than 64 hexadecimal digits"))?;
         Ok(MasterKey::new(id.clone(), secret))
     }
 }

@@ -41,7 +41,7 @@ pub struct Node {
     /// The daemon.
     pub daemon: Daemon,
     /// Serves other daemons.
-    pub door: PeerEndpoint,
+    pub peer_endpoint: PeerEndpoint,
     /// Accepts TLS connections; `None` for plain HTTP.
     pub tls: Option<TlsAcceptor>,
     /// The key files that it follows.
@@ -57,21 +57,27 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         version = env!("CARGO_PKG_VERSION"), folder = %settings.dir.display(), store = %settings.store, listen = %settings.listen,
         "Headwater starts"
     );
-    store_folders(settings)
-        .chain([&settings.dir])
-        .for_each(|folder| warn_of_open(folder));
+    for directory in store_directories(settings).chain([&settings.dir]) {
+        warn_of_open(directory);
+    }
+
     let host = Host::real()?;
     let opened = open_stores(settings, &host).await.context("cannot open the store")?;
     let key = ClusterKey::new(cluster_key);
     let tls = tls(settings, &host)?;
-    let calls = tls.as_ref().map(|(_, authorities)| authorities);
-    let transport = HttpTransport::new(host.clone(), key.clone(), calls).context("the HTTP client cannot start")?;
+    let peer_authorities = tls.as_ref().map(|(_, authorities)| authorities);
+    let transport =
+        HttpTransport::new(host.clone(), key.clone(), peer_authorities).context("the HTTP client cannot start")?;
     let disk = open_disk(&host, &settings.dir)
         .await
         .context("cannot open the control state")?;
-    let trusted = calls.cloned().map_or_else(|| ca_certificates::watch(None, &host), Ok);
-    let trusted = trusted.map_err(|failure| anyhow::anyhow!(failure.one_line()))?;
+
+    let trusted = peer_authorities
+        .cloned()
+        .map_or_else(|| ca_certificates::watch(None, &host), Ok);
+    let trusted = trusted.map_err(|error| anyhow::anyhow!(error.one_line()))?;
     let channels = headwater_notify::channels(&settings.channels, &trusted, &host_name(), &host)?;
+
     let mut probed_stores = ProbedStore::primaries(&opened);
     for copy in &settings.copies {
         probed_stores.push(ProbedStore::copy(copy.name.clone(), &copy.uri));
@@ -81,12 +87,13 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         host: host.clone(),
         stores: probed_stores.clone(),
     };
+
     let tls = tls.map(|(acceptor, _)| acceptor);
     let env = Environment {
         host: host.clone(),
         disk,
         stores: opened,
-        places: places(settings),
+        places: store_uris(settings),
         network: Arc::new(transport),
         tls: tls.clone(),
         scratch: Some(settings.dir.join("scratch")),
@@ -97,7 +104,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         keys: [(KeyRole::Admin, keys.admin), (KeyRole::Agent, keys.agent)],
         log_entries: None,
     };
-    let complete = |tuning| Tuning {
+    let complete_tuning = |tuning| Tuning {
         directories: directories(settings),
         ballast_directory: Some(settings.dir.clone()),
         memory_bytes: memory_limit().or_else(machine_memory),
@@ -107,9 +114,10 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
         keyring: master_keys::keyring(settings.master_keys.as_ref(), &host),
         ..tuning
     };
-    let daemon = headwater_api::start(env, settings, options, complete).await?;
+    let daemon = headwater_api::start(env, settings, options, complete_tuning).await?;
+
     let keys = SuppliedKeys::of(settings, &key, &host);
-    let door = PeerEndpoint {
+    let peer_endpoint = PeerEndpoint {
         key,
         cluster: daemon.cluster.clone(),
         node: daemon.control.node().0,
@@ -117,7 +125,7 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
     };
     Ok(Node {
         daemon,
-        door,
+        peer_endpoint,
         tls,
         keys,
     })
@@ -126,9 +134,9 @@ pub async fn start_node(settings: &Settings, keys: Keys, bootstrap: bool, cluste
 /// Opens the stores. A node that has run before waits for a store that does not answer; at a first start the cause is more
 /// likely a mistake in the settings, which the user wants to see at once.
 async fn open_stores(settings: &Settings, host: &Host) -> Result<OpenedStores, StoreError> {
-    let has_run = control_folder(&settings.dir).exists();
+    let has_run = control_directory(&settings.dir).exists();
     loop {
-        match open::open(&places(settings), Access::Write, host).await {
+        match open::open(&store_uris(settings), Access::Write, host).await {
             Err(error @ StoreError::Unavailable { .. }) if has_run => tracing::warn!("waiting for the store: {error}"),
             opened => return opened,
         }
@@ -137,26 +145,27 @@ async fn open_stores(settings: &Settings, host: &Host) -> Result<OpenedStores, S
 }
 
 /// The stores that are directories.
-fn store_folders(settings: &Settings) -> impl Iterator<Item = &PathBuf> {
+fn store_directories(settings: &Settings) -> impl Iterator<Item = &PathBuf> {
     let separate = settings.oplog_store.iter().chain(&settings.sync_store);
     let stores = [&settings.store].into_iter().chain(separate);
     stores.filter_map(|store| match store {
-        StoreUri::File(folder) => Some(folder),
+        StoreUri::File(directory) => Some(directory),
         _ => None,
     })
 }
 
-/// Measures the node's own folder, and the stores that are directories.
+/// Measures the node's own directory, and the stores that are directories.
 pub fn directories(settings: &Settings) -> Measure {
-    let stores = store_folders(settings).cloned();
-    let mut folders: Vec<PathBuf> = [settings.dir.clone()].into_iter().chain(stores).collect();
-    // By default the store is within the node's folder, which is measured already, unless another volume is mounted there.
-    let device = |folder: &Path| folder.metadata().ok().map(|found| found.dev());
-    folders.dedup_by(|next, first| next.starts_with(&*first) && (!next.exists() || device(next) == device(first)));
+    let stores = store_directories(settings).cloned();
+    let mut directories: Vec<PathBuf> = [settings.dir.clone()].into_iter().chain(stores).collect();
+    // By default the store is within the node's directory, which is measured already, unless another volume is mounted there.
+    let device = |directory: &Path| directory.metadata().ok().map(|found| found.dev());
+    directories.dedup_by(|next, first| next.starts_with(&*first) && (!next.exists() || device(next) == device(first)));
+
     let measure = move || {
-        let measured = folders.iter().filter_map(|folder| {
-            let (free_bytes, total_bytes) = disk_space(folder)?;
-            let path = folder.display().to_string();
+        let measured = directories.iter().filter_map(|directory| {
+            let (free_bytes, total_bytes) = disk_space(directory)?;
+            let path = directory.display().to_string();
             Some(Directory {
                 path,
                 free_bytes,
@@ -172,31 +181,32 @@ pub fn directories(settings: &Settings) -> Measure {
 fn tls(settings: &Settings, host: &Host) -> anyhow::Result<Option<(TlsAcceptor, Authorities)>> {
     let Some(tls) = &settings.tls else { return Ok(None) };
     let acceptor = TlsAcceptor::open(&tls.cert, &tls.key).context("TLS cannot be set up")?;
-    let ca = ca_certificates::watch(tls.ca.as_deref(), host).map_err(|failure| anyhow::anyhow!(failure.one_line()))?;
+    let ca = ca_certificates::watch(tls.ca.as_deref(), host).map_err(|error| anyhow::anyhow!(error.one_line()))?;
     Ok(Some((acceptor, ca)))
 }
 
-/// The folder with the control state, within the folder of a node.
-pub fn control_folder(dir: &Path) -> PathBuf {
+/// The directory with the control state, within the directory of a node.
+pub fn control_directory(dir: &Path) -> PathBuf {
     dir.join("control")
 }
 
-/// Opens the local database with the control state of the node in the folder `dir`.
+/// Opens the local database with the control state of the node in the directory `dir`.
 pub async fn open_disk(host: &Host, dir: &Path) -> anyhow::Result<Arc<dyn Kv>> {
-    if control_folder(dir).exists() {
+    if control_directory(dir).exists() {
         // Opening the database writes to it, and the last run may have ended on a full disk.
         let dir = dir.to_owned();
         host.blocking(move || adjust_ballast(&dir)).await;
     }
 
-    let (folder, blocking) = (control_folder(dir), host.blocking.clone());
-    let kv = host.blocking(move || SledKv::open(&folder, blocking)).await?;
+    let directory = control_directory(dir);
+    let blocking = host.blocking.clone();
+    let kv = host.blocking(move || SledKv::open(&directory, blocking)).await?;
     Ok(Arc::new(FlushLimit::new(Arc::new(kv), host.exit.clone())))
 }
 
-/// Whether the folder belongs to a node that joined a cluster, rather than beginning one.
+/// Whether the directory belongs to a node that joined a cluster, rather than beginning one.
 pub async fn has_joined(settings: &Settings) -> anyhow::Result<bool> {
-    if !control_folder(&settings.dir).exists() {
+    if !control_directory(&settings.dir).exists() {
         return Ok(false);
     }
     let kv = open_disk(&Host::real()?, &settings.dir)
@@ -206,7 +216,7 @@ pub async fn has_joined(settings: &Settings) -> anyhow::Result<bool> {
 }
 
 /// The URIs of the stores.
-pub fn places(settings: &Settings) -> StoreUris {
+pub fn store_uris(settings: &Settings) -> StoreUris {
     StoreUris {
         blocks: settings.store.clone(),
         oplog: settings.oplog_store.clone(),
@@ -265,7 +275,7 @@ mod tests {
         })
         .unwrap();
         assert!(!has_joined(&settings).await.unwrap());
-        assert!(!control_folder(dir.path()).exists(), "looking must not create one");
+        assert!(!control_directory(dir.path()).exists(), "looking must not create one");
         for founder in [true, false] {
             let kv = open_disk(&Host::real().unwrap(), dir.path()).await.unwrap();
             let identity = Identity {

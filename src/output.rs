@@ -33,16 +33,16 @@ impl Format {
             Format::Table | Format::Csv => print(&zoned(text(result).trim_end())),
             Format::Json => {
                 let json = serde_json::to_string_pretty(result);
-                print(&json.map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?)
+                print(&json.map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?)
             }
         }
     }
 
     /// Prints a failure to standard error in this form.
-    pub fn print_failure(self, failure: &CommandError) {
+    pub fn print_failure(self, error: &CommandError) {
         match self {
-            Format::Table | Format::Csv => remark(&failure.to_string()),
-            Format::Json => errln!("{}", failure.json()),
+            Format::Table | Format::Csv => remark(&error.to_string()),
+            Format::Json => errln!("{}", error.json()),
         }
     }
 }
@@ -56,9 +56,9 @@ pub fn print(text: &str) -> Outcome {
 /// Whether a write to standard output found that its reader has gone. Any other error is a failure.
 pub fn is_pipe_closed(written: std::io::Result<()>) -> Outcome<bool> {
     match written {
-        Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(CommandError::new(
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(CommandError::new(
             Exit::Failed,
-            format!("cannot write to standard output: {e}"),
+            format!("cannot write to standard output: {error}"),
         )),
         written => Ok(written.is_err()),
     }
@@ -85,7 +85,7 @@ pub fn table_with_minor(header: &[&str], minor: &[&str], rows: Vec<Vec<String>>,
         return none.to_owned();
     }
 
-    let mut lines: Vec<Vec<String>> = vec![header.iter().map(|h| h.to_uppercase()).collect()];
+    let mut lines: Vec<Vec<String>> = vec![header.iter().map(|name| name.to_uppercase()).collect()];
     // The zone changes the width of a time, so it comes before the layout.
     lines.extend(
         rows.iter()

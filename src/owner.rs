@@ -10,12 +10,12 @@ use headwater_model::StoreUri;
 use headwater_store::backend::open::StoreUris;
 use headwater_store::layout;
 
-use crate::node::{control_folder, places};
+use crate::node::{control_directory, store_uris};
 
 /// Checks the directory of a node, and its stores.
 pub fn require_of_node(settings: &Settings) -> Outcome {
-    require(&settings.dir, &control_folder(&settings.dir))?;
-    require_of_stores(&places(settings))
+    require(&settings.dir, &control_directory(&settings.dir))?;
+    require_of_stores(&store_uris(settings))
 }
 
 /// Checks the stores that are directories.

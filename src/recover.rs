@@ -1,4 +1,4 @@
-//! Recovery of a cluster: a node in an empty folder begins a new cluster with the stores of the lost one.
+//! Recovery of a cluster: a node in an empty directory begins a new cluster with the stores of the lost one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,52 +19,56 @@ use headwater_store::objects::{Objects, StoreError};
 use headwater_store::sealed::Keyring;
 
 use crate::master_keys;
-use crate::node::{advertised, control_folder, open_disk, places};
+use crate::node::{advertised, control_directory, open_disk, store_uris};
 
 /// Open stores and what was found in them.
 pub struct Recovery {
     host: Host,
     opened: OpenedStores,
     keyring: Keyring,
-    found: StoreContents,
+    contents: StoreContents,
 }
 
 impl Recovery {
     /// Opens the stores that the settings name, and reads what they hold of all deployments, or `only` of one.
     pub async fn open(settings: &Settings, access: Access, only: Option<&DeploymentName>) -> Outcome<Recovery> {
-        let host = Host::real().map_err(|e| CommandError::new(Exit::Failed, e.to_string()))?;
-        let opened = open::open(&places(settings), access, &host)
+        let host = Host::real().map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
+        let opened = open::open(&store_uris(settings), access, &host)
             .await
             .map_err(store_error)?;
-        opened.require_not_moved(&places(settings)).await.map_err(store_error)?;
+        opened
+            .require_not_moved(&store_uris(settings))
+            .await
+            .map_err(store_error)?;
+
         let keyring = master_keys::keyring(settings.master_keys.as_ref(), &host);
-        let found = scan_store(&host, &opened.objects, &keyring, only)
+        let contents = scan_store(&host, &opened.objects, &keyring, only)
             .await
             .map_err(store_error)?;
         Ok(Recovery {
             host,
             opened,
             keyring,
-            found,
+            contents,
         })
     }
 
     /// Finds out which blocks and segments are missing.
     pub async fn check(&mut self) -> Outcome {
-        let checked = check_store(&self.host, &self.opened.objects, &self.keyring, &mut self.found).await;
+        let checked = check_store(&self.host, &self.opened.objects, &self.keyring, &mut self.contents).await;
         checked.map_err(store_error)
     }
 
     /// What a recovery would do.
     pub fn plan(&self) -> Result<RecoveryPlan, EmptyStore> {
-        plan_recovery(&self.found, self.host.clock.now_ms())
+        plan_recovery(&self.contents, self.host.clock.now_ms())
     }
 
     /// Watches the store for `patience`, and returns an object that was written meanwhile: a sign that a daemon still works.
     pub async fn sign_of_life(&self, patience: Duration) -> Outcome<Option<String>> {
         detect_running_cluster(
             self.opened.objects.as_ref(),
-            &self.found,
+            &self.contents,
             self.host.entropy.number(),
             patience,
         )
@@ -74,47 +78,49 @@ impl Recovery {
 
     /// The parts of a node that reads what the plan names, and takes nothing over.
     pub async fn into_reader(self, plan: RecoveryPlan) -> Outcome<(Host, Control, Arc<dyn Objects>, Keyring)> {
-        let control = control_to_read(&self.host, &self.found, plan).await;
-        let control =
-            control.map_err(|e| CommandError::new(Exit::Failed, format!("the store's catalog cannot be used: {e}")))?;
+        let control = control_to_read(&self.host, &self.contents, plan).await;
+        let control = control
+            .map_err(|error| CommandError::new(Exit::Failed, format!("the store's catalog cannot be used: {error}")))?;
         Ok((self.host, control, self.opened.objects, self.keyring))
     }
 
-    /// Carries out the plan, in the folder of the settings.
+    /// Carries out the plan, in the directory of the settings.
     pub async fn begin(&self, settings: &Settings, plan: &RecoveryPlan) -> Outcome<RecoveredCluster> {
         let opened = open_disk(&self.host, &settings.dir).await;
-        let kv =
-            opened.map_err(|e| CommandError::new(Exit::Failed, format!("cannot create the control state: {e}")))?;
-        let apart: Vec<_> = self.opened.separate_stores().cloned().collect();
+        let kv = opened
+            .map_err(|error| CommandError::new(Exit::Failed, format!("cannot create the control state: {error}")))?;
+
+        let separate_stores: Vec<_> = self.opened.separate_stores().cloned().collect();
         begin(
             &self.host,
             &kv,
             &self.opened.objects,
-            &apart,
+            &separate_stores,
             &self.keyring,
             plan,
             &advertised(settings),
         )
         .await
-        .map_err(|e| {
-            let failure = CommandError::new(Exit::Failed, format!("the recovery was not completed: {e}"));
-            failure.help("empty the directory and run the same command again")
+        .map_err(|error| {
+            let error = CommandError::new(Exit::Failed, format!("the recovery was not completed: {error}"));
+            error.help("empty the directory and run the same command again")
         })
     }
 }
 
 /// Rejects a directory that belongs to a node. That of a daemon which never got a number has nothing to lose.
 pub async fn require_fresh(dir: &Path) -> Outcome {
-    let folder = control_folder(dir);
-    let there = folder
+    let directory = control_directory(dir);
+    let exists = directory
         .try_exists()
-        .map_err(|e| file_error("read the directory", dir, &e))?;
+        .map_err(|error| file_error("read the directory", dir, &error))?;
+
     let has_no_number = async {
         let disk = open_disk(&Host::real()?, dir).await?;
         anyhow::Ok(Identity::load(&disk)?.is_none_or(|identity| identity.node.is_none()))
     };
     // The disk of a running daemon cannot be opened.
-    if there && !has_no_number.await.unwrap_or(false) {
+    if exists && !has_no_number.await.unwrap_or(false) {
         let message = format!("cannot recover into {}: it already contains node data", dir.display());
         return Err(CommandError::new(Exit::Conflict, message)
             .help("use an empty directory with --dir; if the daemon of this one is only waiting to join, stop it"));
@@ -128,6 +134,7 @@ pub fn store_error(error: StoreError) -> CommandError {
         let help = "pass the master key of the daemons: --master-key-file FILE, or the same settings file";
         return CommandError::new(Exit::Failed, error.to_string()).help(help);
     }
+
     let exit = match error {
         StoreError::Unavailable { .. } | StoreError::Full(_) | StoreError::Archived(_) => Exit::Retry,
         _ => Exit::Failed,

@@ -35,6 +35,7 @@ impl Kit {
             copies: Vec::new(),
             not_included: Vec::new(),
         };
+
         let stores = [
             (STORE_URI, Some(&settings.store)),
             (STORE_OPLOG_URI, settings.oplog_store.as_ref()),
@@ -47,6 +48,8 @@ impl Kit {
                 kit.set(name, &uri);
             }
         }
+
+        // The settings of each second copy repeat the section that begins here.
         let encryption_from = kit.settings.len();
         kit.settings.push_str("encryption:\n");
         kit.settings.push_str(
@@ -66,12 +69,10 @@ impl Kit {
             }
             None => {}
         }
+
         // The settings are valid, so their list can be read.
-        for (copy, written) in settings
-            .copies
-            .iter()
-            .zip(written_copies(&text_of(sources, STORE_COPIES)?).unwrap_or_default())
-        {
+        let as_written = written_copies(&text_of(sources, STORE_COPIES)?).unwrap_or_default();
+        for (copy, written) in settings.copies.iter().zip(as_written) {
             let uri = kit.add_store(&format!("copy-{}", copy.name), &copy.uri, &written.uri);
             let text = format!(
                 "{SELF_CONTAINED}\nstore:\n  uri: {}\n{}",
@@ -80,6 +81,7 @@ impl Kit {
             );
             kit.second_settings.push((format!("recovery-{}.yaml", copy.name), text));
         }
+
         kit.not_included
             .push("the passwords of the sources: restores need none, continuing a backup does".to_owned());
         Ok(kit)
@@ -92,14 +94,15 @@ impl Kit {
 
     /// Adds the files that the options of a store name, and returns a URI that names the copies.
     fn add_store(&mut self, name: &str, store: &StoreUri, uri: &str) -> String {
-        if let StoreUri::File(folder) = store {
-            let folder = absolute(folder).unwrap_or_else(|_| folder.clone());
+        if let StoreUri::File(directory) = store {
+            let directory = absolute(directory).unwrap_or_else(|_| directory.clone());
             self.not_included.push(format!(
                 "the backups in {}: that directory must outlive this machine",
-                folder.display()
+                directory.display()
             ));
-            return StoreUri::File(folder).to_string();
+            return StoreUri::File(directory).to_string();
         }
+
         let (address, _) = uri.split_once('?').unwrap_or((uri, ""));
         let mut has_login = address.contains('@') || matches!(store, StoreUri::Mongodb(_));
         let uri = with_files(uri, |option, path| {

@@ -14,7 +14,7 @@ pub fn on_runtime(work: impl Future<Output = Outcome>) -> Outcome {
 /// It is not generic, so that the runtime is not compiled for each command.
 fn run(work: LocalBoxFuture<'_, Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| CommandError::new(Exit::Failed, format!("cannot start threads: {e}")))?;
+    let runtime = runtime.map_err(|error| CommandError::new(Exit::Failed, format!("cannot start threads: {error}")))?;
     // The engine's actors run only inside an actix system.
     let system = actix_rt::System::with_tokio_rt(|| runtime);
     let outcome = system.block_on(work);

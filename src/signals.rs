@@ -19,9 +19,12 @@ pub async fn stop_or_hangup() {
     use tokio::signal::unix::{SignalKind, signal};
     let hangup = async {
         // A handler would undo `nohup`.
-        match (!is_hangup_ignored()).then(|| signal(SignalKind::hangup())) {
-            Some(Ok(mut hangup)) => hangup.recv().await,
-            _ => std::future::pending().await,
+        if !is_hangup_ignored()
+            && let Ok(mut hangup) = signal(SignalKind::hangup())
+        {
+            hangup.recv().await
+        } else {
+            std::future::pending().await
         }
     };
     tokio::select! {

@@ -17,7 +17,7 @@ use crate::keys;
 
 /// A starting agent waits a few seconds for its key to become valid.
 const READ_EVERY: Duration = Duration::from_millis(500);
-/// The daemons register the same key at the same time, so a fault is reported only when it has lasted this many attempts.
+/// The daemons register the same key at the same time, so an error is reported only when it has lasted this many attempts.
 const QUIET_ATTEMPTS: u32 = 10;
 
 /// The files that the settings of a daemon name.
@@ -39,7 +39,7 @@ impl SuppliedKeys {
             .api_keys
             .iter()
             .map(|(role, file)| (Purpose::Api(*role), file.clone()));
-        // A pipe has been read at the start.
+        // Only a regular file can be read again; a pipe was used up at the start.
         let cluster = settings.cluster_key.clone().filter(|file| file.is_file());
         let cluster = cluster.map(|file| (Purpose::Cluster(cluster_key.clone(), settings.dir.clone()), file));
         SuppliedKeys {
@@ -50,17 +50,18 @@ impl SuppliedKeys {
 
     /// Takes each key into use, and again whenever its file changes. A file may appear later, and a wrong one stops no backup.
     pub async fn follow(&self, api: &Api) -> Infallible {
-        let each = self.files.iter().map(async |(purpose, file)| {
-            let (mut in_use, mut failures) = (None, 0_u32);
+        let followers = self.files.iter().map(async |(purpose, file)| {
+            let mut in_use = None;
+            let mut failures = 0_u32;
             loop {
                 // A node with the wrong cluster key is never ready.
                 if matches!(purpose, Purpose::Cluster(..)) || api.cluster.ready().is_ok() {
-                    match self.take(api, purpose, file.clone(), &mut in_use).await {
+                    match self.reload(api, purpose, file.clone(), &mut in_use).await {
                         Ok(()) => failures = 0,
-                        Err(failure) => {
+                        Err(error) => {
                             failures = failures.saturating_add(1);
                             if failures == QUIET_ATTEMPTS {
-                                tracing::warn!(file = %file.display(), "this key file is not in use: {failure}");
+                                tracing::warn!(file = %file.display(), "this key file is not in use: {error}");
                             }
                         }
                     }
@@ -68,11 +69,12 @@ impl SuppliedKeys {
                 tokio::time::sleep(READ_EVERY).await;
             }
         });
-        futures::future::join_all(each).await;
+
+        futures::future::join_all(followers).await;
         std::future::pending().await
     }
 
-    async fn take(&self, api: &Api, purpose: &Purpose, file: PathBuf, in_use: &mut Option<String>) -> Outcome {
+    async fn reload(&self, api: &Api, purpose: &Purpose, file: PathBuf, in_use: &mut Option<String>) -> Outcome {
         let key = self.host.blocking(move || keys::read(&file)).await?;
         let was_in_use = in_use.as_ref() == Some(&key);
         let is_valid = || api.access.bearer(&key).is_some();
@@ -97,7 +99,8 @@ impl SuppliedKeys {
             Purpose::Cluster(..) if was_in_use => {}
             Purpose::Cluster(shared, dir) => {
                 shared.replace(&key);
-                let (dir, key) = (dir.clone(), key.clone());
+                let dir = dir.clone();
+                let key = key.clone();
                 self.host.blocking(move || keys::keep_of_cluster(&dir, &key)).await?;
             }
         }

@@ -46,16 +46,18 @@ async fn keep_alive(livez: &[String], status: impl Fn() -> String) -> Infallible
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
+
     let timeout = std::env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok());
     let timeout = timeout.filter(|micros| *micros > 0).map(Duration::from_micros);
     let pause = timeout.map_or(STATUS_EVERY, |timeout| STATUS_EVERY.min(timeout / 2));
+
     loop {
-        let (fed, status) = match check_live(livez).await {
+        let (watchdog, status) = match check_live(livez).await {
             Ok(()) => ("WATCHDOG=1\n", status()),
-            Err(why) => ("", format!("not live: {why}")),
+            Err(reason) => ("", format!("not live: {reason}")),
         };
         // Readiness is repeated, since a message is dropped while systemd's queue is full.
-        notify(&format!("READY=1\n{fed}STATUS={}", status.replace('\n', " ")));
+        notify(&format!("READY=1\n{watchdog}STATUS={}", status.replace('\n', " ")));
         tokio::time::sleep(pause).await;
     }
 }
@@ -75,7 +77,7 @@ async fn ask(url: &str) -> Result<(), String> {
     let client = reqwest::Client::builder()
         .tls_danger_accept_invalid_certs(true)
         .tls_certs_only([]);
-    let asked = async {
+    let request = async {
         client
             .no_proxy()
             .timeout(LIVE_WITHIN)
@@ -85,7 +87,7 @@ async fn ask(url: &str) -> Result<(), String> {
             .await?
             .error_for_status()
     };
-    asked.await.map(drop).map_err(|error| innermost(&error))
+    request.await.map(drop).map_err(|error| innermost(&error))
 }
 
 fn notify(message: &str) {
@@ -102,6 +104,7 @@ fn send(message: &str) -> io::Result<()> {
         Some(name) => unix::SocketAddr::from_abstract_name(name)?,
         None => unix::SocketAddr::from_pathname(&name)?,
     };
+
     // The socket is kept, so that a process which can open no more files still reports that.
     static SOCKET: OnceLock<UnixDatagram> = OnceLock::new();
     let socket = match SOCKET.get() {

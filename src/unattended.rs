@@ -11,11 +11,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::output::Format;
 
-/// Hooks of logrotate and of certificate renewals send the first by habit, though files are reread without it. The second comes
+/// Hooks of logrotate and of certificate renewals send SIGHUP by habit, though files are reread without it. SIGXFSZ comes
 /// when a log reaches `ulimit -f`.
 const IGNORED: [Signal; 2] = [Signal::HUP, Signal::XFSZ];
 
-/// Must be called within the runtime.
+/// Keeps a hangup, or a blocked or full log, from stopping the process. Must be called within the runtime.
 pub fn outlive_terminal_and_log() {
     for ignored in IGNORED {
         // Tokio's handler stays after the listener is dropped.
@@ -35,8 +35,8 @@ pub fn outlive_terminal_and_log() {
 /// Prints a result on a thread of its own, since standard output may be blocked too.
 pub fn print_json(result: impl Serialize + Send + 'static) {
     let print = move || {
-        if let Err(failure) = Format::Json.print(&result, |_| String::new()) {
-            errln!("warning: {}; the backup continues", failure.message);
+        if let Err(error) = Format::Json.print(&result, |_| String::new()) {
+            errln!("warning: {}; the backup continues", error.message);
         }
     };
     if let Err(error) = std::thread::Builder::new().name("stdout".to_owned()).spawn(print) {

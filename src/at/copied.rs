@@ -14,17 +14,21 @@ pub(super) fn position(text: &str) -> Option<Ts> {
         None if text.starts_with('{') => text,
         None => return None,
     };
+    // In JSON, a field "time" may follow the position. Its digits must not count.
     let inner = inner.split("\"time\"").next().unwrap_or(inner);
     let words = inner
         .split(|c: char| !c.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
-    let (mut names, mut numbers) = (Vec::new(), Vec::new());
+
+    let mut names = Vec::new();
+    let mut numbers = Vec::new();
     for word in words {
         match word.parse::<u32>() {
             Ok(number) => numbers.push(number),
             Err(_) => names.push(word),
         }
     }
+
     match (names.as_slice(), numbers.as_slice()) {
         ([.., "i", "t"], [i, t]) => Some(Ts::new(*t, *i)),
         ([] | [.., "t", "i"], [t, i]) => Some(Ts::new(*t, *i)),

@@ -7,18 +7,19 @@ use jiff::{Timestamp, ToSpan, Zoned};
 
 /// The parts of an instant, collected word by word.
 #[derive(Default)]
-struct Found {
+struct Parts {
     day: Option<Day>,
     /// Monday is 0.
     weekday: Option<i8>,
     /// The month, if it was written as a word.
     month: Option<i8>,
+    /// The day and the year beside such a month, in the order of the text.
     numbers: Vec<i16>,
     /// Whether any word names a month. Without one, a number alone is no part of a date.
     has_month: bool,
     time: Option<Time>,
     /// False for `am`, true for `pm`.
-    half: Option<bool>,
+    is_pm: Option<bool>,
     zone: Option<TimeZone>,
 }
 
@@ -40,14 +41,15 @@ pub(super) fn point_in_time(text: &str, now: &Zoned) -> Option<Result<Timestamp,
     }
     if let Ok(instant) = text.parse::<Zoned>() {
         // Without an offset, a time can mean two instants where the clocks were set back.
-        let is_one = DateTimeParser::new()
+        let strict = DateTimeParser::new()
             .disambiguation(Disambiguation::Reject)
             .parse_zoned(text);
-        return Some(is_one.map_or_else(
+        return Some(strict.map_or_else(
             |_| unambiguous(instant.datetime(), instant.time_zone()),
             |instant| Ok(instant.timestamp()),
         ));
     }
+
     // `3 pm` is one word.
     let text = text
         .replace(" am", "am")
@@ -55,30 +57,31 @@ pub(super) fn point_in_time(text: &str, now: &Zoned) -> Option<Result<Timestamp,
         .replace(" AM", "am")
         .replace(" PM", "pm");
     let words: Vec<&str> = text.split([' ', ',', '\t']).filter(|word| !word.is_empty()).collect();
-    let mut found = Found {
+
+    let mut parts = Parts {
         has_month: words.iter().any(|word| month(&word.to_lowercase()).is_some()),
-        ..Found::default()
+        ..Parts::default()
     };
-    let mut is_known = false;
+    let mut has_parts = false;
     for word in words {
-        match found.take(word, now) {
-            Ok(true) => is_known = true,
+        match parts.add_word(word, now) {
+            Ok(true) => has_parts = true,
             // The first word belongs to no date, so the text is something else.
-            Ok(false) if !is_known => return None,
+            Ok(false) if !has_parts => return None,
             Ok(false) => {
                 return Some(Err(format!(
                     "{word:?} in {text:?} is not part of a time; write it as 2026-11-22 15:25"
                 )));
             }
-            Err(why) => return Some(Err(why)),
+            Err(error) => return Some(Err(error)),
         }
     }
-    is_known.then(|| found.together(&text, now))
+    has_parts.then(|| parts.into_timestamp(&text, now))
 }
 
 /// Stores a part of the instant; `Err` if it was given before.
-fn once<T>(known: &mut Option<T>, said: T, word: &str) -> Result<bool, String> {
-    match known.replace(said) {
+fn set_once<T>(part: &mut Option<T>, value: T, word: &str) -> Result<bool, String> {
+    match part.replace(value) {
         None => Ok(true),
         Some(_) => Err(format!(
             "{word:?} repeats an earlier part; write one time, such as '2026-11-22 15:25'"
@@ -86,70 +89,79 @@ fn once<T>(known: &mut Option<T>, said: T, word: &str) -> Result<bool, String> {
     }
 }
 
-impl Found {
+impl Parts {
     /// Parses a word; `false` if it is no part of a date, a time or a zone.
-    fn take(&mut self, word: &str, now: &Zoned) -> Result<bool, String> {
+    fn add_word(&mut self, word: &str, now: &Zoned) -> Result<bool, String> {
         let lower = word.to_lowercase();
         if let Some(day) = day(&lower)? {
-            return once(&mut self.day, day, word);
+            return set_once(&mut self.day, day, word);
         }
+
+        // ISO 8601 joins the date and the time with a `T`.
         if let Some((first, rest)) = lower.split_once('t')
             && let Ok(Some(day)) = day(first)
         {
-            return once(&mut self.day, day, word).and_then(|_| self.take(rest, now));
+            return set_once(&mut self.day, day, word).and_then(|_| self.add_word(rest, now));
         }
         if let Some((time, rest)) = time(&lower) {
-            return match (once(&mut self.time, time, word)?, rest) {
+            return match (set_once(&mut self.time, time, word)?, rest) {
                 (_, "") => Ok(true),
-                (_, rest) => self.take(rest, now),
+                (_, rest) => self.add_word(rest, now),
             };
         }
+
         if let Some(month) = month(&lower) {
-            return once(&mut self.month, month, word);
+            return set_once(&mut self.month, month, word);
         }
         if matches!(&lower[..], "am" | "pm") {
-            return once(&mut self.half, lower == "pm", word);
+            return set_once(&mut self.is_pm, lower == "pm", word);
         }
         if let Some(zone) = zone(word, now)? {
-            return once(&mut self.zone, zone, word);
+            return set_once(&mut self.zone, zone, word);
         }
+
         if let Some(digits) = lower.strip_suffix("am").or(lower.strip_suffix("pm")) {
             let hour = digits.parse::<i8>().ok().and_then(|hour| Time::new(hour, 0, 0, 0).ok());
             let Some(hour) = hour else { return Ok(false) };
-            once(&mut self.half, lower.ends_with("pm"), word)?;
-            return once(&mut self.time, hour, word);
+            set_once(&mut self.is_pm, lower.ends_with("pm"), word)?;
+            return set_once(&mut self.time, hour, word);
         }
-        if let (true, Ok(number)) = (self.has_month, lower.trim_end_matches('.').parse::<i16>()) {
+        if self.has_month
+            && let Ok(number) = lower.trim_end_matches('.').parse::<i16>()
+        {
             self.numbers.push(number);
             return Ok(true);
         }
+
         match (0..)
             .zip(WEEKDAYS)
             .find(|(_, day)| lower.len() >= 3 && day.starts_with(&lower))
         {
-            Some((weekday, _)) => once(&mut self.weekday, weekday, word),
+            Some((weekday, _)) => set_once(&mut self.weekday, weekday, word),
             None => Ok(lower == "at"),
         }
     }
 
-    fn together(self, text: &str, now: &Zoned) -> Result<Timestamp, String> {
+    fn into_timestamp(self, text: &str, now: &Zoned) -> Result<Timestamp, String> {
         let zone = self.zone.clone().unwrap_or_else(|| now.time_zone().clone());
         let today = now.with_time_zone(zone.clone()).date();
         let date = self
             .date(today)
-            .map_err(|why| format!("{text:?} {why}; write it as 2026-11-22"))?;
+            .map_err(|error| format!("{text:?} {error}; write it as 2026-11-22"))?;
+
         let Some(time) = self.time else {
             let day = date.unwrap_or(today);
             return Err(format!("{text:?} is a whole day; add a time, such as '{day} 15:25'"));
         };
-        let time = in_half(time, self.half).ok_or_else(|| format!("{text:?} has no valid time of day"))?;
+        let time = on_24_hour_clock(time, self.is_pm).ok_or_else(|| format!("{text:?} has no valid time of day"))?;
+
         match date {
             Some(date) => unambiguous(date.to_datetime(time), &zone),
             // Without a date, the last time that clocks showed this.
             None => match unambiguous(today.to_datetime(time), &zone) {
                 Ok(instant) if instant <= now.timestamp() => Ok(instant),
                 Ok(_) => unambiguous(today.saturating_sub(1.day()).to_datetime(time), &zone),
-                refused => refused,
+                error => error,
             },
         }
     }
@@ -163,6 +175,7 @@ impl Found {
             (None, Some(month)) => Some(self.date_in_words(month, today).ok_or("has an incomplete date")?),
             (None, None) => None,
         };
+
         let Some(weekday) = self.weekday else { return Ok(date) };
         match date {
             Some(date) if date.weekday().to_monday_zero_offset() == weekday => Ok(Some(date)),
@@ -183,6 +196,7 @@ impl Found {
             [year, day] if year >= 1970 => (day, Some(year)),
             _ => return None,
         };
+
         let day = i8::try_from(day).ok()?;
         match year {
             Some(year) => Date::new(year, month, day).ok(),
@@ -224,10 +238,10 @@ const MONTHS: [&str; 12] = [
 
 fn month(word: &str) -> Option<i8> {
     let word = word.trim_end_matches('.');
-    let at = MONTHS
+    let index = MONTHS
         .iter()
         .position(|month| word.len() >= 3 && month.starts_with(word))?;
-    i8::try_from(at + 1).ok()
+    i8::try_from(index + 1).ok()
 }
 
 /// `today`, `2026-11-22`, `2026/11/22`, `22.11.2026`, `22/11/2026` where the day cannot be a month.
@@ -237,38 +251,40 @@ fn day(word: &str) -> Result<Option<Day>, String> {
         "yesterday" => return Ok(Some(Day::Ago(1))),
         _ => {}
     }
-    let Some(sign) = ['-', '/', '.']
+
+    let Some(separator) = ['-', '/', '.']
         .into_iter()
-        .find(|sign| word.matches(*sign).count() == 2)
+        .find(|separator| word.matches(*separator).count() == 2)
     else {
         return Ok(None);
     };
-    let numbers: Option<Vec<i16>> = word.split(sign).map(|part| part.parse().ok()).collect();
+    let numbers: Option<Vec<i16>> = word.split(separator).map(|part| part.parse().ok()).collect();
     let Some([first, second, third]) = numbers
         .as_deref()
         .and_then(|numbers| <[i16; 3]>::try_from(numbers).ok())
     else {
         return Ok(None);
     };
-    let made =
+
+    let date_of =
         |year: i16, month: i16, day: i16| Date::new(year, i8::try_from(month).ok()?, i8::try_from(day).ok()?).ok();
-    let none = || format!("there is no day {word:?}; write it as 2026-11-22");
+    let no_such_day = || format!("there is no day {word:?}; write it as 2026-11-22");
     let (year, month, day) = match (first, second, third) {
         (1000.., ..) => (first, second, third),
         (_, _, ..1000) => return Ok(None),
-        _ if sign == '.' || first > 12 => (third, second, first),
+        _ if separator == '.' || first > 12 => (third, second, first),
         _ if second > 12 || first == second => (third, first, second),
         _ => {
-            let readings = [made(third, second, first), made(third, first, second)];
+            let readings = [date_of(third, second, first), date_of(third, first, second)];
             let [Some(one), Some(other)] = readings else {
-                return Err(none());
+                return Err(no_such_day());
             };
             return Err(format!("{word:?} may be {one} or {other}: write one of these"));
         }
     };
-    made(year, month, day)
+    date_of(year, month, day)
         .map(|date| Some(Day::Date(date)))
-        .ok_or_else(none)
+        .ok_or_else(no_such_day)
 }
 
 /// The time of day at the beginning of a word, and the rest: a zone, or `pm`.
@@ -284,6 +300,7 @@ fn time(word: &str) -> Option<(Time, &str)> {
         [hour, minute, second] => (hour, minute, second),
         _ => return None,
     };
+
     let nanoseconds = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
     // A leap second counts as the last second of its minute.
     let second = if second == 60 { 59 } else { second };
@@ -291,8 +308,8 @@ fn time(word: &str) -> Option<(Time, &str)> {
 }
 
 /// The time of day that `3:25 pm` means; `None` for an impossible one, such as `15:25 pm`.
-fn in_half(time: Time, half: Option<bool>) -> Option<Time> {
-    let hour = match (half, time.hour()) {
+fn on_24_hour_clock(time: Time, is_pm: Option<bool>) -> Option<Time> {
+    let hour = match (is_pm, time.hour()) {
         (None, hour) => hour,
         (Some(_), 0 | 13..) => return None,
         (Some(true), hour) => hour % 12 + 12,
@@ -323,7 +340,7 @@ const ABBREVIATIONS: [(&str, i8); 18] = [
     ("PDT", -7),
 ];
 /// Abbreviations of several time zones, with unambiguous names to suggest.
-const SEVERAL: [(&str, &str); 4] = [
+const AMBIGUOUS_ABBREVIATIONS: [(&str, &str); 4] = [
     ("CST", "America/Chicago or Asia/Shanghai"),
     ("IST", "Asia/Kolkata, Europe/Dublin or Asia/Jerusalem"),
     ("BST", "Europe/London or Asia/Dhaka"),
@@ -339,11 +356,12 @@ fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
         // The abbreviation has an offset of its own, so the present one holds even for a date in the other half of the year.
         return Ok(Some(TimeZone::fixed(now.offset())));
     }
-    if let Some((_, names)) = SEVERAL.iter().find(|(name, _)| *name == upper) {
+    if let Some((_, names)) = AMBIGUOUS_ABBREVIATIONS.iter().find(|(name, _)| *name == upper) {
         return Err(format!(
             "{word} is an ambiguous time zone: write {names}, or an offset such as +01:00"
         ));
     }
+
     if let Some(offset) = upper
         .strip_prefix("UTC")
         .or(upper.strip_prefix("GMT"))
@@ -353,19 +371,23 @@ fn zone(word: &str, now: &Zoned) -> Result<Option<TimeZone>, String> {
         if !offset.bytes().all(|b| b.is_ascii_digit() || b == b':') {
             return Ok(None);
         }
+
         let (hours, minutes) = match offset.split_once(':') {
             None if offset.len() == 4 => offset.split_at(2),
             parts => parts.unwrap_or((offset, "00")),
         };
-        let (Ok(hours), Ok(minutes @ ..60), 1 | 2, 2) =
-            (hours.parse::<i32>(), minutes.parse::<i32>(), hours.len(), minutes.len())
-        else {
+        if !matches!(hours.len(), 1 | 2) || minutes.len() != 2 {
+            return Ok(None);
+        }
+        let (Ok(hours), Ok(minutes @ ..60)) = (hours.parse::<i32>(), minutes.parse::<i32>()) else {
             return Ok(None);
         };
+
         let seconds = (hours * 60 + minutes) * 60;
         let seconds = if upper.contains('-') { -seconds } else { seconds };
         return Ok(Offset::from_seconds(seconds).ok().map(TimeZone::fixed));
     }
+
     let name = word.trim_matches(['[', ']', '(', ')']);
     if name.contains('/') {
         TimeZone::get(name)
@@ -382,6 +404,7 @@ fn unambiguous(shown: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
     if let Ok(instant) = instant.clone().unambiguous() {
         return Ok(instant.timestamp());
     }
+
     match (instant.clone().earlier(), instant.later()) {
         (Ok(earlier), Ok(later)) if earlier.datetime() == later.datetime() => Err(format!(
             "{shown} occurred twice that day: write {} or {}",

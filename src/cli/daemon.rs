@@ -240,7 +240,7 @@ pub async fn serve(node: &Node, listen: SocketAddr, stop: impl Future<Output = (
 
     headwater_service::serve(
         node.daemon.api.clone(),
-        node.door.clone(),
+        node.peer_endpoint.clone(),
         Listen {
             at: listen,
             socket: None,

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use crate::cli::global::Global;
 use crate::cli::{daemon, typed};
-use crate::node::places;
+use crate::node::store_uris;
 use crate::output::Format;
 use crate::recover::store_error;
 use crate::{confirm, logging};
@@ -113,7 +113,7 @@ struct NewStores {
 impl MoveStore {
     async fn run(self, host: &Host, global: Global) -> Outcome {
         let flags = [(settings_keys::STORE_URI, "--store", self.store.clone())];
-        let from = places(&daemon::settings(flags, self.config.as_deref())?);
+        let from = store_uris(&daemon::settings(flags, self.config.as_deref())?);
         let to = self.destination(&from);
         crate::owner::require_of_stores(&from)?;
         crate::owner::require_of_stores(&to)?;

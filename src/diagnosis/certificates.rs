@@ -13,39 +13,44 @@ const DAY_S: i64 = 86_400;
 
 /// Tests the files that the settings name; `now_s` is in seconds since 1970.
 pub fn diagnose(subject: &str, settings: &Settings, now_s: i64) -> Vec<Diagnosis> {
-    let found = |text: &str| Diagnosis::new("certificate", subject, text);
+    let diagnosis = |text: &str| Diagnosis::new("certificate", subject, text);
     let Some(tls) = &settings.tls else {
         return vec![if settings.listen.ip().is_loopback() {
-            found("none is needed, since only this machine reaches the daemon")
+            diagnosis("none is needed, since only this machine reaches the daemon")
         } else {
-            found("keys and data cross the network unencrypted").warning("set net.tls.certFile and net.tls.keyFile")
+            diagnosis("keys and data cross the network unencrypted").warning("set net.tls.certFile and net.tls.keyFile")
         }];
     };
     if let Err(error) = TlsAcceptor::open(&tls.cert, &tls.key) {
-        return vec![found(&error.to_string()).failed("correct net.tls.certFile and net.tls.keyFile")];
+        return vec![diagnosis(&error.to_string()).failed("correct net.tls.certFile and net.tls.keyFile")];
     }
-    let judged = |file: &Path, validity: Option<(i64, i64)>| {
-        let found = |text: &str| found(&format!("{} {text}", file.display()));
+
+    let diagnose_file = |file: &Path, validity: Option<(i64, i64)>| {
+        let diagnosis = |text: &str| diagnosis(&format!("{} {text}", file.display()));
         match validity {
-            None => found("has no readable certificate").failed("use a file with PEM certificates"),
-            Some((from, _)) if now_s < from => found("is not valid yet").failed("check the clock of this machine"),
-            Some((_, to)) if to < now_s => found("has expired").failed("renew the certificate"),
+            None => diagnosis("has no readable certificate").failed("use a file with PEM certificates"),
+            Some((from, _)) if now_s < from => diagnosis("is not valid yet").failed("check the clock of this machine"),
+            Some((_, to)) if to < now_s => diagnosis("has expired").failed("renew the certificate"),
             Some((_, to)) => match (to - now_s) / DAY_S {
                 days if days < CERTIFICATE_WARNING_DAYS => {
-                    found(&format!("expires within {} days", days + 1)).warning("renew the certificate")
+                    diagnosis(&format!("expires within {} days", days + 1)).warning("renew the certificate")
                 }
-                days => found(&format!("is valid for {days} more days")),
+                days => diagnosis(&format!("is valid for {days} more days")),
             },
         }
     };
+
     // A chain needs all its certificates. A list of authorities may keep an old one beside its successor.
-    let mut all = vec![judged(&tls.cert, validities(&tls.cert).min_by_key(|(_, to)| *to))];
-    all.extend(
+    let mut diagnoses = vec![diagnose_file(
+        &tls.cert,
+        validities(&tls.cert).min_by_key(|(_, to)| *to),
+    )];
+    diagnoses.extend(
         tls.ca
             .as_ref()
-            .map(|ca| judged(ca, validities(ca).max_by_key(|(_, to)| *to))),
+            .map(|ca| diagnose_file(ca, validities(ca).max_by_key(|(_, to)| *to))),
     );
-    all
+    diagnoses
 }
 
 fn validities(file: &Path) -> impl Iterator<Item = (i64, i64)> {
@@ -56,15 +61,16 @@ fn validities(file: &Path) -> impl Iterator<Item = (i64, i64)> {
 
 /// The first and the last second of a certificate. Of its signed fields, only the validity is two times (RFC 5280, 4.1).
 fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
-    let fields = |der: &[u8]| yasna::parse_der(der, |all| all.collect_sequence_of(|one| one.read_der())).ok();
+    let fields = |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok();
     let times = |der: &[u8]| {
-        yasna::parse_der(der, |all| {
-            all.read_sequence(|two| Ok((time(two.next())?, time(two.next())?)))
+        yasna::parse_der(der, |reader| {
+            reader.read_sequence(|pair| Ok((time(pair.next())?, time(pair.next())?)))
         })
     };
-    fields(fields(certificate)?.first()?)?
-        .iter()
-        .find_map(|field| times(field).ok())
+
+    let parts = fields(certificate)?;
+    let signed_fields = fields(parts.first()?)?;
+    signed_fields.iter().find_map(|field| times(field).ok())
 }
 
 fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {

@@ -17,38 +17,40 @@ pub async fn of_master_keys(
     data_keys: &[(DeploymentName, WrappedKey)],
     host: &Host,
 ) -> Vec<Diagnosis> {
-    let found = |text: String| Diagnosis::new("keys", subject, text);
-    let mut all = Vec::new();
+    let diagnosis = |text: String| Diagnosis::new("keys", subject, text);
+    let mut diagnoses = Vec::new();
     if let Some(source) = &settings.master_keys {
-        all.push(match master_keys::current(source, host).await {
-            Ok(id) => found(format!("the current master key is {id}")),
-            Err(fault) => found(fault.to_string())
+        diagnoses.push(match master_keys::current(source, host).await {
+            Ok(id) => diagnosis(format!("the current master key is {id}")),
+            Err(error) => diagnosis(error.to_string())
                 .failed("correct the section `encryption` of the settings, or the file or command that it refers to"),
         });
     }
+
     let keyring = master_keys::keyring(settings.master_keys.as_ref(), host);
     for (name, wrapped) in data_keys {
-        all.push(match keyring.open(name, wrapped).await {
-            Ok(_) => found(format!("master key {} opens {name}", wrapped.master)),
-            Err(error) => found(error.to_string()).failed(
+        diagnoses.push(match keyring.open(name, wrapped).await {
+            Ok(_) => diagnosis(format!("master key {} opens {name}", wrapped.master)),
+            Err(error) => diagnosis(error.to_string()).failed(
                 "put that master key back before this daemon restarts: another daemon or the recovery kit has it",
             ),
         });
     }
-    all
+    diagnoses
 }
 
 /// Tests the files with keys.
 pub fn of_files(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
-    let found = |text: String| Diagnosis::new("keys", subject, text);
+    let diagnosis = |text: String| Diagnosis::new("keys", subject, text);
     let dir = &settings.dir;
     let cluster = settings.cluster_key.clone().unwrap_or_else(|| keys::cluster_file(dir));
-    let mut all = Vec::new();
+    let mut diagnoses = Vec::new();
     if (settings.cluster_key.is_some() || !settings.join.is_empty() || cluster.exists())
-        && let Err(failure) = keys::read(&cluster)
+        && let Err(error) = keys::read(&cluster)
     {
-        all.push(found(failure.message).failed("copy cluster.key from the directory of another daemon"));
+        diagnoses.push(diagnosis(error.message).failed("copy cluster.key from the directory of another daemon"));
     }
+
     let mut files = vec![cluster, keys::admin_file(dir), keys::agent_file(dir)];
     files.extend(settings.tls.as_ref().map(|tls| tls.key.clone()));
     if let Some(MasterKeySource::File(file)) = &settings.master_keys {
@@ -57,16 +59,17 @@ pub fn of_files(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
     // The group may have access: Kubernetes gives secrets to a process in that way.
     files.retain(|file| {
         file.metadata()
-            .is_ok_and(|about| about.permissions().mode() & 0o007 != 0)
+            .is_ok_and(|metadata| metadata.permissions().mode() & 0o007 != 0)
     });
     for file in files.iter().map(|file| file.display()) {
-        all.push(
-            found(format!("the permissions of {file} are open to every user"))
+        diagnoses.push(
+            diagnosis(format!("the permissions of {file} are open to every user"))
                 .warning(format!("run `chmod o= {file}`")),
         );
     }
-    if all.is_empty() {
-        all.push(found("no key file is open to other users".to_owned()));
+
+    if diagnoses.is_empty() {
+        diagnoses.push(diagnosis("no key file is open to other users".to_owned()));
     }
-    all
+    diagnoses
 }

@@ -36,6 +36,7 @@ pub fn are_here(members: &[MachineMarks]) -> bool {
     !members.is_empty() && members.iter().all(|member| is_same(member, &own))
 }
 
+/// The time of the boot decides if both are known, and otherwise the host name.
 fn is_same(one: &MachineMarks, other: &MachineMarks) -> bool {
     match one.booted_s.zip(other.booted_s) {
         Some((one, other)) => one == other,
@@ -69,8 +70,10 @@ fn is_loopback(address: &str) -> bool {
 fn is_on_network(directory: &Path, mounts: &str) -> bool {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
-        let place = fields.next()?.replace("\\040", " ");
-        directory.starts_with(&place).then_some((place.len(), fields.next()?))
+        let mount_point = fields.next()?.replace("\\040", " ");
+        directory
+            .starts_with(&mount_point)
+            .then_some((mount_point.len(), fields.next()?))
     });
     let innermost = above.max_by_key(|(length, _)| *length);
     innermost.is_some_and(|(_, kind)| NETWORK_FILE_SYSTEMS.iter().any(|name| kind.starts_with(name)))

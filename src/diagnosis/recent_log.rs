@@ -27,9 +27,9 @@ impl Recent {
         self.logged += 1;
         self.lines.entry(statement).or_default().push_back((self.logged, line));
         if self.logged > SUPPORT_LOG_LINES
-            && let Some(most) = self.lines.values_mut().max_by_key(|lines| lines.len())
+            && let Some(longest) = self.lines.values_mut().max_by_key(|lines| lines.len())
         {
-            most.pop_front();
+            longest.pop_front();
         }
     }
 
@@ -95,6 +95,7 @@ pub fn redacted(line: &str) -> String {
         None => token.to_owned(),
     };
     let line = line.split(' ').map(without_login).collect::<Vec<_>>().join(" ");
+
     let runs = line.split_inclusive(|c: char| !c.is_ascii_hexdigit()).map(|run| {
         let end = run.trim_start_matches(|c: char| c.is_ascii_hexdigit());
         if run.len() - end.len() >= KEY_DIGITS {

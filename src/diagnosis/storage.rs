@@ -1,4 +1,4 @@
-//! Tests stores, folders and their free space.
+//! Tests stores, directories and their free space.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,57 +19,70 @@ use crate::{node, output};
 
 /// Tests a store or second copy of a running daemon. Any daemon may become the one that writes a copy.
 pub async fn of_open_store(subject: &str, store: &ProbedStore, host: &Host) -> Diagnosis {
-    let mut found = judged(subject, &store.uri, store.probe(Depth::Full, host)).await;
+    let mut diagnosis = diagnose_store(subject, &store.uri, store.probe(Depth::Full, host)).await;
     if let Some(name) = store.copy_name() {
-        found.text = format!("copy {name} in {}", found.text);
+        diagnosis.text = format!("copy {name} in {}", diagnosis.text);
     }
-    found
+    diagnosis
 }
 
-/// Tests a store without a daemon. A directory is not opened as a store, which would leave folders of this user in it.
+/// Tests a store without a daemon. A directory is not opened as a store, which would leave directories of this user in it.
 pub async fn of_closed_store(subject: &str, uri: &StoreUri, host: &Host) -> Diagnosis {
-    if let StoreUri::File(folder) = uri {
-        return of_folder(subject, folder, host);
+    if let StoreUri::File(directory) = uri {
+        return of_directory(subject, directory, host);
     }
     let test = async {
         let opened = open::open(&StoreUris::one(uri.clone()), Access::Probe, host).await?;
         probe::run(opened.objects.as_ref(), Depth::Full, host).await
     };
-    judged(subject, uri, test).await
+    diagnose_store(subject, uri, test).await
 }
 
-/// Tests whether this user can write to a folder, or create it.
-pub fn of_folder(subject: &str, folder: &Path, host: &Host) -> Diagnosis {
-    let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+/// Tests whether this user can write to a directory, or create it.
+pub fn of_directory(subject: &str, directory: &Path, host: &Host) -> Diagnosis {
+    let existing = directory
+        .ancestors()
+        .find(|path| path.exists())
+        .unwrap_or(Path::new("."));
     let probe = existing.join(format!(".probe-{:016x}", host.entropy.number()));
     let written = std::fs::write(&probe, "probe").and(std::fs::remove_file(&probe));
-    let (action, folder) = (if existing == folder { "write to" } else { "create" }, folder.display());
+
+    let action = if existing == directory { "write to" } else { "create" };
+    let directory = directory.display();
     match written {
-        Ok(()) => Diagnosis::new("store", subject, format!("this user can {action} {folder}")),
-        Err(error) => Diagnosis::new("store", subject, format!("this user cannot {action} {folder}: {error}"))
-            .failed("make the daemon's user the owner of this directory, and run this command as that user"),
+        Ok(()) => Diagnosis::new("store", subject, format!("this user can {action} {directory}")),
+        Err(error) => Diagnosis::new(
+            "store",
+            subject,
+            format!("this user cannot {action} {directory}: {error}"),
+        )
+        .failed("make the daemon's user the owner of this directory, and run this command as that user"),
     }
 }
 
-async fn judged(subject: &str, uri: &StoreUri, test: impl Future<Output = Result<Verdict, StoreError>>) -> Diagnosis {
+async fn diagnose_store(
+    subject: &str,
+    uri: &StoreUri,
+    test: impl Future<Output = Result<Verdict, StoreError>>,
+) -> Diagnosis {
     let began = Instant::now();
-    let found = |text: String| Diagnosis::new("store", subject, format!("{uri}: {text}"));
+    let diagnosis = |text: String| Diagnosis::new("store", subject, format!("{uri}: {text}"));
     let help = match uri {
         StoreUri::File(_) => "check that it is mounted, has space, and belongs to the daemon's user",
         _ => "check its address and credentials, and the permissions to write, read, list and delete",
     };
     let verdict = match timeout(Duration::from_secs(DOCTOR_STORE_S), test).await {
         Ok(Ok(verdict)) => verdict,
-        Ok(Err(error)) => return found(error.to_string()).failed(help),
-        Err(_) => return found(format!("it did not answer within {DOCTOR_STORE_S} s")).failed(help),
+        Ok(Err(error)) => return diagnosis(error.to_string()).failed(help),
+        Err(_) => return diagnosis(format!("it did not answer within {DOCTOR_STORE_S} s")).failed(help),
     };
 
     match (verdict.fault, verdict.hindrance) {
-        (None, None) => found(format!(
+        (None, None) => diagnosis(format!(
             "write, read, list and delete took {} ms",
             began.elapsed().as_millis()
         )),
-        (None, Some(StoreError::Immutable { detail, .. })) => found(format!(
+        (None, Some(StoreError::Immutable { detail, .. })) => diagnosis(format!(
             "write, read and list work, but it does not allow deleting objects: {detail}"
         ))
         .warning(
@@ -78,37 +91,38 @@ async fn judged(subject: &str, uri: &StoreUri, test: impl Future<Output = Result
         (Some(Fault::IgnoresConditions | Fault::RejectsConditions), None | Some(StoreError::Immutable { .. }))
             if uri.conditions() == Conditions::Warn =>
         {
-            found("it does not honour conditional writes".to_owned())
+            diagnosis("it does not honour conditional writes".to_owned())
                 .warning("run a single daemon on it, since two could overwrite each other's oplog")
         }
-        (Some(fault), None | Some(StoreError::Immutable { .. })) => found(fault.to_string()).failed(fault.fix()),
-        (_, Some(error)) => found(error.to_string()).failed(help),
+        (Some(fault), None | Some(StoreError::Immutable { .. })) => diagnosis(fault.to_string()).failed(fault.fix()),
+        (_, Some(error)) => diagnosis(error.to_string()).failed(help),
     }
 }
 
-/// Tests the free space of the node's folder, and of stores that are directories.
+/// Tests the free space of the node's directory, and of stores that are directories.
 pub fn of_space(subject: &str, settings: &Settings) -> Vec<Diagnosis> {
     let measured = node::directories(settings)
         .0
         .map(|measure| measure())
         .unwrap_or_default();
-    let judged = measured.into_iter().map(|directory| {
-        let (free, total) = (directory.free_bytes, directory.total_bytes);
+    let diagnoses = measured.into_iter().map(|directory| {
+        let free = directory.free_bytes;
+        let total = directory.total_bytes;
         let text = format!(
             "{} has {} of {} free",
             directory.path,
             output::bytes(free),
             output::bytes(total)
         );
-        let found = Diagnosis::new("space", subject, text);
+        let diagnosis = Diagnosis::new("space", subject, text);
         if free < total / 100 * settings.alert_free_space_percent {
-            found.warning(
+            diagnosis.warning(
                 "add space, or reduce retention: `headwater schedule set NAME --window DURATION`, then \
              `headwater groom run NAME`",
             )
         } else {
-            found
+            diagnosis
         }
     });
-    judged.collect()
+    diagnoses.collect()
 }

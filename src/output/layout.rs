@@ -15,8 +15,9 @@ pub fn aligned(lines: &[Vec<String>]) -> String {
 /// Formats a header and its rows for a terminal of `width`. While they are too wide, the `minor` columns are hidden, in that order.
 /// The columns that still do not fit go below their row, with their names.
 pub fn fitted(mut lines: Vec<Vec<String>>, minor: &[&str], width: Option<usize>) -> String {
-    let Some(width) = width.filter(|_| !lines.is_empty()) else {
-        return aligned(&lines);
+    let width = match width {
+        Some(width) if !lines.is_empty() => width,
+        _ => return aligned(&lines),
     };
 
     let hidden = hide_minor(&mut lines, minor, width);
@@ -45,7 +46,7 @@ fn hide_minor(lines: &mut [Vec<String>], minor: &[&str], width: usize) -> Vec<St
         if fitting_widths(lines, width).len() == lines[0].len() {
             break;
         }
-        let Some(column) = lines[0].iter().position(|one| one.eq_ignore_ascii_case(name)) else {
+        let Some(column) = lines[0].iter().position(|heading| heading.eq_ignore_ascii_case(name)) else {
             continue;
         };
 

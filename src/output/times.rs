@@ -28,7 +28,10 @@ fn converted(word: &str, zone: &TimeZone) -> Option<String> {
 
     let time: Timestamp = written.parse().ok()?;
     let offset = zone.to_offset(time);
-    (!offset.is_zero()).then(|| format!("{}{rest}", time.display_with_offset(offset)))
+    if offset.is_zero() {
+        return None;
+    }
+    Some(format!("{}{rest}", time.display_with_offset(offset)))
 }
 
 /// Two seconds since 1970 as a range that repeats neither date nor zone: `2026-12-18 15:25:03–15:25:07+01:00`.

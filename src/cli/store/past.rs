@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::failure_of;
 use crate::cli::{daemon, typed};
 use crate::master_keys;
-use crate::node::places;
+use crate::node::store_uris;
 use crate::output::{Format, table};
 use crate::recover::store_error;
 
@@ -122,7 +122,7 @@ impl CopyStore {
     pub(super) async fn run(self, host: &Host, format: Format) -> Outcome {
         let settings = daemon::settings([(STORE_URI, "--store", self.store)], self.config.as_deref())?;
         crate::owner::require_of_store(&self.to)?;
-        let copy = PastCopy::inspect(host, &places(&settings), &self.to)
+        let copy = PastCopy::inspect(host, &store_uris(&settings), &self.to)
             .await
             .map_err(failure_of)?;
         let plan = copy.plan().await.map_err(failure_of)?;
