@@ -185,6 +185,8 @@ impl<'a> CappedRows<'a> {
     async fn scan_once(&mut self) -> Result<(), SourceError> {
         let mut scan = self.head.scan(self.uuid, None).map_err(source_error)?;
         let mut bytes = 0;
+        // Nothing newer than this document may be kept, even if it fits: the next scan begins after the newest one that was kept.
+        let mut oldest_deferred: Option<InsertionKey> = None;
         self.ended = true;
 
         loop {
@@ -201,14 +203,18 @@ impl<'a> CappedRows<'a> {
 
             for (key, doc, sequence) in batch {
                 let at = (sequence, key.0);
-                if self.last.as_ref().is_some_and(|last| at <= *last) {
+                let was_returned = self.last.as_ref().is_some_and(|last| at <= *last);
+                let is_deferred = oldest_deferred.as_ref().is_some_and(|deferred| at > *deferred);
+                if was_returned || is_deferred {
                     continue;
                 }
+
                 bytes += doc.len();
                 self.waiting.insert(at, doc);
                 while bytes > self.budget && self.waiting.len() > 1 {
-                    if let Some((_, latest)) = self.waiting.pop_last() {
-                        bytes -= latest.len();
+                    if let Some((newest_key, newest)) = self.waiting.pop_last() {
+                        bytes -= newest.len();
+                        oldest_deferred = Some(newest_key);
                     }
                     self.ended = false;
                 }

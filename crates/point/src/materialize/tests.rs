@@ -331,6 +331,29 @@ async fn a_capped_collection_comes_in_the_order_of_insertion_however_little_memo
     }
 }
 
+#[tokio::test]
+async fn a_small_capped_document_does_not_overtake_a_large_one_that_waits_for_the_next_scan() {
+    let backup = backup(doc! { "capped": true, "size": 65536 }).await;
+    let insert = |n: u32| {
+        let text = "x".repeat(n as usize * 37 % 200);
+        (
+            n,
+            entry(n, "i", doc! { "_id": n * 7 % 41, "n": i64::from(n), "text": text }),
+        )
+    };
+    append(&backup.oplog, &Vec::from_iter((21..=60).map(insert))).await;
+    let source = backup.at(Ts::new(60, 1)).await.unwrap();
+
+    for budget in (100..3000).step_by(100) {
+        let rows = CappedRows::new(&source.head, UUID, None).with_budget(budget);
+        assert_eq!(
+            numbers_in(Box::new(rows)).await,
+            Vec::from_iter(2..=60),
+            "budget {budget}"
+        );
+    }
+}
+
 #[test]
 fn the_clustered_index_is_marked_as_list_indexes_does() {
     let mut clustered = doc! { "v": 2, "key": { "_id": 1 }, "name": "by key", "unique": true };
