@@ -58,9 +58,9 @@ impl Access {
 
         // A server that shows its oplog without a login has no access control.
         if privileges.is_some() {
-            let mut own = Vec::from_iter(Namespace::optional());
-            own.push(Namespace::versions());
-            for name in own {
+            let mut server_collections = Vec::from_iter(Namespace::optional());
+            server_collections.push(Namespace::versions());
+            for name in server_collections {
                 if !may_read(node, &name).await? {
                     unreadable.insert(name);
                 }
@@ -69,6 +69,7 @@ impl Access {
                 lacking = lack_of_reading(node, &demand.filter).await?;
             }
         }
+
         if !demand.may_leave_out {
             // The other collections may not exist, so a custom role need not name them. The scan fails on one that does.
             let required = [Namespace::new("admin", "system.users"), Namespace::versions()];
@@ -94,7 +95,7 @@ impl Access {
         name.is_optional() && self.unreadable.contains(name)
     }
 
-    /// Returns when the stream must be opened again, since this may no longer hold.
+    /// Returns when the stream must be opened again, since the privileges may have changed.
     pub(crate) async fn outdated(&self, source: &Source) -> StreamError {
         if self.privileges.is_none() && self.lack.is_none() {
             return std::future::pending().await;
@@ -105,7 +106,7 @@ impl Access {
         while self.lack.is_none() || began.elapsed() < LACK_LASTS {
             tokio::time::sleep(CHECK_EVERY).await;
             // A source that does not answer is for the tail to report.
-            if let Ok(Some(present)) = last.tried_again(source).await {
+            if let Ok(Some(present)) = last.check_again(source).await {
                 last = present;
             }
             if last.unreadable != self.unreadable || last.lack != self.lack {
@@ -116,7 +117,7 @@ impl Access {
     }
 
     /// `None` if nothing can have changed. Each rejected read is an entry in the source's log, so none is repeated without a reason.
-    async fn tried_again(&self, source: &Source) -> Result<Option<Access>, SourceError> {
+    async fn check_again(&self, source: &Source) -> Result<Option<Access>, SourceError> {
         let (node, _) = source.reader().await?;
         if self.lack.is_none() && privileges::of_login(&node).await? == self.privileges {
             return Ok(None);
@@ -152,9 +153,9 @@ async fn lack_of_listing(node: &Member) -> Result<Option<String>, SourceError> {
         return Ok(Some("list databases".to_owned()));
     };
 
-    // A shard rejects only what concerns the databases of users.
-    let of_users = databases.iter().find(|db| !matches!(db.as_str(), "admin" | "config"));
-    for db in ["admin", of_users.map_or("config", String::as_str)] {
+    // A shard may allow this in `admin` and yet reject it in the databases of users, so one of those is tried too.
+    let user_db = databases.iter().find(|db| !matches!(db.as_str(), "admin" | "config"));
+    for db in ["admin", user_db.map_or("config", String::as_str)] {
         if !may_run(node, db, doc! { "listCollections": 1, "nameOnly": true }).await? {
             return Ok(Some(format!("list the collections of database {db}")));
         }

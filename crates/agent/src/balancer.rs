@@ -23,9 +23,10 @@ const FULL: &str = "full";
 /// Carries out an order. `None`: the config servers cannot be asked now; the service repeats the order.
 pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<BalancerReport> {
     let outcome = match source.primary().await {
-        Ok((primary, _)) => tried(&primary, &order.request).await,
+        Ok((primary, _)) => execute(&primary, &order.request).await,
         Err(error) => Err(error),
     };
+
     let outcome = match (outcome, &order.request) {
         (Ok(outcome), _) => outcome,
         (Err(error), BalancerCommand::Look | BalancerCommand::Stop) if is_final(&error) => BalancerOutcome::Failed {
@@ -36,6 +37,7 @@ pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<Balance
             return None;
         }
     };
+
     tracing::info!(request = ?order.request, ?outcome, "carried out an order for the balancer");
     Some(BalancerReport {
         step: order.step,
@@ -47,7 +49,7 @@ fn is_final(error: &SourceError) -> bool {
     error.is_unauthorized() || error.is_time_limit()
 }
 
-async fn tried(primary: &Member, request: &BalancerCommand) -> Result<BalancerOutcome, SourceError> {
+async fn execute(primary: &Member, request: &BalancerCommand) -> Result<BalancerOutcome, SourceError> {
     match request {
         BalancerCommand::Look => {
             let find = doc! {
@@ -60,25 +62,26 @@ async fn tried(primary: &Member, request: &BalancerCommand) -> Result<BalancerOu
         }
         BalancerCommand::Stop => {
             let stop = doc! { "_configsvrBalancerStop": 1, "maxTimeMS": ROUND_ENDS_WITHIN_MS };
-            by_command_or_settings(primary, Some(stop), OFF).await?;
+            set_mode(primary, Some(stop), OFF).await?;
             Ok(BalancerOutcome::Stopped)
         }
         BalancerCommand::PutBack { mode } => {
             let start = (mode == FULL).then(|| doc! { "_configsvrBalancerStart": 1 });
-            by_command_or_settings(primary, start, mode).await?;
+            set_mode(primary, start, mode).await?;
             Ok(BalancerOutcome::PutBack)
         }
     }
 }
 
 /// Sets the mode by a command. If the login may not run it, or this mode has none, it writes the document in `config.settings`.
-async fn by_command_or_settings(primary: &Member, command: Option<Document>, mode: &str) -> Result<(), SourceError> {
+async fn set_mode(primary: &Member, command: Option<Document>, mode: &str) -> Result<(), SourceError> {
     if let Some(command) = command {
         match primary.command("admin", command).await {
             Err(error) if error.is_unauthorized() => {}
             answered => return answered.map(drop),
         }
     }
+
     let set = doc! { "$set": { "mode": mode, "stopped": mode == OFF } };
     let update = doc! {
         "update": "settings", "updates": [{ "q": { "_id": "balancer" }, "u": set, "upsert": true }],

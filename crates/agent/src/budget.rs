@@ -23,18 +23,18 @@ pub struct Budget {
 impl Budget {
     /// Divides what the settings allow.
     pub fn new(settings: &AgentSettings) -> Budget {
-        let fitting = |each: usize| (settings.memory_bytes.unwrap_or(usize::MAX) / each).max(1);
-        let mut scans = fitting(BYTES_PER_SCAN);
+        let slots_for = |bytes_per_slot: usize| (settings.memory_bytes.unwrap_or(usize::MAX) / bytes_per_slot).max(1);
+        let mut scans = slots_for(BYTES_PER_SCAN);
         if settings.scans_at_once > SCANS_AT_ONCE {
-            // The operator has asked for so many.
+            // An operator who asks for more than the default gets them, whatever the memory.
             scans = scans.max(settings.scans_at_once);
         }
 
         Budget {
             rate: SharedRate::new(settings.read_rate),
             scans: ScanSlots::new(scans),
-            comparisons: Slots::new(fitting(BYTES_PER_COMPARISON)),
-            wide_tails: Slots::new(fitting(BYTES_PER_WIDE_TAIL)),
+            comparisons: Slots::new(slots_for(BYTES_PER_COMPARISON)),
+            wide_tails: Slots::new(slots_for(BYTES_PER_WIDE_TAIL)),
         }
     }
 }

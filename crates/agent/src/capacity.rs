@@ -33,15 +33,16 @@ pub fn noop_wait(streams: usize, settings: &AgentSettings) -> Option<Duration> {
     (held > 0).then(|| settings.noops_every * held as u32 + NOOP_LATE_BY)
 }
 
-/// A warning with its cure, if so many streams may need more open files than `limit`.
+/// A warning with its fix, if so many streams may need more open files than `limit`.
 pub fn lack_of_files(streams: usize, limit: u64) -> Option<String> {
     let needed = limits::AGENT_OWN_FILES + streams as u64 * limits::FILES_PER_STREAM;
-    (needed > limit).then(|| {
-        format!(
-            "this agent may open only {limit} files, but may need {needed} for its {streams} replica sets: {}",
-            limits::OPEN_FILES_CURE
-        )
-    })
+    if needed <= limit {
+        return None;
+    }
+    Some(format!(
+        "this agent may open only {limit} files, but may need {needed} for its {streams} replica sets: {}",
+        limits::OPEN_FILES_CURE
+    ))
 }
 
 #[cfg(test)]

@@ -65,7 +65,8 @@ impl Comparisons {
             let order = orders.borrow_and_update().clone();
             let work = async {
                 if let Some(order) = order {
-                    let (number, outcome) = (order.number, outcome(ctx, &order).await);
+                    let number = order.number;
+                    let outcome = outcome(ctx, &order).await;
                     *self.report.lock() = Some(CompareReport { number, outcome });
                     self.ended.notify_one();
                 }
@@ -93,7 +94,7 @@ impl From<StreamError> for ComparisonError {
     fn from(error: StreamError) -> Self {
         ComparisonError::Stream(match error {
             StreamError::Reopen(why) => why,
-            StreamError::Fault(fault) => fault.to_string(),
+            StreamError::Fault(problem) => problem.to_string(),
         })
     }
 }
@@ -102,9 +103,7 @@ async fn outcome(ctx: &StreamContext, order: &CompareOrder) -> CompareOutcome {
     match read(ctx, order).await {
         Ok(outcome) => outcome,
         Err(ComparisonError::Source(error)) if error.is_dropped() => CompareOutcome::Gone,
-        Err(failure) => CompareOutcome::Failed {
-            why: failure.to_string(),
-        },
+        Err(error) => CompareOutcome::Failed { why: error.to_string() },
     }
 }
 
@@ -117,6 +116,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
             (primary, newest)
         }
     };
+
     let mut answer = Answer {
         ctx,
         number: order.number,
@@ -124,6 +124,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
         slicer: Slicer::new(ctx.settings.slice_bytes, limits::SYNC_SLICE_MAX_BYTES),
         digest: ContentDigest::default(),
     };
+
     let until = match &order.read {
         CompareRead::Definitions => answer.definitions().await?,
         CompareRead::Documents(read) if read.layout == Layout::Views => answer.views(read).await?,
@@ -132,7 +133,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
             let is_recent = newest.ts.seconds() - order.at.seconds() <= OLDEST_S;
             let at = (read.has_snapshots && is_recent).then_some(order.at);
             match answer.documents(read, at).await {
-                // A server refuses a cluster time from before its start or before a change of the definition, and every
+                // A server rejects a cluster time from before its start or before a change of the definition, and every
                 // one if it keeps no old versions. The service allows for a later state.
                 Err(ComparisonError::Source(SourceError::Server { .. })) if at.is_some() => {
                     answer.documents(read, None).await?
@@ -141,6 +142,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
             }
         }
     };
+
     if let Some(rest) = answer.slicer.close() {
         answer.send(rest).await?;
     }
@@ -159,7 +161,8 @@ struct Answer<'a> {
 
 impl Answer<'_> {
     async fn definitions(&mut self) -> Result<Ts, ComparisonError> {
-        let (before, version) = (self.node.newest(ReadConcern::Local).await?, &self.ctx.server_version);
+        let before = self.node.newest(ReadConcern::Local).await?;
+        let version = &self.ctx.server_version;
         for found in listing::list(&self.node, self.ctx).await?.collections.into_values() {
             let Some(indexes) = listing::indexes(&self.node, &found, version).await? else {
                 continue;
@@ -174,6 +177,7 @@ impl Answer<'_> {
             self.push(&bson::serialize_to_vec(&meta).map_err(SourceError::answer)?)
                 .await?;
         }
+
         self.end_of_listing(before).await
     }
 
@@ -189,7 +193,7 @@ impl Answer<'_> {
     /// A listing shows changes before a majority has them, so the newest entry counts, and must not be rolled back.
     async fn end_of_listing(&self, before: Optime) -> Result<Ts, ComparisonError> {
         let after = self.node.newest(ReadConcern::Local).await?;
-        begin::stayed(&self.node, before).await?;
+        begin::confirm_no_rollback(&self.node, before).await?;
         if before.term != after.term || !self.node.has(after).await? {
             return Err(ComparisonError::Stream(
                 "the source elected a primary meanwhile".to_owned(),
@@ -200,28 +204,34 @@ impl Answer<'_> {
 
     async fn documents(&mut self, read: &DocumentsRead, at: Option<Ts>) -> Result<Ts, ComparisonError> {
         self.digest = ContentDigest::default();
-        let mut asked = Instant::now();
+        let mut asked_at = Instant::now();
         let version = &self.ctx.server_version;
         let mut command = find(read, at)?;
-        if let Some(place) = self.place_in_capped(read).await? {
+        if let Some(token) = self.capped_resume_token(read).await? {
             command.append(cstr!("$_requestResumeToken"), true);
-            command.append(cstr!("$_resumeAfter"), place);
+            command.append(cstr!("$_resumeAfter"), token);
         }
+
         let mut batches = self.node.stored_batches(&read.db, command, version).await?;
-        let (is_page, mut total) = (matches!(read.wanted, Wanted::Page { .. }), 0);
+        let is_page = matches!(read.wanted, Wanted::Page { .. });
+        let mut total = 0;
         while !(is_page && is_page_full(self.digest.documents, total))
             && let Some(batch) = batches.next().await?
         {
-            let (took, mut bytes) = (asked.elapsed(), 0);
+            let took = asked_at.elapsed();
+            let mut bytes = 0;
             for document in batch.documents()? {
                 let document = document?.as_bytes();
                 bytes += document.len() as u64;
                 self.add(read, document).await?;
             }
+
             // The pause is at least as long as the read, so the slower the source answers, the less it is asked.
             tokio::time::sleep(self.ctx.budget.rate.pause(bytes).max(took)).await;
-            (asked, total) = (Instant::now(), total + bytes);
+            asked_at = Instant::now();
+            total += bytes;
         }
+
         match at {
             Some(at) => Ok(at),
             None => Ok(self.node.newest(ReadConcern::Majority).await?.ts),
@@ -230,7 +240,7 @@ impl Answer<'_> {
 
     /// Where a page of a capped collection begins on this member. If the last document of the page before was evicted, so were all
     /// earlier ones, and the page begins with the collection.
-    async fn place_in_capped(&self, read: &DocumentsRead) -> Result<Option<RawDocumentBuf>, SourceError> {
+    async fn capped_resume_token(&self, read: &DocumentsRead) -> Result<Option<RawDocumentBuf>, SourceError> {
         let Wanted::Page {
             after: Some(after),
             is_capped: true,
@@ -238,10 +248,12 @@ impl Answer<'_> {
         else {
             return Ok(None);
         };
+
         let wanted = Wanted::Copies(vec![after.clone()]);
         let mut command = find(&DocumentsRead { wanted, ..read.clone() }, None)?;
         command.append(cstr!("projection"), rawdoc! { "_id": 1 });
         command.append(cstr!("showRecordId"), true);
+
         let Some(batch) = self.node.batches(&read.db, command, None).await?.next().await? else {
             return Ok(None);
         };
@@ -276,8 +288,15 @@ impl Answer<'_> {
 
     /// Of the frame's header only the number counts: the report has the position, and ends the answer.
     async fn send(&self, slice: ClosedSlice) -> Result<(), ComparisonError> {
-        let request = (self.number, CollectionUuid([0; 16]));
-        Ok(documents::send(self.ctx, request, Optime::ZERO, slice, true).await?)
+        Ok(documents::send(
+            self.ctx,
+            self.number,
+            CollectionUuid([0; 16]),
+            Optime::ZERO,
+            slice,
+            true,
+        )
+        .await?)
     }
 }
 
@@ -302,11 +321,12 @@ fn find(read: &DocumentsRead, at: Option<Ts>) -> Result<RawDocumentBuf, SourceEr
     let mut command = rawdoc! {
         "find": uuid(read.collection), "batchSize": BATCH, "limit": limit, "readConcern": concern,
     };
+
     match &read.wanted {
         Wanted::Digest(range) | Wanted::Fingerprints(range) => restrict(&mut command, read.layout, range)?,
         Wanted::Page { after, is_capped } => {
-            let from = after.clone().filter(|_| !is_capped);
-            if from.is_some() {
+            if after.is_some() && !is_capped {
+                let from = after.clone();
                 restrict(&mut command, read.layout, &IdRange { from, to: None })?;
             }
             // Buckets are stored in the order of `_id`.
@@ -330,6 +350,7 @@ fn restrict(command: &mut RawDocumentBuf, layout: Layout, range: &IdRange) -> Re
         command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
         return Ok(());
     }
+
     let mut filter = RawDocumentBuf::new();
     for (option, operator, bound) in [
         (cstr!("min"), cstr!("$gte"), &range.from),
@@ -343,6 +364,7 @@ fn restrict(command: &mut RawDocumentBuf, layout: Layout, range: &IdRange) -> Re
             _ => command.append(option, bound),
         }
     }
+
     match layout {
         Layout::Buckets => command.append(cstr!("filter"), rawdoc! { "_id": filter }),
         _ => command.append(cstr!("hint"), rawdoc! { "_id": 1 }),

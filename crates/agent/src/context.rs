@@ -67,14 +67,15 @@ pub struct StreamContext {
 pub enum StreamError {
     /// The service must be asked again how far the backup is.
     Reopen(String),
-    /// A fault to report to the service, and through it to the user.
+    /// A problem to report to the service, and through it to the user.
     Fault(StreamProblem),
 }
 
 impl StreamError {
-    /// A fault that only the user can cure.
+    /// A problem that only the user can fix.
     pub(crate) fn refused(detail: impl Into<String>, cure: &str) -> Self {
-        let (detail, cure) = (detail.into(), cure.to_owned());
+        let detail = detail.into();
+        let cure = cure.to_owned();
         StreamError::Fault(StreamProblem::Refused { detail, cure })
     }
 }
@@ -86,14 +87,14 @@ impl From<SourceError> for StreamError {
 }
 
 impl From<RequestError> for StreamError {
-    fn from(refusal: RequestError) -> Self {
-        if refusal.kind == RequestErrorKind::Invalid {
+    fn from(error: RequestError) -> Self {
+        if error.kind == RequestErrorKind::Invalid {
             tracing::error!(
                 "the service rejected a request of this agent as invalid: {}",
-                refusal.message
+                error.message
             );
         }
-        StreamError::Reopen(format!("{:?}: {}", refusal.kind, refusal.message))
+        StreamError::Reopen(format!("{:?}: {}", error.kind, error.message))
     }
 }
 
@@ -132,7 +133,7 @@ impl Demand {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamState {
     pub(crate) source_last: Option<Optime>,
-    /// What a majority has by the word of the only secondary. That member may be far from it, so no read waits for it.
+    /// What a majority has according to the secondary of a direct connection. That member may lag, so no read waits for this.
     pub(crate) heard_committed: Option<Optime>,
     pub(crate) source_newest: Option<Optime>,
     pub(crate) members: Vec<String>,
@@ -201,9 +202,9 @@ impl Status {
         self.change(|state| state.source_last = state.source_last.max(Some(at)));
     }
 
-    /// Sets a fault that the stream tries to overcome by itself; `None` when it is over.
-    pub fn set_problem(&self, fault: Option<StreamProblem>) {
-        self.change(|state| state.fault = fault);
+    /// Sets a problem that the stream tries to overcome by itself; `None` when it is over.
+    pub fn set_problem(&self, problem: Option<StreamProblem>) {
+        self.change(|state| state.fault = problem);
     }
 
     /// Changes the progress of the scan.

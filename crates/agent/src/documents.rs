@@ -11,7 +11,8 @@ use crate::slicer::ClosedSlice;
 /// Sends one frame of the answer to a request; [`DocumentsHeader`] explains the arguments.
 pub(crate) async fn send(
     ctx: &StreamContext,
-    (request, collection): (u64, CollectionUuid),
+    request: u64,
+    collection: CollectionUuid,
     observed: Optime,
     slice: ClosedSlice,
     more: bool,
@@ -25,11 +26,13 @@ pub(crate) async fn send(
         count: slice.count,
         more,
     };
+
     let frame = ctx
         .host
         .blocking(move || frame::seal(FrameKind::Documents, &header, &slice.payload))
         .await;
-    let frame = frame.map_err(|e| StreamError::Reopen(format!("documents cannot be framed: {e}")))?;
+    let frame = frame.map_err(|error| StreamError::Reopen(format!("documents cannot be framed: {error}")))?;
+
     ctx.service.documents(&ctx.set, frame).await?;
     Ok(())
 }
@@ -46,11 +49,11 @@ pub(crate) fn read_concern(at: Option<Ts>) -> RawDocumentBuf {
 pub(crate) fn ids(requested: &[String]) -> Result<RawArrayBuf, String> {
     let mut ids = RawArrayBuf::new();
     for text in requested {
-        let bytes = hex::decode(text).map_err(|e| e.to_string())?;
-        let document = RawDocument::from_bytes(&bytes).map_err(|e| e.to_string())?;
+        let bytes = hex::decode(text).map_err(|error| error.to_string())?;
+        let document = RawDocument::from_bytes(&bytes).map_err(|error| error.to_string())?;
         let id = document
             .get("_id")
-            .map_err(|e| e.to_string())?
+            .map_err(|error| error.to_string())?
             .ok_or("a requested id has no field _id")?;
         ids.push(id);
     }

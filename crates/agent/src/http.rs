@@ -17,11 +17,12 @@ impl Http {
     /// A client with the time limits of the settings.
     pub fn new(settings: &AgentSettings) -> Result<Http, InvalidService> {
         headwater_host::real::use_ring();
-        let secured = settings.service.iter().any(|url| url.starts_with("https://"));
+        let uses_tls = settings.service.iter().any(|url| url.starts_with("https://"));
         let timeout = settings.request_timeout;
+
         let client = settings.authorities.map(move |pem| {
             let builder = reqwest::Client::builder();
-            let builder = match (secured, pem) {
+            let builder = match (uses_tls, pem) {
                 // Plain HTTP must work on a machine without any CA certificates.
                 (false, _) => builder.tls_certs_only([]),
                 (true, None) => builder,
@@ -36,20 +37,24 @@ impl Http {
                 .redirect(reqwest::redirect::Policy::none())
                 .build()
         });
-        client.map(Http).map_err(|e| InvalidService::Client(describe(e)))
+
+        client
+            .map(Http)
+            .map_err(|error| InvalidService::Client(describe(error)))
     }
 }
 
 #[async_trait]
 impl HttpTransport for Http {
     async fn post(&self, call: Call) -> Result<(u16, Bytes), String> {
-        let sent = self.0.recent().post(&call.url).bearer_auth(&call.key);
-        let response = sent
+        let request = self.0.recent().post(&call.url).bearer_auth(&call.key);
+        let response = request
             .header("content-type", call.content)
             .body(call.body)
             .send()
             .await
             .map_err(describe)?;
+
         let status = response.status().as_u16();
         let body = response.bytes().await.map_err(describe)?;
         Ok((status, body))

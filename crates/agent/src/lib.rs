@@ -9,6 +9,8 @@
 //! The agent keeps nothing on disk. If it is killed, the service knows how far it came, and the next agent continues
 //! there. Only majority-committed data ever leave the source.
 //!
+//! Begin with [`run`], and then read [`stream`].
+//!
 //! - [`orders`]: which deployments to back up.
 //! - [`stream`]: one deployment, from connecting until an error ends the stream.
 //! - [`tail`], [`scan`], [`poll`]: the three parts of a stream. [`context`]: what they share.

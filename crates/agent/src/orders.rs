@@ -1,5 +1,8 @@
 //! What to back up: asks the service once a second, and runs exactly one stream per replica set that it names. For each
 //! deployment that is not known to be a replica set, it also runs one task that inspects the source.
+//!
+//! An *order* names a deployment and its connection string. A *trial* tests a connection string that a user has entered. The
+//! *seeds* of a replica set are its last known members, which a stream tries if its connection string leads nowhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -49,12 +52,12 @@ pub enum AgentError {
 /// Fails only if the settings cannot work, or if the service rejects the key from the very first request on. After
 /// that, every error is retried.
 pub async fn run(host: Host, settings: AgentSettings, stop: watch::Receiver<bool>) -> Result<(), AgentError> {
-    let reach = Connections {
+    let connections = Connections {
         service: Arc::new(Http::new(&settings)?),
         source: Arc::new(Driver),
         open_files: headwater_host::real::open_files_limit(),
     };
-    run_with(host, settings, reach, stop).await
+    run_with(host, settings, connections, stop).await
 }
 
 /// How an agent connects to the service and to the sources.
@@ -72,13 +75,13 @@ pub struct Connections {
 pub async fn run_with(
     host: Host,
     settings: AgentSettings,
-    reach: Connections,
+    connections: Connections,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), AgentError> {
-    let service = Service::new(host.clone(), &settings, reach.service)?;
+    let service = Service::new(host.clone(), &settings, connections.service)?;
     let settings = Arc::new(settings);
     tokio::select! {
-        end = follow(&host, &settings, &service, &reach.source, reach.open_files) => end,
+        end = follow_orders(&host, &settings, &service, &connections.source, connections.open_files) => end,
         _ = stop.wait_for(|stop| *stop) => Ok(()),
     }
 }
@@ -114,6 +117,7 @@ impl StreamOrder {
             stored_as,
             seeds: _,
         } = order;
+
         let members = members.into_iter().map(|member| StreamOrder {
             deployment: deployment.clone(),
             uri: member_uri(&uri, &member.set, &member.hosts),
@@ -132,16 +136,16 @@ impl StreamOrder {
 }
 
 /// A running stream; dropping it stops the stream.
-struct Running {
+struct RunningStream {
     order: StreamOrder,
     task: Task<Infallible>,
     /// When it was found to have panicked or hung.
     failed_at: Option<Instant>,
 }
 
-impl Running {
-    fn new(order: StreamOrder, task: Task<Infallible>) -> Running {
-        Running {
+impl RunningStream {
+    fn new(order: StreamOrder, task: Task<Infallible>) -> RunningStream {
+        RunningStream {
             order,
             task,
             failed_at: None,
@@ -152,13 +156,13 @@ impl Running {
     fn supervise(&mut self, reports: &AgentReports, start: impl Fn(StreamOrder) -> Task<Infallible>) {
         if let Some(failed_at) = self.failed_at {
             if failed_at.elapsed() >= RESTART_AFTER {
-                *self = Running::new(self.order.clone(), start(self.order.clone()));
+                *self = RunningStream::new(self.order.clone(), start(self.order.clone()));
             }
         } else if let Some(Err(ended)) = (&mut self.task).now_or_never() {
             tracing::error!(deployment = %self.order.deployment, "the stream starts again, since {ended}");
             self.failed_at = Some(Instant::now());
 
-            // The text of a panic may quote a document, so it stays here.
+            // The text of a panic may quote a document, so it is not sent to the service.
             let problem = StreamProblem::Refused {
                 detail: "its stream failed within the agent, and starts again".to_owned(),
                 cure: "if this lasts, report the error in the agent's log as a bug".to_owned(),
@@ -168,16 +172,17 @@ impl Running {
     }
 }
 
-/// Sent with every request for orders: faults of streams whose replica set is not known yet, and what was found in
-/// sharded clusters. The streams also find their seeds here, which must not restart them as a changed order does.
+/// What is sent with every request for orders: the problems of streams whose replica set is not known yet, the members of
+/// sharded clusters, and the results of trials.
 #[derive(Clone, Debug, Default)]
 pub struct AgentReports(Arc<Mutex<ReportedState>>);
 
 #[derive(Debug, Default)]
 struct ReportedState {
-    faults: BTreeMap<StreamKey, StreamProblem>,
+    problems: BTreeMap<StreamKey, StreamProblem>,
     clusters: BTreeMap<DeploymentName, ClusterReport>,
-    tried: BTreeMap<u64, SourceTried>,
+    trial_results: BTreeMap<u64, SourceTried>,
+    /// These come from the service. They are no part of a [`StreamOrder`], since a changed order restarts its stream.
     seeds: BTreeMap<DeploymentName, MemberOrder>,
 }
 
@@ -186,11 +191,11 @@ impl AgentReports {
         with(&mut self.0.lock())
     }
 
-    /// Sets or clears the fault of a stream.
-    pub fn set_problem(&self, order: &StreamOrder, fault: Option<StreamProblem>) {
-        self.change(|reported| match fault {
-            Some(fault) => reported.faults.insert(order.key(), fault),
-            None => reported.faults.remove(&order.key()),
+    /// Sets or clears the problem of a stream.
+    pub fn set_problem(&self, order: &StreamOrder, problem: Option<StreamProblem>) {
+        self.change(|reported| match problem {
+            Some(problem) => reported.problems.insert(order.key(), problem),
+            None => reported.problems.remove(&order.key()),
         });
     }
 
@@ -203,37 +208,40 @@ impl AgentReports {
     pub(crate) fn uri_of_seeds(&self, order: &StreamOrder) -> Option<String> {
         let seeds = self.change(|reported| reported.seeds.get(&order.deployment).cloned())?;
         // The hosts of a shard come from its cluster.
-        (order.member.is_none() && !is_direct(&order.uri)).then(|| member_uri(&order.uri, &seeds.set, &seeds.hosts))
+        if order.member.is_some() || is_direct(&order.uri) {
+            return None;
+        }
+        Some(member_uri(&order.uri, &seeds.set, &seeds.hosts))
     }
 
     /// Removes the reports of a stream that is being stopped.
     fn forget(&self, order: &StreamOrder) {
         self.set_problem(order, None);
-        self.no_cluster(order);
+        self.clear_cluster(order);
     }
 
     /// Withdraws the members, if they were found through this order.
-    pub fn no_cluster(&self, order: &StreamOrder) {
+    pub fn clear_cluster(&self, order: &StreamOrder) {
         if order.member.is_none() {
             self.change(|reported| reported.clusters.remove(&order.deployment));
         }
     }
 
     fn problems(&self) -> Vec<DeploymentProblem> {
-        let one = |((deployment, _), fault): (&StreamKey, &StreamProblem)| DeploymentProblem {
+        let to_report = |((deployment, _), problem): (&StreamKey, &StreamProblem)| DeploymentProblem {
             deployment: deployment.clone(),
-            fault: fault.clone(),
+            fault: problem.clone(),
         };
-        self.change(|reported| reported.faults.iter().map(one).collect())
+        self.change(|reported| reported.problems.iter().map(to_report).collect())
     }
 
     /// Adds the result of trying a connection string.
-    fn tried(&self, found: SourceTried) {
-        self.change(|reported| reported.tried.insert(found.trial, found));
+    fn add_trial_result(&self, result: SourceTried) {
+        self.change(|reported| reported.trial_results.insert(result.trial, result));
     }
 
-    fn all_tried(&self) -> Vec<SourceTried> {
-        self.change(|reported| reported.tried.values().cloned().collect())
+    fn trial_results(&self) -> Vec<SourceTried> {
+        self.change(|reported| reported.trial_results.values().cloned().collect())
     }
 
     fn clusters(&self) -> Vec<ClusterReport> {
@@ -241,7 +249,8 @@ impl AgentReports {
     }
 }
 
-async fn follow(
+/// The main loop: sends the reports, and starts and stops streams and trials as the reply says.
+async fn follow_orders(
     host: &Host,
     settings: &Arc<AgentSettings>,
     service: &Service,
@@ -249,16 +258,25 @@ async fn follow(
     open_files: Option<u64>,
 ) -> Result<(), AgentError> {
     let reports = AgentReports::default();
-    let mut streams: BTreeMap<StreamKey, Running> = BTreeMap::new();
+    let mut streams: BTreeMap<StreamKey, RunningStream> = BTreeMap::new();
     let mut trials: BTreeMap<u64, Task<()>> = BTreeMap::new();
     let budget = Arc::new(Budget::new(settings));
     let start = |order: StreamOrder| {
-        let (settings, service, source) = (settings.clone(), service.clone(), source.clone());
-        let (reports, budget) = (reports.clone(), budget.clone());
-        let run = stream::run(host.clone(), settings, service, source, reports, budget, order);
-        host.spawn_watched(run)
+        host.spawn_watched(stream::run(
+            host.clone(),
+            settings.clone(),
+            service.clone(),
+            source.clone(),
+            reports.clone(),
+            budget.clone(),
+            order,
+        ))
     };
-    let (mut heard, mut known, mut first_refused) = (false, None, None);
+
+    let mut is_key_accepted = false;
+    let mut first_rejected_at = None;
+    // The digest of the orders that were applied last.
+    let mut known_digest = None;
     loop {
         for stream in streams.values_mut() {
             stream.supervise(&reports, start);
@@ -266,97 +284,121 @@ async fn follow(
 
         // An agent without streams waits at the service, so that its first deployment begins at once. It has no lease that a
         // late answer could put at risk.
-        let is_idle = heard && streams.is_empty();
+        let is_idle = is_key_accepted && streams.is_empty();
         let wait = if is_idle { settings.orders_every } else { Duration::ZERO };
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         let request = OrdersRequest {
             agent: settings.agent_id.clone(),
             host: settings.host_name.clone(),
             version: settings.version.clone(),
             faults: reports.problems(),
             clusters: reports.clusters(),
-            tried: reports.all_tried(),
+            tried: reports.trial_results(),
             scope: BTreeSet::new(),
             wait_ms: wait.as_millis() as u64,
-            known,
+            known: known_digest,
         };
+
         match service.orders(&request).await {
             Ok(reply) => {
-                heard = true;
-                for order in begun(&mut trials, &reports, reply.trials) {
-                    let (reports, source) = (reports.clone(), source.clone());
-                    let within = settings.source_timeout;
-                    let trial = order.trial;
-                    let task =
-                        host.spawn(async move { reports.tried(trial::carry_out(&*source, within, order).await) });
-                    trials.insert(trial, task);
+                is_key_accepted = true;
+                for order in prune_trials(&mut trials, &reports, reply.trials) {
+                    trials.insert(order.trial, start_trial(host, settings, source, &reports, order));
                 }
-                if known.is_none() || known != reply.digest {
-                    known = reply.digest;
-                    let before = streams.len();
-                    take_orders(&mut streams, &reports, reply.deployments, start);
+
+                if known_digest.is_none() || known_digest != reply.digest {
+                    known_digest = reply.digest;
+                    let streams_before = streams.len();
+                    apply_orders(&mut streams, &reports, reply.deployments, start);
                     service.set_streams(streams.len());
-                    let lack = open_files.and_then(|limit| capacity::lack_of_files(streams.len(), limit));
-                    if let Some(warning) = lack.filter(|_| streams.len() > before) {
-                        tracing::warn!("{warning}");
+                    if streams.len() > streams_before {
+                        warn_of_file_limit(streams.len(), open_files);
                     }
                 }
             }
-            Err(refusal)
-                if matches!(
-                    refusal.kind,
-                    RequestErrorKind::Unauthorized | RequestErrorKind::Forbidden
-                ) && !heard =>
-            {
-                if first_refused.get_or_insert_with(Instant::now).elapsed() >= KEY_KNOWN_WITHIN {
-                    return Err(AgentError::Key(refusal.message));
+            Err(error) if !is_key_accepted && rejects_key(error.kind) => {
+                if first_rejected_at.get_or_insert_with(Instant::now).elapsed() >= KEY_KNOWN_WITHIN {
+                    return Err(AgentError::Key(error.message));
                 }
             }
-            Err(refusal) => tracing::error!(
-                "the service rejects this agent's request for orders: {}",
-                refusal.message
-            ),
+            Err(error) => tracing::error!("the service rejects this agent's request for orders: {}", error.message),
         }
-        if heard && streams.is_empty() && !is_idle {
+
+        if is_key_accepted && streams.is_empty() && !is_idle {
             // The agent has just become idle, and begins to wait.
             continue;
         }
-        tokio::time::sleep(settings.orders_every - asked.elapsed().min(wait)).await;
+        // The time that the service was allowed to hold the request counts towards the pause.
+        tokio::time::sleep(settings.orders_every - asked_at.elapsed().min(wait)).await;
     }
 }
 
+fn rejects_key(kind: RequestErrorKind) -> bool {
+    matches!(kind, RequestErrorKind::Unauthorized | RequestErrorKind::Forbidden)
+}
+
+fn warn_of_file_limit(streams: usize, open_files: Option<u64>) {
+    if let Some(limit) = open_files
+        && let Some(warning) = capacity::lack_of_files(streams, limit)
+    {
+        tracing::warn!("{warning}");
+    }
+}
+
+/// Runs a trial in a task, which adds its result to the reports.
+fn start_trial(
+    host: &Host,
+    settings: &AgentSettings,
+    source: &Arc<dyn Connect>,
+    reports: &AgentReports,
+    order: SourceTrial,
+) -> Task<()> {
+    let reports = reports.clone();
+    let source = source.clone();
+    let timeout = settings.source_timeout;
+    host.spawn(async move { reports.add_trial_result(trial::carry_out(&*source, timeout, order).await) })
+}
+
 /// Makes the running streams those that the orders name.
-fn take_orders(
-    streams: &mut BTreeMap<StreamKey, Running>,
+fn apply_orders(
+    streams: &mut BTreeMap<StreamKey, RunningStream>,
     reports: &AgentReports,
     orders: Vec<DeploymentOrder>,
     start: impl Fn(StreamOrder) -> Task<Infallible>,
 ) {
     let seeds = |order: &DeploymentOrder| Some((order.deployment.clone(), order.seeds.clone()?));
     reports.change(|reported| reported.seeds = orders.iter().filter_map(seeds).collect());
+
     let wanted = orders.into_iter().flat_map(StreamOrder::all_of);
-    for order in change(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
+    for order in prune_streams(streams, reports, wanted.map(|order| (order.key(), order)).collect()) {
         tracing::info!(deployment = %order.deployment, member = order.member, "starting to stream");
         let task = start(order.clone());
-        streams.insert(order.key(), Running::new(order, task));
+        streams.insert(order.key(), RunningStream::new(order, task));
     }
 }
 
 /// Stops the trials that the service no longer asks for. Returns those that must be started, also after a panic.
-fn begun(trials: &mut BTreeMap<u64, Task<()>>, reports: &AgentReports, wanted: Vec<SourceTrial>) -> Vec<SourceTrial> {
+fn prune_trials(
+    trials: &mut BTreeMap<u64, Task<()>>,
+    reports: &AgentReports,
+    wanted: Vec<SourceTrial>,
+) -> Vec<SourceTrial> {
     let is_wanted = |trial: &u64| wanted.iter().any(|order| order.trial == *trial);
     trials.retain(|trial, task| {
         let has_panicked = matches!(task.now_or_never(), Some(Err(TaskEnded::Panicked(_))));
         is_wanted(trial) && !has_panicked
     });
-    reports.change(|reported| reported.tried.retain(|trial, _| is_wanted(trial)));
-    let fresh = wanted.into_iter();
-    fresh.filter(|order| !trials.contains_key(&order.trial)).collect()
+    reports.change(|reported| reported.trial_results.retain(|trial, _| is_wanted(trial)));
+
+    wanted
+        .into_iter()
+        .filter(|order| !trials.contains_key(&order.trial))
+        .collect()
 }
 
 /// Stops the streams that are no longer wanted, or wanted differently. Returns those that must be started.
-fn change(
-    streams: &mut BTreeMap<StreamKey, Running>,
+fn prune_streams(
+    streams: &mut BTreeMap<StreamKey, RunningStream>,
     reports: &AgentReports,
     wanted: BTreeMap<StreamKey, StreamOrder>,
 ) -> Vec<StreamOrder> {
@@ -368,6 +410,7 @@ fn change(
         }
         keep
     });
+
     wanted
         .into_values()
         .filter(|order| !streams.contains_key(&order.key()))
@@ -424,11 +467,14 @@ mod tests {
             filter: Default::default(),
         };
         let (mut trials, reports) = (BTreeMap::new(), AgentReports::default());
-        assert_eq!(begun(&mut trials, &reports, vec![order(1)]), [order(1)]);
+        assert_eq!(prune_trials(&mut trials, &reports, vec![order(1)]), [order(1)]);
         trials.insert(1, Host::real().unwrap().spawn(pending()));
         let task = trials[&1].abort_handle();
-        assert_eq!(begun(&mut trials, &reports, vec![order(1), order(2)]), [order(2)]);
-        reports.tried(SourceTried {
+        assert_eq!(
+            prune_trials(&mut trials, &reports, vec![order(1), order(2)]),
+            [order(2)]
+        );
+        reports.add_trial_result(SourceTried {
             trial: 1,
             deployment: DeploymentName::new("shop").unwrap(),
             set: None,
@@ -436,9 +482,9 @@ mod tests {
             fault: None,
             machines: Vec::new(),
         });
-        assert_eq!(reports.all_tried().len(), 1);
-        assert_eq!(begun(&mut trials, &reports, vec![]), []);
-        assert!(task.is_aborted() && reports.all_tried().is_empty());
+        assert_eq!(reports.trial_results().len(), 1);
+        assert_eq!(prune_trials(&mut trials, &reports, vec![]), []);
+        assert!(task.is_aborted() && reports.trial_results().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -447,7 +493,7 @@ mod tests {
         let start = |_| host.spawn(pending());
         for task in [host.spawn(async { panic!("a defect") }), host.spawn_watched(pending())] {
             let reports = AgentReports::default();
-            let mut stream = Running::new(order("a", "1").1, task);
+            let mut stream = RunningStream::new(order("a", "1").1, task);
             tokio::time::sleep(2 * headwater_host::stall::PATIENCE).await;
 
             stream.supervise(&reports, start);
@@ -466,7 +512,7 @@ mod tests {
         let mut streams = BTreeMap::new();
         for (key, order) in [order("a", "1"), order("b", "1"), order("c", "1")] {
             let task = Host::real().unwrap().spawn(pending());
-            streams.insert(key, Running::new(order, task));
+            streams.insert(key, RunningStream::new(order, task));
         }
         let kept = streams.values().next().unwrap().task.abort_handle();
         let let_go = streams.values().nth(1).unwrap().task.abort_handle();
@@ -479,7 +525,7 @@ mod tests {
                 }),
             );
         }
-        let start = change(
+        let start = prune_streams(
             &mut streams,
             &reports,
             [order("a", "1"), order("b", "2"), order("d", "1")].into(),

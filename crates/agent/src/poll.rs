@@ -33,38 +33,15 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 }
 
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
-    let mut looked = ProbeResult::default();
+    let mut probe = ProbeResult::default();
     let mut has_idled = false;
     let mut sessions = BTreeMap::new();
     loop {
         position::record(ctx).await;
-        let state = ctx.status.snapshot();
-        let request = PollRequest {
-            agent: ctx.settings.agent_id.clone(),
-            incarnation: ctx.incarnation,
-            source_last: state.source_last.max(state.heard_committed),
-            source_newest: state.source_newest,
-            source_silent_ms: state.source_heard.map_or(0, |heard| heard.elapsed().as_millis() as u64),
-            clock_ms: Some(ctx.host.clock.now_ms()),
-            source_ahead_ms: state.source_ahead_ms,
-            scan: state.lasting_scan(),
-            fault: state
-                .fault
-                .or_else(|| ctx.access.lack.clone())
-                .or_else(|| ctx.status.stalls.first()),
-            written_noop: state.written_noop,
-            balancer: state.balancer,
-            compared: comparisons.report(),
-            looked: Some(looked),
-            members: state.members,
-            only_secondary: state.only_secondary,
-            filter: ctx.filter.clone(),
-            unreadable: ctx.access.unreadable.clone(),
-            sessions: Some(std::mem::take(&mut sessions)),
-            source_id: ctx.source_id.clone(),
-        };
-        let asked = Instant::now();
-        // Somebody may wait for any other report.
+        let request = report(ctx, comparisons, probe, std::mem::take(&mut sessions));
+        let asked_at = Instant::now();
+
+        // A batch delays its reports, so only that of an idle and healthy stream goes into one.
         let is_batched = std::mem::take(&mut has_idled)
             && request.fault.is_none()
             && capacity::batches_polls(ctx.service.streams(), ctx.settings.poll_every);
@@ -82,30 +59,35 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             tokio::time::sleep(ctx.settings.orders_every).await;
             return Err(StreamError::Reopen("the service asks for it".to_owned()));
         }
+
         let compares = reply.compare.as_ref().is_some_and(|order| !order.is_routine());
         let reads = !reply.fetch.is_empty() || compares || reply.look.is_some() || !reply.sessions.is_empty();
         if reads || reply.balancer.is_some() || reply.noop.is_some() {
             ctx.status.hurry();
         }
         ctx.status.allow(reply.batching);
+
         let is_idle = ctx.status.demand.borrow().is_idle();
         let pause = if is_idle {
             capacity::idle_poll_pause(ctx.service.streams(), ctx.settings.poll_every, ctx.host.clock.now_ms())
         } else {
             ctx.settings.poll_every
         };
+
         comparisons.follow(reply.compare);
         for request in reply.fetch {
-            answer(ctx, request).await?;
+            answer_fetch(ctx, request).await?;
         }
+
         if let Some(order) = reply.balancer
-            && asked.elapsed() < balancer::ORDER_HOLDS
+            && asked_at.elapsed() < balancer::ORDER_HOLDS
             && let Some(report) = balancer::carry_out(&ctx.source, &order).await
         {
             ctx.status.change(|state| state.balancer = Some(report));
             // A checkpoint waits for this report, so poll again at once.
             continue;
         }
+
         if let Some(order) = reply.noop
             && let Some(entry) = write_noop(ctx, &order).await
         {
@@ -116,12 +98,13 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
                 continue;
             }
         }
+
         for id in reply.sessions {
             let found = async { ctx.source.foremost().await?.0.has_session(&id).await }.await;
             sessions.insert(id, found.ok());
         }
         if let Some(order) = reply.look {
-            looked = position::probe(ctx, order).await;
+            probe = position::probe(ctx, order).await;
             ctx.status
                 .want_until(looked.confirmed.unwrap_or_else(|| ctx.status.floor()));
         }
@@ -129,8 +112,43 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
             // A user waits for this report, so poll again at once.
             continue;
         }
+
         // A comparison waits for its report, so that ends the pause.
         has_idled = tokio::time::timeout(pause, comparisons.ended()).await.is_err() && is_idle;
+    }
+}
+
+/// The present state of the stream, with the answers to the service's last questions.
+fn report(
+    ctx: &StreamContext,
+    comparisons: &Comparisons,
+    probe: ProbeResult,
+    sessions: BTreeMap<String, Option<bool>>,
+) -> PollRequest {
+    let state = ctx.status.snapshot();
+    PollRequest {
+        agent: ctx.settings.agent_id.clone(),
+        incarnation: ctx.incarnation,
+        source_last: state.source_last.max(state.heard_committed),
+        source_newest: state.source_newest,
+        source_silent_ms: state.source_heard.map_or(0, |heard| heard.elapsed().as_millis() as u64),
+        clock_ms: Some(ctx.host.clock.now_ms()),
+        source_ahead_ms: state.source_ahead_ms,
+        scan: state.lasting_scan(),
+        fault: state
+            .fault
+            .or_else(|| ctx.access.lack.clone())
+            .or_else(|| ctx.status.stalls.first()),
+        written_noop: state.written_noop,
+        balancer: state.balancer,
+        compared: comparisons.report(),
+        looked: Some(probe),
+        members: state.members,
+        only_secondary: state.only_secondary,
+        filter: ctx.filter.clone(),
+        unreadable: ctx.access.unreadable.clone(),
+        sessions: Some(sessions),
+        source_id: ctx.source_id.clone(),
     }
 }
 
@@ -144,6 +162,7 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
     if known.is_some_and(is_done) {
         return None;
     }
+
     match position::write_noop(ctx, order.checkpoint.as_str()).await {
         Ok(at) => Some(NoopEntry {
             checkpoint: order.checkpoint.clone(),
@@ -158,26 +177,27 @@ async fn write_noop(ctx: &StreamContext, order: &NoopOrder) -> Option<NoopEntry>
 }
 
 /// Reads the documents of one request and sends them, in as many frames as they need.
-async fn answer(ctx: &StreamContext, mut request: FetchRequest) -> Result<(), StreamError> {
+async fn answer_fetch(ctx: &StreamContext, mut request: FetchRequest) -> Result<(), StreamError> {
     // The head may be ahead of a lagging server. Documents that this server does not have yet must not count as missing.
-    let (node, _) = ctx.source.level(ctx.status.floor(), None).await?;
+    let (node, _) = ctx.source.caught_up_reader(ctx.status.floor(), None).await?;
     let before = node.newest(ReadConcern::Local).await?;
     let rest = match listing::database_of(&node, request.collection).await? {
-        Some(db) => match ship_as_exactly_as_possible(ctx, &node, &db, &mut request).await {
+        Some(db) => match send_at_position_or_now(ctx, &node, &db, &mut request).await {
             Ok(rest) => rest,
             Err(Stop::Gone) => None,
-            Err(Stop::End(end)) => return Err(end),
+            Err(Stop::End(error)) => return Err(error),
         },
         None => None,
     };
+
     if rest.is_none() {
-        // The head must pass the drop.
+        // The answer gets the present position, so that the head applies the oplog up to the drop.
         request.at = None;
         // A server shows a drop before a majority has committed it, so it may be rolled back.
-        begin::stayed(&node, before).await?;
+        begin::confirm_no_rollback(&node, before).await?;
         tracing::info!(collection = %request.collection, "the service requested documents of a collection that no longer exists");
     }
-    ship(ctx, &node, &request, rest.unwrap_or_default(), false).await
+    send_frame(ctx, &node, &request, rest.unwrap_or_default(), false).await
 }
 
 /// Why the documents of a request could not be read.
@@ -200,29 +220,29 @@ impl From<SourceError> for Stop {
 }
 
 /// Reads the present documents if the source no longer has the requested position, or has no snapshot reads of the collection.
-async fn ship_as_exactly_as_possible(
+async fn send_at_position_or_now(
     ctx: &StreamContext,
     node: &Member,
     db: &str,
     request: &mut FetchRequest,
 ) -> Result<Option<ClosedSlice>, Stop> {
     if request.at.is_some() {
-        if let Ok(rest) = ship_all_but_last(ctx, node, db, request).await {
+        if let Ok(rest) = send_full_frames(ctx, node, db, request).await {
             return Ok(rest);
         }
         request.at = None;
     }
-    ship_all_but_last(ctx, node, db, request).await
+    send_full_frames(ctx, node, db, request).await
 }
 
 /// Sends frames as they fill, and returns the rest for the last one.
-async fn ship_all_but_last(
+async fn send_full_frames(
     ctx: &StreamContext,
     node: &Member,
     db: &str,
     request: &FetchRequest,
 ) -> Result<Option<ClosedSlice>, Stop> {
-    let malformed = |why| Stop::End(StreamError::Reopen(format!("a fetch request is malformed: {why}")));
+    let malformed = |reason| Stop::End(StreamError::Reopen(format!("a fetch request is malformed: {reason}")));
     let command = find(request).map_err(malformed)?;
     let mut batches = match node.stored_batches(db, command, &ctx.server_version).await {
         Err(error) if error.is_unauthorized() => {
@@ -236,6 +256,7 @@ async fn ship_all_but_last(
         }
         opened => opened?,
     };
+
     let mut slicer = Slicer::new(ctx.settings.slice_bytes, limits::SYNC_SLICE_MAX_BYTES);
     while let Some(batch) = batches.next().await? {
         for document in batch.documents()? {
@@ -245,14 +266,14 @@ async fn ship_all_but_last(
                 .into_iter()
                 .chain(slicer.add(document))
             {
-                ship(ctx, node, request, full, true).await.map_err(Stop::End)?;
+                send_frame(ctx, node, request, full, true).await.map_err(Stop::End)?;
             }
         }
     }
     Ok(slicer.close())
 }
 
-async fn ship(
+async fn send_frame(
     ctx: &StreamContext,
     node: &Member,
     request: &FetchRequest,
@@ -263,7 +284,7 @@ async fn ship(
         Some(at) => at,
         None => node.newest(ReadConcern::Majority).await?,
     };
-    documents::send(ctx, (request.request, request.collection), observed, slice, more).await
+    documents::send(ctx, request.request, request.collection, observed, slice, more).await
 }
 
 /// The command that reads the requested documents.

@@ -16,16 +16,16 @@ use crate::source::{Member, SourceError};
 
 /// How long a server of the source may take to answer before the source is reported as silent.
 const SOURCE_WITHIN: Duration = Duration::from_secs(2);
-/// How long a look may take: members exchange a heartbeat every two seconds.
-const LOOK_WITHIN: Duration = Duration::from_secs(3);
-/// Pause between two attempts of a look. A heartbeat that arrives within it may have been sent before the look began.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// How long a probe may take: members exchange a heartbeat every two seconds.
+const PROBE_WITHIN: Duration = Duration::from_secs(3);
+/// Pause between two attempts of a probe. A heartbeat that arrives within it may have been sent before the probe began.
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
 /// How long a majority may take to commit a no-op entry before it is written again.
 const NOOP_WITHIN_MS: i32 = 5_000;
 
 /// What a secondary has heard of its primary.
 #[derive(Debug, PartialEq, Eq)]
-struct Hearsay {
+struct PrimaryHeartbeat {
     /// The primary's newest entry.
     newest: Optime,
     /// The newest entry that a majority of the voting members has.
@@ -35,9 +35,9 @@ struct Hearsay {
     now_ms: i64,
 }
 
-impl Hearsay {
+impl PrimaryHeartbeat {
     /// Reads the reply to `replSetGetStatus`; `None` if the member sees no primary.
-    fn of(status: &Document) -> Option<Hearsay> {
+    fn of(status: &Document) -> Option<PrimaryHeartbeat> {
         let members: Vec<&Document> = status
             .get_array("members")
             .ok()?
@@ -48,11 +48,13 @@ impl Hearsay {
         let primary = members
             .iter()
             .find(|member| member.get_i32("state").is_ok_and(|state| state == 1))?;
+
         // A member's own commit point ends where its own oplog does. The reply does not tell who votes, so all count.
         let mut positions: Vec<Optime> = members.iter().filter_map(|member| position(member)).collect();
         positions.sort_by(|a, b| b.cmp(a));
         let majority = usize::try_from(status.get_i32("writeMajorityCount").ok()?).ok()?;
-        Some(Hearsay {
+
+        Some(PrimaryHeartbeat {
             newest: position(primary)?,
             committed: *positions.get(majority.checked_sub(1)?)?,
             heard_ms: primary.get_datetime("lastHeartbeat").ok()?.timestamp_millis(),
@@ -60,9 +62,9 @@ impl Hearsay {
         })
     }
 
-    async fn ask(node: &Member) -> Option<Hearsay> {
+    async fn ask(node: &Member) -> Option<PrimaryHeartbeat> {
         let status = timeout(SOURCE_WITHIN, node.command("admin", doc! { "replSetGetStatus": 1 })).await;
-        Hearsay::of(&status.ok()?.ok()?)
+        PrimaryHeartbeat::of(&status.ok()?.ok()?)
     }
 }
 
@@ -70,50 +72,56 @@ impl Hearsay {
 pub(crate) async fn record(ctx: &StreamContext) {
     // An answer may wait through a pause of this process, so it counts as old as its request.
     let began = Instant::now();
-    let asked = match timeout(SOURCE_WITHIN, ctx.source.foremost()).await {
+    let answer = match timeout(SOURCE_WITHIN, ctx.source.foremost()).await {
         found @ Ok(Ok(_)) => found,
         _ => timeout(SOURCE_WITHIN, ctx.source.reader()).await,
     };
-    let Ok(Ok((node, hello))) = asked else { return };
-    let (now_ms, is_direct) = (ctx.host.clock.now_ms(), ctx.source.is_direct());
-    let hearsay = if is_direct && !hello.primary {
-        Hearsay::ask(&node).await
+    let Ok(Ok((node, hello))) = answer else { return };
+
+    let now_ms = ctx.host.clock.now_ms();
+    let is_direct = ctx.source.is_direct();
+    let heartbeat = if is_direct && !hello.primary {
+        PrimaryHeartbeat::ask(&node).await
     } else {
         None
     };
+
     ctx.status.change(|state| {
         state.source_ahead_ms = hello
             .clock_ms
             .map(|clock_ms| clock_ms - now_ms)
             .or(state.source_ahead_ms);
         // Without a primary, a secondary answers, which may be far behind. Then only a newer position counts as a sign of life.
-        if hello.primary || hearsay.is_some() || hello.newest > state.source_newest {
+        if hello.primary || heartbeat.is_some() || hello.newest > state.source_newest {
             state.source_heard = Some(began);
         }
+
         state.source_newest = state
             .source_newest
             .max(hello.newest)
-            .max(hearsay.as_ref().map(|heard| heard.newest));
-        state.heard_committed = state.heard_committed.max(hearsay.map(|heard| heard.committed));
+            .max(heartbeat.as_ref().map(|heard| heard.newest));
+        state.heard_committed = state.heard_committed.max(heartbeat.map(|heard| heard.committed));
         state.only_secondary = (is_direct && !hello.primary).then(|| node.address().to_owned());
         if hello.primary && !is_direct {
             state.members.clone_from(&hello.members);
             state.members.sort();
         }
     });
+
     if let Some(at) = hello.majority {
         ctx.status.source_at(at);
     }
 }
 
-/// Carries out an order to look.
+/// Finds the position of the newest confirmed write. If the order needs a later one, writes a no-op to reach it.
 pub(crate) async fn probe(ctx: &StreamContext, order: ProbeOrder) -> ProbeResult {
-    let looking = async {
+    let probing = async {
         loop {
             let at = confirmed(ctx).await;
             if at.is_some_and(|at| at >= order.at_least) {
                 return at;
             }
+
             let written = match at {
                 Some(_) => write_noop(ctx, "latest").await.ok(),
                 None => None,
@@ -121,12 +129,13 @@ pub(crate) async fn probe(ctx: &StreamContext, order: ProbeOrder) -> ProbeResult
             if written.is_some_and(|at| at >= order.at_least) {
                 return written;
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(PROBE_PAUSE).await;
         }
     };
+
     ProbeResult {
         number: order.number,
-        confirmed: timeout(LOOK_WITHIN, looking).await.ok().flatten(),
+        confirmed: timeout(PROBE_WITHIN, probing).await.ok().flatten(),
     }
 }
 
@@ -141,10 +150,12 @@ async fn confirmed(ctx: &StreamContext) -> Option<Ts> {
             .filter(|committed| committed.term == term)
             .map(|committed| committed.ts);
     }
-    let began_ms = Hearsay::ask(&node).await?.now_ms + LOOK_PAUSE.as_millis() as i64;
+
+    // A secondary must wait for a heartbeat that the primary sent after this call began.
+    let began_ms = PrimaryHeartbeat::ask(&node).await?.now_ms + PROBE_PAUSE.as_millis() as i64;
     loop {
-        sleep(LOOK_PAUSE).await;
-        let heard = Hearsay::ask(&node).await?;
+        sleep(PROBE_PAUSE).await;
+        let heard = PrimaryHeartbeat::ask(&node).await?;
         if heard.heard_ms > began_ms {
             return Some(heard.newest.ts);
         }
@@ -182,7 +193,7 @@ mod tests {
             doc! { "state": state, "optime": position, "lastHeartbeat": DateTime::from_millis(5) }
         };
         let status = |members: Vec<Document>| doc! { "date": DateTime::from_millis(9), "writeMajorityCount": 2, "members": members };
-        let heard = Hearsay::of(&status(vec![
+        let heard = PrimaryHeartbeat::of(&status(vec![
             member(2, 10),
             member(1, 90),
             member(2, 80),
@@ -190,13 +201,13 @@ mod tests {
         ]));
         assert_eq!(
             heard,
-            Some(Hearsay {
+            Some(PrimaryHeartbeat {
                 newest: at(90),
                 committed: at(80),
                 heard_ms: 5,
                 now_ms: 9
             })
         );
-        assert_eq!(Hearsay::of(&status(vec![member(2, 10), member(8, 0)])), None);
+        assert_eq!(PrimaryHeartbeat::of(&status(vec![member(2, 10), member(8, 0)])), None);
     }
 }

@@ -40,21 +40,22 @@ use self::plan::{DocumentCount, Part, RemainingScan};
 use self::quick::QuickScan;
 use crate::context::{StreamContext, StreamError};
 use crate::source::Member;
-use crate::source::member::numbers;
+use crate::source::member::major_minor;
 use crate::source::oplog::ReadConcern;
 
 /// Continues an initial sync until the service has accepted its end.
 pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), StreamError> {
-    let nodes = Arc::new(ScanNode::new(ctx.clone(), plan::member(&begun.parts)));
-    let node = nodes.get().await?;
-    let listing = lasting(ctx, &node).await?;
-    let small = small::run(ctx, &nodes, &listing, begun).await?;
-    let (jobs, mut dropped) = plan(ctx, &nodes.get().await?, &listing, begun, &small.collections).await?;
-    // Only now, or the scan would seem complete until the sizes of the others are known.
+    let scan_node = Arc::new(ScanNode::new(ctx.clone(), plan::member(&begun.parts)));
+    let node = scan_node.get().await?;
+    let listing = committed_listing(ctx, &node).await?;
+    let small = small::run(ctx, &scan_node, &listing, begun).await?;
+    let (jobs, mut dropped) = plan(ctx, &scan_node.get().await?, &listing, begun, &small.collections).await?;
+    // The small collections join the estimate only now. Before the others are in it, the scan would seem complete.
     estimate(ctx, small.counted);
+
     let shared = ctx.clone();
     let outcomes = futures::stream::iter(jobs)
-        .map(move |job| part::run(shared.clone(), nodes.clone(), job))
+        .map(move |job| part::run(shared.clone(), scan_node.clone(), job))
         .buffer_unordered(ctx.settings.scans_at_once.max(1));
     let outcomes = outcomes.map(|outcome| match outcome? {
         (_, Outcome::Abandoned) => Err(StreamError::Reopen(
@@ -69,7 +70,8 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
             .filter(|(_, outcome)| *outcome == Outcome::Dropped)
             .map(|(uuid, _)| uuid),
     );
-    let (node, _) = ctx.source.level(ctx.status.floor(), None).await?;
+
+    let (node, _) = ctx.source.caught_up_reader(ctx.status.floor(), None).await?;
     require_dropped(ctx, &node, &dropped).await?;
     let stop = node.newest(ReadConcern::Majority).await?;
     let left_out = listing
@@ -84,6 +86,7 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
         left_out: left_out.map(|found| found.uuid).collect(),
     };
     tracing::info!(set = %ctx.set, stop = %end.stop, dropped = end.dropped.len(), "the scan is complete");
+
     // The head must reach the stop, which may be a no-op.
     ctx.status.hurry();
     ctx.service.sync_end(&ctx.set, &end).await?;
@@ -91,10 +94,10 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
 }
 
 /// Lists everything, and waits until no rollback can change it.
-async fn lasting(ctx: &StreamContext, node: &Member) -> Result<Listing, StreamError> {
+async fn committed_listing(ctx: &StreamContext, node: &Member) -> Result<Listing, StreamError> {
     let before = node.newest(ReadConcern::Local).await?;
     let listing = listing::list(node, ctx).await?;
-    begin::stayed(node, before).await?;
+    begin::confirm_no_rollback(node, before).await?;
     Ok(listing)
 }
 
@@ -108,7 +111,7 @@ async fn require_dropped(
     if dropped.is_empty() {
         return Ok(());
     }
-    let listing = lasting(ctx, node).await?;
+    let listing = committed_listing(ctx, node).await?;
     match dropped.iter().find_map(|uuid| listing.collections.get(uuid)) {
         None => Ok(()),
         Some(found) => Err(StreamError::Reopen(format!(
@@ -130,7 +133,8 @@ async fn plan(
     for part in &begun.parts {
         progress.entry(part.collection).or_default().push(part.clone());
     }
-    let mut sized: Vec<(u64, Vec<Job>)> = Vec::new();
+
+    let mut jobs_by_size: Vec<(u64, Vec<Job>)> = Vec::new();
     let mut dropped = BTreeSet::new();
     for uuid in &begun.collections {
         let stored = progress.remove(uuid).unwrap_or_default();
@@ -146,6 +150,7 @@ async fn plan(
         if ctx.access.leaves_out(&found.namespace) {
             continue;
         }
+
         let rebuilt = if found.holds_views() {
             Some(listing.views.get(&found.namespace.db).cloned().unwrap_or_default())
         } else if ctx.access.unreadable.contains(&found.namespace) {
@@ -154,6 +159,7 @@ async fn plan(
         } else {
             None
         };
+
         let size = method::size(node, found).await;
         estimate(ctx, size);
         let mut quick = None;
@@ -163,25 +169,27 @@ async fn plan(
                 let method = method::choose(ctx, node, found, size).await?;
                 quick = QuickScan::of(&ctx.settings, &method, size);
                 let parts = plan::fresh(*uuid, method);
-                let turns = StartGate::fresh(parts.len());
-                parts.into_iter().zip(turns).collect()
+                let gates = StartGate::fresh(parts.len());
+                parts.into_iter().zip(gates).collect()
             }
         };
+
         let job = |(part, turn)| Job {
             part,
             db: found.namespace.db.clone(),
             name: found.namespace.to_string(),
-            tokens: !found.is_clustered() || numbers(&ctx.server_version) >= (6, 0),
+            tokens: !found.is_clustered() || major_minor(&ctx.server_version) >= (6, 0),
             quick,
             rebuilt: rebuilt.clone(),
             turn,
             document_bytes: size.average_bytes(),
             as_leaves: ctx.sends_leaves && !found.is_capped(),
         };
-        sized.push((size.bytes, parts.into_iter().map(job).collect()));
+        jobs_by_size.push((size.bytes, parts.into_iter().map(job).collect()));
     }
-    sized.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
-    Ok((sized.into_iter().flat_map(|(_, jobs)| jobs).collect(), dropped))
+
+    jobs_by_size.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
+    Ok((jobs_by_size.into_iter().flat_map(|(_, jobs)| jobs).collect(), dropped))
 }
 
 fn count_stored(ctx: &StreamContext, stored: &[PartProgress]) {

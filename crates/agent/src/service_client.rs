@@ -48,7 +48,8 @@ pub trait HttpTransport: Send + Sync {
 pub struct Service {
     transport: Arc<dyn HttpTransport>,
     urls: Arc<[String]>,
-    at: Arc<AtomicUsize>,
+    /// The index of the URL in use, modulo their number.
+    url_index: Arc<AtomicUsize>,
     key: Watched<Arc<str>>,
     host: Host,
     /// The permits of each [`Queue`].
@@ -84,22 +85,23 @@ pub enum InvalidService {
 #[derive(Debug, PartialEq)]
 enum Verdict {
     Answered,
-    Again(String),
+    Retry(String),
     Refused(RequestError),
 }
 
-fn judge(status: u16, body: &[u8]) -> Verdict {
+fn classify(status: u16, body: &[u8]) -> Verdict {
     if (200..300).contains(&status) {
         return Verdict::Answered;
     }
+
     match serde_json::from_slice::<RequestError>(body) {
-        Ok(refusal) => match refusal.kind {
+        Ok(error) => match error.kind {
             RequestErrorKind::Unavailable | RequestErrorKind::StoreFull | RequestErrorKind::Internal => {
-                Verdict::Again(format!("{:?}: {}", refusal.kind, refusal.message))
+                Verdict::Retry(format!("{:?}: {}", error.kind, error.message))
             }
-            _ => Verdict::Refused(refusal),
+            _ => Verdict::Refused(error),
         },
-        Err(_) if status >= 500 || matches!(status, 408 | 425 | 429) => Verdict::Again(format!("HTTP status {status}")),
+        Err(_) if status >= 500 || matches!(status, 408 | 425 | 429) => Verdict::Retry(format!("HTTP status {status}")),
         Err(_) => {
             let kind = match status {
                 401 => RequestErrorKind::Unauthorized,
@@ -118,20 +120,20 @@ fn judge(status: u16, body: &[u8]) -> Verdict {
 
 /// The result of a call that was answered. The outer error means that the agent tries again.
 fn outcome<R: DeserializeOwned>(status: u16, body: &[u8]) -> Result<Result<R, RequestError>, String> {
-    match judge(status, body) {
+    match classify(status, body) {
         Verdict::Answered => serde_json::from_slice(body)
             .map(Ok)
-            .map_err(|e| format!("the service's answer cannot be read: {e}")),
-        Verdict::Again(why) => Err(why),
-        Verdict::Refused(refusal) => Ok(Err(refusal)),
+            .map_err(|error| format!("the service's answer cannot be read: {error}")),
+        Verdict::Retry(reason) => Err(reason),
+        Verdict::Refused(error) => Ok(Err(error)),
     }
 }
 
 fn json<B: Serialize>(body: &B) -> Result<Bytes, RequestError> {
-    serde_json::to_vec(body).map(Bytes::from).map_err(|e| {
+    serde_json::to_vec(body).map(Bytes::from).map_err(|error| {
         RequestError::new(
             RequestErrorKind::Invalid,
-            format!("the request cannot be written as JSON: {e}"),
+            format!("the request cannot be written as JSON: {error}"),
         )
     })
 }
@@ -148,7 +150,7 @@ fn pause_factor(streams: usize) -> f64 {
 /// How long to wait for an answer: 3 s, plus 1 s per MiB of the body. A stopped node accepts connections but never
 /// answers. Repeating a call is harmless. The limit doubles with each failure, up to 60 s, so that a slow node can
 /// finish.
-fn patience(body_bytes: usize, failures: u32) -> Duration {
+fn answer_timeout(body_bytes: usize, failures: u32) -> Duration {
     let first = Duration::from_secs(3) + Duration::from_secs(1) * (body_bytes >> 20) as u32;
     (first * (1 << failures.min(5))).min(Duration::from_secs(60))
 }
@@ -157,20 +159,25 @@ const JSON: &str = "application/json";
 const FRAME: &str = "application/octet-stream";
 
 impl Service {
-    /// A client of the service. `door` sends the requests.
-    pub fn new(host: Host, settings: &AgentSettings, door: Arc<dyn HttpTransport>) -> Result<Service, InvalidService> {
+    /// A client of the service. `transport` sends the requests.
+    pub fn new(
+        host: Host,
+        settings: &AgentSettings,
+        transport: Arc<dyn HttpTransport>,
+    ) -> Result<Service, InvalidService> {
         if settings.service.is_empty() {
             return Err(InvalidService::NoUrl);
         }
+
         let urls = settings
             .service
             .iter()
             .map(|url| url.trim_end_matches('/').to_owned())
             .collect();
         Ok(Service {
-            transport: door,
+            transport,
             urls,
-            at: Arc::default(),
+            url_index: Arc::default(),
             key: settings.key.clone(),
             host,
             permits: Arc::new(std::array::from_fn(|_| Semaphore::new(limits::SERVICE_CALLS_AT_ONCE))),
@@ -248,34 +255,39 @@ impl Service {
         loop {
             // The time in the queue does not count against the node. The semaphore is never closed.
             let permit = self.permits[queue as usize].acquire().await;
-            let at = self.at.load(Ordering::Relaxed);
-            let url = &self.urls[at % self.urls.len()];
+            let url_index = self.url_index.load(Ordering::Relaxed);
+            let url = &self.urls[url_index % self.urls.len()];
             let body = body()?;
-            let patience = patience(body.len(), backoff.failures());
+            let answer_timeout = answer_timeout(body.len(), backoff.failures());
             let call = Call {
                 url: format!("{url}{path}"),
                 key: Arc::clone(&self.key.recent()),
                 content,
                 body,
             };
-            let posted = tokio::time::timeout(patience, self.transport.post(call)).await;
+
+            let posted = tokio::time::timeout(answer_timeout, self.transport.post(call)).await;
             let factor = match (&posted, queue) {
                 (Ok(Err(_)), Queue::Oplog) => pause_factor(self.streams()),
                 _ => 1.0,
             };
-            let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {} s", patience.as_secs())));
-            let why = match posted.and_then(|(status, body)| outcome(status, &body)) {
+            let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {} s", answer_timeout.as_secs())));
+            let reason = match posted.and_then(|(status, body)| outcome(status, &body)) {
                 Ok(outcome) => return outcome,
-                Err(why) => why,
+                Err(reason) => reason,
             };
+
             // Calls run at the same time. Only the first one that fails moves on to the next node, or they would skip nodes.
-            let _ = self
-                .at
-                .compare_exchange(at, at.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
+            let _ = self.url_index.compare_exchange(
+                url_index,
+                url_index.wrapping_add(1),
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            );
             drop(permit);
             let wait = backoff.after_failure(self.host.entropy.number()).mul_f64(factor);
             if backoff.failures().is_power_of_two() {
-                tracing::warn!(service = %url, path, attempt = backoff.failures(), "{why}; trying again");
+                tracing::warn!(service = %url, path, attempt = backoff.failures(), "{reason}; trying again");
             }
             tokio::time::sleep(wait).await;
         }
@@ -305,7 +317,7 @@ mod tests {
             RequestErrorKind::Internal,
         ] {
             assert!(
-                matches!(judge(kind.status(), &refusal(kind)), Verdict::Again(_)),
+                matches!(classify(kind.status(), &refusal(kind)), Verdict::Retry(_)),
                 "{kind:?}"
             );
         }
@@ -318,7 +330,7 @@ mod tests {
             RequestErrorKind::Conflict,
         ] {
             assert!(
-                matches!(judge(kind.status(), &refusal(kind)), Verdict::Refused(r) if r.kind == kind),
+                matches!(classify(kind.status(), &refusal(kind)), Verdict::Refused(r) if r.kind == kind),
                 "{kind:?}"
             );
         }
@@ -331,10 +343,10 @@ mod tests {
 
     #[test]
     fn answers_of_a_proxy_in_between_are_understood_by_their_status() {
-        assert!(matches!(judge(502, b"<html>"), Verdict::Again(_)));
-        assert!(matches!(judge(429, b""), Verdict::Again(_)));
-        assert!(matches!(judge(413, b""), Verdict::Refused(r) if r.kind == RequestErrorKind::Invalid));
-        assert_eq!(judge(204, b""), Verdict::Answered);
+        assert!(matches!(classify(502, b"<html>"), Verdict::Retry(_)));
+        assert!(matches!(classify(429, b""), Verdict::Retry(_)));
+        assert!(matches!(classify(413, b""), Verdict::Refused(r) if r.kind == RequestErrorKind::Invalid));
+        assert_eq!(classify(204, b""), Verdict::Answered);
     }
 
     pub(super) async fn listener_and_client() -> (tokio::net::TcpListener, Service) {

@@ -24,6 +24,7 @@ pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Resu
             "add the first shard with sh.addShard(), then check `headwater status` again",
         ));
     };
+
     let shards = rows(&node, "config", "shards").await?;
     let members = members(config_servers(&node, &hello).await?, &shards)?;
     Ok(ClusterReport {
@@ -36,12 +37,12 @@ pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Resu
 /// Explains a failed connection to a member, whose hosts the user has never typed.
 pub(crate) fn member_error(set: &str, error: SourceError) -> SourceError {
     match error {
-        SourceError::Lost(why) => SourceError::Lost(format!(
-            "{why}; the cluster lists these hosts as its member {set}. The agent must reach every shard and config server, so \
+        SourceError::Lost(reason) => SourceError::Lost(format!(
+            "{reason}; the cluster lists these hosts as its member {set}. The agent must reach every shard and config server, so \
              a private endpoint or load balancer that leads only to a mongos is not enough"
         )),
-        SourceError::Login(why) => SourceError::Login(format!(
-            "the cluster's member {set} rejects the login, and each shard needs the user too: {why}"
+        SourceError::Login(reason) => SourceError::Login(format!(
+            "the cluster's member {set} rejects the login, and each shard needs the user too: {reason}"
         )),
         other => other,
     }
@@ -64,8 +65,9 @@ fn members(config_servers: MemberReport, shards: &[Document]) -> Result<Vec<Memb
             StreamError::refused(detail, "a shard must be a replica set")
         })?);
     }
-    for (at, member) in members.iter().enumerate() {
-        if members[..at].iter().any(|other| other.set == member.set) {
+
+    for (index, member) in members.iter().enumerate() {
+        if members[..index].iter().any(|other| other.set == member.set) {
             let detail = format!("two members of the cluster are called {}", member.set);
             return Err(StreamError::refused(
                 detail,
@@ -95,9 +97,10 @@ async fn config_servers(node: &Member, hello: &Hello) -> Result<MemberReport, St
             hosts: hello.members.clone(),
         });
     }
+
     let map = node.command("admin", doc! { "getShardMap": 1 }).await?;
     let connection = map.get_document("map").and_then(|map| map.get_str("config"));
-    let config = connection.ok().and_then(in_two);
+    let config = connection.ok().and_then(split_set_and_hosts);
     let (set, hosts) = config
         .ok_or_else(|| StreamError::refused("the mongos does not name its config servers", "use another mongos"))?;
     Ok(MemberReport {
@@ -109,7 +112,7 @@ async fn config_servers(node: &Member, hello: &Hello) -> Result<MemberReport, St
 
 /// A row of `config.shards`.
 fn shard_of(row: &Document) -> Option<MemberReport> {
-    let (set, hosts) = in_two(row.get_str("host").ok()?)?;
+    let (set, hosts) = split_set_and_hosts(row.get_str("host").ok()?)?;
     Some(MemberReport {
         set,
         shard: Some(row.get_str("_id").ok()?.to_owned()),
@@ -118,7 +121,7 @@ fn shard_of(row: &Document) -> Option<MemberReport> {
 }
 
 /// Splits `set/host:port,host:port` into the set's name and the hosts.
-fn in_two(connection: &str) -> Option<(String, Vec<String>)> {
+fn split_set_and_hosts(connection: &str) -> Option<(String, Vec<String>)> {
     let (set, hosts) = connection.split_once('/')?;
     let hosts: Vec<String> = hosts
         .split(',')

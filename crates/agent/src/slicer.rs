@@ -14,22 +14,22 @@ pub struct ClosedSlice {
 
 /// Collects documents until they fill a slice.
 ///
-/// A slice closes at `target` bytes and never holds more than `most`. A single document that is larger gets a slice of
+/// A slice closes at `target` bytes and never holds more than `max`. A single document that is larger gets a slice of
 /// its own. All documents come out once and in order.
 #[derive(Debug)]
 pub struct Slicer {
     target: usize,
-    most: usize,
+    max: usize,
     payload: Vec<u8>,
     count: u32,
 }
 
 impl Slicer {
-    /// `target <= most`, in bytes.
-    pub fn new(target: usize, most: usize) -> Self {
+    /// `target <= max`, in bytes.
+    pub fn new(target: usize, max: usize) -> Self {
         Slicer {
             target,
-            most: most.max(target),
+            max: max.max(target),
             payload: Vec::new(),
             count: 0,
         }
@@ -37,12 +37,12 @@ impl Slicer {
 
     /// Changes the size at which slices close, the open one too.
     pub fn set_target(&mut self, target: usize) {
-        self.target = target.min(self.most);
+        self.target = target.min(self.max);
     }
 
     /// Call this before each [`Slicer::add`]. If a document of `len` bytes no longer fits, it closes and returns the slice.
     pub fn close_if_full(&mut self, len: usize) -> Option<ClosedSlice> {
-        if self.payload.len() + len > self.most {
+        if self.payload.len() + len > self.max {
             self.close()
         } else {
             None
@@ -68,6 +68,7 @@ impl Slicer {
         if self.payload.len() < self.target {
             return None;
         }
+
         let full = self.close();
         // The next one is likely to fill up too, and growing would copy it.
         self.grow(self.target + FIRST_CAPACITY);

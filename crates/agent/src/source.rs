@@ -60,13 +60,15 @@ impl Source {
     /// The primary, or a mongos. A direct connection to another member has none: [`SourceError::NoPrimary`].
     pub async fn primary(&self) -> Result<(Member, Hello), SourceError> {
         let (node, hello) = self.foremost().await?;
-        match hello.primary {
-            true => Ok((node, hello)),
-            false if self.is_direct() => Err(SourceError::NoPrimary(node.address().to_owned())),
-            false => Err(SourceError::Lost(format!(
+        if hello.primary {
+            Ok((node, hello))
+        } else if self.is_direct() {
+            Err(SourceError::NoPrimary(node.address().to_owned()))
+        } else {
+            Err(SourceError::Lost(format!(
                 "{} is no longer the primary",
                 node.address()
-            ))),
+            )))
         }
     }
 
@@ -79,8 +81,12 @@ impl Source {
     async fn other_secondaries(&self, hello: &Hello) -> Vec<(Member, Hello)> {
         let addresses = hello.members.iter().map(|address| address.to_lowercase());
         let others = addresses.filter(|address| ![&hello.me, &hello.leader].contains(&&Some(address.clone())));
-        let asked = others.map(async |address| self.secondary(&address).await);
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+        let requests = others.map(async |address| self.secondary(&address).await);
+        futures::future::join_all(requests)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// The member with this address, if it is a secondary that answers and has the indexes of the set.
@@ -102,16 +108,19 @@ impl Source {
 
     /// A server to read from that already has everything that any server has shown as majority-committed, at least up
     /// to `floor`. Also returns the position that it has reached.
-    pub async fn level(&self, floor: Ts, avoided: Option<&str>) -> Result<(Member, Ts), SourceError> {
+    pub async fn caught_up_reader(&self, floor: Ts, avoided: Option<&str>) -> Result<(Member, Ts), SourceError> {
         let (foremost, _) = self.foremost().await?;
         // The primary has everything that is majority-committed. If it is outdated itself, `floor` makes up for that.
-        let mark = foremost.newest(ReadConcern::Local).await?.ts.max(floor);
-        Ok((self.reaching(mark, avoided).await?.0, mark))
+        let required = foremost.newest(ReadConcern::Local).await?.ts.max(floor);
+        Ok((self.reaching(required, avoided).await?.0, required))
     }
 
     /// The member with this address, if it is a secondary that answers and reaches a position.
-    pub async fn if_level(&self, address: &str, at: Ts) -> Option<Member> {
-        let (node, _) = (!self.is_direct()).then(|| self.secondary(address))?.await?;
+    pub async fn member_if_caught_up(&self, address: &str, at: Ts) -> Option<Member> {
+        if self.is_direct() {
+            return None;
+        }
+        let (node, _) = self.secondary(address).await?;
         node.reach_unless_stalled(at).await.is_ok().then_some(node)
     }
 
@@ -123,8 +132,10 @@ impl Source {
         if self.is_direct() || hello.primary && !is_avoided(&first) {
             return first.reach(at).await.map(|newest| (first, newest));
         }
-        let (mut waiting, mut has_others) = (vec![first], false);
-        while let Some(node) = waiting.pop() {
+
+        let mut candidates = vec![first];
+        let mut has_listed_others = false;
+        while let Some(node) = candidates.pop() {
             if !is_avoided(&node) {
                 match node.reach_unless_stalled(at).await {
                     Ok(newest) => return Ok((node, newest)),
@@ -132,10 +143,12 @@ impl Source {
                     Err(error) => tracing::warn!("another member than {} is read: {error}", node.address()),
                 }
             }
-            if !std::mem::replace(&mut has_others, true) {
-                waiting.extend(self.other_secondaries(&hello).await.into_iter().map(|(other, _)| other));
+            if !has_listed_others {
+                has_listed_others = true;
+                candidates.extend(self.other_secondaries(&hello).await.into_iter().map(|(other, _)| other));
             }
         }
+
         let (primary, _) = self.primary().await?;
         primary.reach(at).await.map(|newest| (primary, newest))
     }

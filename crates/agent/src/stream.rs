@@ -25,9 +25,9 @@ use crate::source::{Connect, Hello, Member, Source, SourceError, outsider};
 use crate::tail::peer_wait::PeerWait;
 use crate::{poll, scan, sharding, tail};
 
-/// How long a fault is only reported before the source is tried again.
+/// How long a problem is only reported before the source is tried again.
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
-/// A stream is rejected for a moment when its lease or its order changes. A rejection that lasts this long is a fault.
+/// A stream is rejected for a moment when its lease or its order changes. A rejection that lasts this long is a problem.
 const REJECTED_FOR: Duration = Duration::from_secs(5);
 
 /// Streams one deployment without end. To stop it, drop the future.
@@ -54,32 +54,34 @@ pub async fn run(
         stalls: Stalls::default(),
         peer_wait: PeerWait::default(),
     };
+
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         let started = tokio::time::Instant::now();
-        let Err(end) = stream.open_stream().await else {
+        let Err(error) = stream.open_stream().await else {
             continue;
         };
         if started.elapsed() > Duration::from_secs(10) {
             backoff.reset();
         }
+
         let deployment = &stream.order.deployment;
-        match end {
-            StreamError::Reopen(why) => tracing::info!(%deployment, "opening the stream again: {why}"),
-            StreamError::Fault(fault) => {
-                tracing::error!(%deployment, "{fault}");
+        match error {
+            StreamError::Reopen(reason) => tracing::info!(%deployment, "opening the stream again: {reason}"),
+            StreamError::Fault(problem) => {
+                tracing::error!(%deployment, "{problem}");
                 stream.record_rejection(None);
-                stream.report(fault).await;
+                stream.report(problem).await;
             }
         }
         tokio::time::sleep(backoff.after_failure(stream.host.entropy.number())).await;
     }
 }
 
-/// The name of the replica set that a server belongs to. A fault if the server holds no data.
+/// The name of the replica set that a server belongs to. A problem if the server holds no data.
 pub(crate) async fn set_of<'a>(node: &Member, hello: &'a Hello, uri: &str) -> Result<&'a String, StreamError> {
     let Some(set) = &hello.set else {
-        return Err(outsider::fault(node, hello, uri).await);
+        return Err(outsider::diagnose(node, hello, uri).await);
     };
     if !hello.primary && !hello.secondary {
         return Err(StreamError::refused(
@@ -104,7 +106,7 @@ struct Stream {
     reports: AgentReports,
     budget: Arc<Budget>,
     order: StreamOrder,
-    /// The replica set and incarnation for which faults are reported, once the stream was opened.
+    /// The replica set and incarnation for which problems are reported, once the stream was opened.
     known: Option<(ReplicaSetId, Incarnation)>,
     /// Whether the source was last found by its seeds, and not by the connection string.
     prefers_seeds: bool,
@@ -127,28 +129,32 @@ impl Stream {
                 return Err(outsider::explain(error, &*self.connect, &self.order.uri, timeout).await);
             }
         };
+
         // What is wrong with a server that rejects this command shows in the following ones.
         let build = node
             .command("admin", bson::doc! { "buildInfo": 1 })
             .await
             .unwrap_or_default();
-        if let Some(why) = lookalikes::by_hosts(&hello.members).or_else(|| lookalikes::by_build(&build)) {
-            return Err(StreamError::refused(why, lookalikes::FIX));
+        if let Some(reason) = lookalikes::by_hosts(&hello.members).or_else(|| lookalikes::by_build(&build)) {
+            return Err(StreamError::refused(reason, lookalikes::FIX));
         }
+
         if self.order.member.is_none() && (hello.router || hello.config_server) {
-            let Err(end) = self.inspect_cluster(&source).await;
-            return Err(end);
+            let Err(error) = self.inspect_cluster(&source).await;
+            return Err(error);
         }
-        self.reports.no_cluster(&self.order);
-        let set = self.named(set_of(&node, &hello, &self.order.uri).await?)?;
+        self.reports.clear_cluster(&self.order);
+
+        let set = self.stored_name(set_of(&node, &hello, &self.order.uri).await?)?;
         access::require_oplog(&node).await?;
-        let heard = tokio::time::Instant::now();
+        let heard_at = tokio::time::Instant::now();
         let (request, reply) = self.open(&set, &node).await?;
-        let known = self.known.replace((set.clone(), reply.incarnation));
-        if known != self.known || reply.sync.is_none() {
+        let previous = self.known.replace((set.clone(), reply.incarnation));
+        if previous != self.known || reply.sync.is_none() {
             self.stalls.clear();
         }
         self.reports.set_problem(&self.order, None);
+
         let level = Level(reply.level);
         let demand = Demand {
             filter: reply.filter.clone().unwrap_or_default(),
@@ -172,36 +178,47 @@ impl Stream {
             sends_stretches: level.has(Feature::ScanStretches),
             may_hold_noops: level.has(Feature::HeldNoops) && self.order.member.is_none(),
             sends_search_catalog: level.has(Feature::SearchIndexes),
-            status: Status::opened(self.stalls.clone(), self.peer_wait.clone(), request.oplog_last, heard),
+            status: Status::opened(
+                self.stalls.clone(),
+                self.peer_wait.clone(),
+                request.oplog_last,
+                heard_at,
+            ),
             budget: self.budget.clone(),
             filter: reply.filter.clone(),
             access,
         };
-        hold(Arc::new(ctx), reply).await
+        run_parts(Arc::new(ctx), reply).await
     }
 
     /// Connects by the connection string. If that leads to no member any more, the members that were last seen are tried.
     async fn find_source(&mut self) -> Result<(Source, Member, Hello), SourceError> {
-        let (connect, timeout) = (self.connect.clone(), self.settings.source_timeout);
-        let by = async |uri: &str| {
+        let connect = self.connect.clone();
+        let timeout = self.settings.source_timeout;
+        let connect_to = async |uri: &str| {
             let source = Source::connect(&*connect, uri, timeout).await?;
             let (node, hello) = source.reader().await?;
             Ok((source, node, hello))
         };
+
         let seeds = self.reports.uri_of_seeds(&self.order);
-        if let (Some(seeds), true) = (&seeds, std::mem::take(&mut self.prefers_seeds))
-            && let Ok(found) = by(seeds).await
+        let prefers_seeds = std::mem::take(&mut self.prefers_seeds);
+        if prefers_seeds
+            && let Some(seeds) = &seeds
+            && let Ok(found) = connect_to(seeds).await
         {
             self.prefers_seeds = true;
             return Ok(found);
         }
-        let first = by(&self.order.uri).await;
-        let is_lost = match &first {
+
+        let by_uri = connect_to(&self.order.uri).await;
+        let is_lost = match &by_uri {
             Ok((_, _, hello)) => !hello.router && (hello.set.is_none() || !hello.primary && !hello.secondary),
             Err(error) => matches!(error, SourceError::Lost(_)),
         };
-        if let Some(seeds) = seeds.filter(|_| is_lost)
-            && let Ok(found) = by(&seeds).await
+        if is_lost
+            && let Some(seeds) = seeds
+            && let Ok(found) = connect_to(&seeds).await
         {
             tracing::warn!(
                 deployment = %self.order.deployment,
@@ -212,11 +229,11 @@ impl Stream {
             self.prefers_seeds = true;
             return Ok(found);
         }
-        first
+        by_uri
     }
 
     /// The name under which the service stores the replica set.
-    fn named(&self, set: &String) -> Result<ReplicaSetId, StreamError> {
+    fn stored_name(&self, set: &String) -> Result<ReplicaSetId, StreamError> {
         if let Some(member) = self.order.member.as_ref().filter(|member| *member != set) {
             let detail =
                 format!("the cluster lists these servers as replica set {member}, but their replica set is {set}");
@@ -225,9 +242,10 @@ impl Stream {
                 "correct the shard's host in config.shards",
             ));
         }
+
         let stored = self.order.stored_as.get(set).unwrap_or(set);
         ReplicaSetId::new(self.order.deployment.clone(), stored)
-            .map_err(|e| StreamError::refused(e.to_string(), "this replica set name is not supported"))
+            .map_err(|error| StreamError::refused(error.to_string(), "this replica set name is not supported"))
     }
 
     async fn open(&mut self, set: &ReplicaSetId, node: &Member) -> Result<(OpenRequest, OpenReply), StreamError> {
@@ -250,6 +268,7 @@ impl Stream {
                  shards: add its cluster by a connection string to the config servers or to a mongos"
             );
         }
+
         let reply = self.service.open(set, &request).await;
         self.record_rejection(reply.as_ref().err());
         let reply = reply?;
@@ -261,26 +280,23 @@ impl Stream {
     }
 
     /// Reports a rejection that lasts, since no daemon remembers it.
-    fn record_rejection(&mut self, refusal: Option<&RequestError>) {
+    fn record_rejection(&mut self, error: Option<&RequestError>) {
         let is_rejection =
-            |refusal: &&RequestError| matches!(refusal.kind, RequestErrorKind::Conflict | RequestErrorKind::Invalid);
-        let Some(refusal) = refusal.filter(is_rejection) else {
+            |error: &&RequestError| matches!(error.kind, RequestErrorKind::Conflict | RequestErrorKind::Invalid);
+        let Some(error) = error.filter(is_rejection) else {
             if self.rejected_since.take().is_some() {
                 self.reports.set_problem(&self.order, None);
             }
             return;
         };
-        if self
-            .rejected_since
-            .get_or_insert_with(tokio::time::Instant::now)
-            .elapsed()
-            >= REJECTED_FOR
-        {
-            let fault = StreamProblem::Refused {
+
+        let since = self.rejected_since.get_or_insert_with(tokio::time::Instant::now);
+        if since.elapsed() >= REJECTED_FOR {
+            let problem = StreamProblem::Refused {
                 detail: "its stream cannot be opened".to_owned(),
-                cure: refusal.message.clone(),
+                cure: error.message.clone(),
             };
-            self.reports.set_problem(&self.order, Some(fault));
+            self.reports.set_problem(&self.order, Some(problem));
         }
     }
 
@@ -294,12 +310,13 @@ impl Stream {
         }
     }
 
-    /// Reports a fault to the service until the service asks for something else, or it is time to try the source again.
-    async fn report(&mut self, fault: StreamProblem) {
+    /// Reports a problem to the service until the service asks for something else, or it is time to try the source again.
+    async fn report(&mut self, problem: StreamProblem) {
         let Some((set, incarnation)) = self.known.clone() else {
-            self.reports.set_problem(&self.order, Some(fault));
+            self.reports.set_problem(&self.order, Some(problem));
             return tokio::time::sleep(FAULT_PAUSE).await;
         };
+
         let request = PollRequest {
             agent: self.settings.agent_id.clone(),
             incarnation,
@@ -309,7 +326,7 @@ impl Stream {
             clock_ms: None,
             source_ahead_ms: None,
             scan: None,
-            fault: Some(fault),
+            fault: Some(problem),
             written_noop: None,
             balancer: None,
             compared: None,
@@ -321,6 +338,7 @@ impl Stream {
             sessions: None,
             source_id: None,
         };
+
         let until = tokio::time::Instant::now() + FAULT_PAUSE;
         while tokio::time::Instant::now() < until {
             match self.service.poll(&set, request.clone()).await {
@@ -338,8 +356,13 @@ fn hung(stalled: Stalled) -> StreamError {
 }
 
 /// Runs all parts of the stream that the service asked for at the same time, until one of them ends.
-async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
-    let sync = reply.sync.as_ref().filter(|_| ctx.access.lack.is_none());
+async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamError> {
+    // A login that lacks a privilege only tails. `Some(None)` below is an initial sync that has yet to begin.
+    let sync = if ctx.access.lack.is_none() {
+        reply.sync.as_ref()
+    } else {
+        None
+    };
     let begun = sync.map(|sync| sync.begun.as_ref());
     let initial_sync = async {
         let ended = match begun {
@@ -349,20 +372,24 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
         };
         match &ended {
             Ok(()) => ctx.status.stalls.clear(),
-            Err(StreamError::Fault(fault)) => ctx.status.stalls.record(None, fault.clone()),
+            Err(StreamError::Fault(problem)) => ctx.status.stalls.record(None, problem.clone()),
             Err(StreamError::Reopen(_)) => {}
         }
+
+        // Beginning a sync ends the stream, as does an error. After a complete scan, the other parts go on.
         match (begun, ended) {
             (Some(None), ended) | (_, ended @ Err(_)) => ended,
             _ => std::future::pending().await,
         }
     };
+
     let tailing = async {
         match reply.tail.clone() {
             Some(order) => unless_stalled(tail::run(&ctx, order)).await.map_err(hung)?,
             None => std::future::pending().await,
         }
     };
+
     let polling = async {
         loop {
             match unless_stalled(poll::run(&ctx)).await.map_err(hung)? {
@@ -376,6 +403,7 @@ async fn hold(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), StreamErr
             }
         }
     };
+
     tokio::select! {
         end = initial_sync => end,
         end = ctx.access.outdated(&ctx.source) => Err(end),

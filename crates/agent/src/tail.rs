@@ -42,8 +42,8 @@ pub enum Stop {
 }
 
 impl From<StreamError> for Stop {
-    fn from(end: StreamError) -> Self {
-        Stop::End(end)
+    fn from(error: StreamError) -> Self {
+        Stop::End(error)
     }
 }
 
@@ -59,7 +59,7 @@ pub async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible
     loop {
         match steps(ctx, order.clone()).await {
             Ok(never) => match never {},
-            Err(Stop::End(end)) => return Err(end),
+            Err(Stop::End(error)) => return Err(error),
             Err(Stop::Elsewhere(tail)) => {
                 tracing::info!(
                     set = %ctx.set, from = %order.after, to = %tail.after,
@@ -84,24 +84,26 @@ async fn steps(ctx: &StreamContext, order: TailOrder) -> Result<Infallible, Stop
     let (frames_in, frames) = mpsc::channel(SEALED_AHEAD);
     let slice_age = read::slice_age(order.slice_age_ms);
     ctx.status.unacknowledged.store(0, Ordering::Relaxed);
-    let (Err(end), (), ()) = tokio::try_join!(
+
+    let (Err(error), (), ()) = tokio::try_join!(
         read::run(ctx, order.after, slice_age, runs_in).map(Ok),
         chain::seal(ctx, order.clone(), runs, frames_in),
         ship(ctx, frames),
     )?;
-    Err(end)
+    Err(error)
 }
 
 async fn ship(ctx: &StreamContext, mut frames: mpsc::Receiver<chain::SealedSlice>) -> Result<(), Stop> {
-    while let Some(link) = frames.recv().await {
-        let ack = match ctx.service.oplog(&ctx.set, link.frame).await {
+    while let Some(slice) = frames.recv().await {
+        let ack = match ctx.service.oplog(&ctx.set, slice.frame).await {
             Ok(ack) => ack,
-            Err(refusal) => match (refusal.kind, refusal.tail.clone()) {
+            Err(error) => match (error.kind, error.tail.clone()) {
                 (RequestErrorKind::Gap, Some(tail)) => return Err(Stop::Elsewhere(tail)),
-                _ => return Err(Stop::End(refusal.into())),
+                _ => return Err(Stop::End(error.into())),
             },
         };
-        if ack.tip != link.tip.after || ack.tip_slice != link.tip.previous_slice {
+
+        if ack.tip != slice.tip.after || ack.tip_slice != slice.tip.previous_slice {
             return Err(Stop::Elsewhere(TailOrder {
                 after: ack.tip,
                 previous_slice: ack.tip_slice,

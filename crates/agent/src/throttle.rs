@@ -89,16 +89,18 @@ impl ServerLoad {
         if bytes < LEAST_BYTES {
             return Duration::ZERO;
         }
-        let for_one = took.as_secs_f64() * LEAST_BYTES as f64 / bytes as f64;
+
+        let seconds_per_mib = took.as_secs_f64() * LEAST_BYTES as f64 / bytes as f64;
         if self.first_answers < FIRST_ANSWERS {
             self.first_answers += 1;
-            self.usual = self.usual.max(for_one);
+            self.usual = self.usual.max(seconds_per_mib);
             return Duration::ZERO;
         }
+
         self.recent.rotate_right(1);
-        self.recent[0] = for_one;
-        let slower = self.recent.into_iter().fold(for_one, f64::min) / self.usual.max(FAST);
-        took.mul_f64((slower / NORMAL - 1.0).clamp(0.0, LONGEST))
+        self.recent[0] = seconds_per_mib;
+        let slowdown = self.recent.into_iter().fold(seconds_per_mib, f64::min) / self.usual.max(FAST);
+        took.mul_f64((slowdown / NORMAL - 1.0).clamp(0.0, LONGEST))
     }
 }
 

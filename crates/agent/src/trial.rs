@@ -20,9 +20,9 @@ const WITHIN: Duration = Duration::from_secs(24);
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tries the connection string; `patience` limits each command.
-pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceTrial) -> SourceTried {
-    let mut found = SourceTried {
+/// Tries the connection string; `timeout` limits each command.
+pub async fn carry_out(connect: &dyn Connect, timeout: Duration, order: SourceTrial) -> SourceTried {
+    let mut result = SourceTried {
         trial: order.trial,
         deployment: order.deployment.clone(),
         set: None,
@@ -30,10 +30,11 @@ pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceT
         fault: None,
         machines: Vec::new(),
     };
-    let fault = match tokio::time::timeout(WITHIN, inspect_source(connect, patience, &order, &mut found)).await {
+
+    let fault = match tokio::time::timeout(WITHIN, inspect_source(connect, timeout, &order, &mut result)).await {
         Ok(Ok(())) => None,
-        Ok(Err(StreamError::Fault(fault))) => Some(fault),
-        Ok(Err(StreamError::Reopen(why))) => Some(StreamProblem::Unreachable { detail: why }),
+        Ok(Err(StreamError::Fault(problem))) => Some(problem),
+        Ok(Err(StreamError::Reopen(reason))) => Some(StreamProblem::Unreachable { detail: reason }),
         Err(_) => Some(StreamProblem::Unreachable {
             detail: format!(
                 "the source did not complete the connection test within {} s",
@@ -41,53 +42,56 @@ pub async fn carry_out(connect: &dyn Connect, patience: Duration, order: SourceT
             ),
         }),
     };
-    SourceTried { fault, ..found }
+    SourceTried { fault, ..result }
 }
 
 async fn inspect_source(
     connect: &dyn Connect,
-    patience: Duration,
+    timeout: Duration,
     order: &SourceTrial,
-    found: &mut SourceTried,
+    result: &mut SourceTried,
 ) -> Result<(), StreamError> {
-    let source = match Source::connect(connect, &order.uri, patience).await {
+    let source = match Source::connect(connect, &order.uri, timeout).await {
         Ok(source) => source,
-        Err(error) => return Err(outsider::explain(error, connect, &order.uri, patience).await),
+        Err(error) => return Err(outsider::explain(error, connect, &order.uri, timeout).await),
     };
     let (node, hello) = source.reader().await?;
+
     if hello.router || hello.config_server {
         let report = sharding::read_topology(&source, &order.deployment).await?;
-        found.cluster = Some(report.cluster);
+        result.cluster = Some(report.cluster);
         let stored = report
             .members
             .iter()
             .filter_map(|member| Some((member.clone(), *order.members.get(&member.set)?)));
-        let each = stored.map(|(member, after)| async move {
+        let checks = stored.map(|(member, after)| async move {
             let uri = headwater_mongo::member_uri(&order.uri, &member.set, &member.hosts);
-            let source = Source::connect(connect, &uri, patience).await;
+            let source = Source::connect(connect, &uri, timeout).await;
             let source = source.map_err(|error| sharding::member_error(&member.set, error))?;
-            holds(&source, after).await
+            require_entry(&source, after).await
         });
-        return try_join_all(each).await.map(drop);
+        return try_join_all(checks).await.map(drop);
     }
-    found.set = Some(set_of(&node, &hello, &order.uri).await?.clone());
+
+    result.set = Some(set_of(&node, &hello, &order.uri).await?.clone());
     access::require_oplog(&node).await?;
     let demand = Demand {
         filter: order.filter.clone(),
         may_leave_out: true,
     };
-    if let Some(fault) = Access::of(&node, demand).await?.lack {
-        return Err(StreamError::Fault(fault));
+    if let Some(problem) = Access::of(&node, demand).await?.lack {
+        return Err(StreamError::Fault(problem));
     }
-    found.machines = machines::of_members(&source, &node, &hello).await;
+
+    result.machines = machines::of_members(&source, &node, &hello).await;
     match order.after {
-        Some(after) => holds(&source, after).await,
+        Some(after) => require_entry(&source, after).await,
         None => Ok(()),
     }
 }
 
 /// Waits for a member that has the entry. Fails if there is none.
-async fn holds(source: &Source, after: Optime) -> Result<(), StreamError> {
+async fn require_entry(source: &Source, after: Optime) -> Result<(), StreamError> {
     let deadline = tokio::time::Instant::now() + CATCH_UP_WITHIN;
     loop {
         let detail = match locate(source, after, false).await? {

@@ -32,7 +32,7 @@ pub(crate) struct ScanSlots {
 
 /// The right to scan, until it is dropped.
 pub struct ScanSlot<'a> {
-    of: &'a ScanSlots,
+    slots: &'a ScanSlots,
     set: &'a ReplicaSetId,
     slot: Mutex<Option<Slot<'a>>>,
     retry: Mutex<Option<Slot<'a>>>,
@@ -51,7 +51,7 @@ impl ScanSlots {
     /// Waits for a slot.
     pub async fn take<'a>(&'a self, set: &'a ReplicaSetId) -> ScanSlot<'a> {
         let slot = ScanSlot {
-            of: self,
+            slots: self,
             set,
             slot: Mutex::default(),
             retry: Mutex::default(),
@@ -84,15 +84,15 @@ impl ScanSlots {
 
 impl ScanSlot<'_> {
     async fn queue(&self) {
-        let _waiting = self.of.note_waiting(self.set);
-        if self.of.is_blocked(self.set) {
-            let retry = self.of.retry.take().await;
+        let _waiting = self.slots.note_waiting(self.set);
+        if self.slots.is_blocked(self.set) {
+            let retry = self.slots.retry.take().await;
             // A slice of another part may have been accepted meanwhile.
-            let is_still_blocked = self.of.is_blocked(self.set);
+            let is_still_blocked = self.slots.is_blocked(self.set);
             *self.retry.lock() = is_still_blocked.then_some(retry);
         }
 
-        let slot = self.of.all.take().await;
+        let slot = self.slots.all.take().await;
         *self.slot.lock() = Some(slot);
     }
 
@@ -112,13 +112,13 @@ impl ScanSlot<'_> {
         loop {
             if let Ok(answer) = tokio::time::timeout(BLOCKED_AFTER, upload.as_mut()).await {
                 answer?;
-                self.of.blocked.lock().remove(self.set);
+                self.slots.blocked.lock().remove(self.set);
                 *self.retry.lock() = None;
                 return Ok(());
             }
 
-            if self.of.is_another_waiting(self.set) {
-                self.of.blocked.lock().insert(self.set.clone());
+            if self.slots.is_another_waiting(self.set) {
+                self.slots.blocked.lock().insert(self.set.clone());
                 return Err(StreamError::Reopen(format!(
                     "no daemon has accepted a sync slice for {} s, so the scans of other sources go first",
                     BLOCKED_AFTER.as_secs()

@@ -13,7 +13,7 @@ use headwater_oplog::raw;
 
 use super::listing::{self, FoundCollection};
 use crate::context::StreamContext;
-use crate::source::member::numbers;
+use crate::source::member::major_minor;
 use crate::source::{Member, SourceError};
 
 /// The first version with `$listCatalog`.
@@ -23,9 +23,13 @@ const SINCE: (u32, u32) = (6, 0);
 type Indexes = BTreeMap<CollectionUuid, Vec<RawDocumentBuf>>;
 
 /// The finished indexes of these collections, except of those that were found dropped.
-pub async fn indexes(ctx: &StreamContext, node: &Member, all: &[&FoundCollection]) -> Result<Indexes, SourceError> {
+pub async fn indexes(
+    ctx: &StreamContext,
+    node: &Member,
+    collections: &[&FoundCollection],
+) -> Result<Indexes, SourceError> {
     let mut stored = Indexes::new();
-    if all.len() >= ctx.settings.many_collections && numbers(&ctx.server_version) >= SINCE {
+    if collections.len() >= ctx.settings.many_collections && major_minor(&ctx.server_version) >= SINCE {
         match read(node).await {
             Ok(read) => stored = read,
             Err(error) => {
@@ -33,7 +37,8 @@ pub async fn indexes(ctx: &StreamContext, node: &Member, all: &[&FoundCollection
             }
         }
     }
-    let groups = alike(all, &stored);
+
+    let groups = group_by_definition(collections, &stored);
     let firsts: Vec<&FoundCollection> = groups.iter().map(|group| group[0]).collect();
     let mut listed = one_by_one(ctx, node, &firsts).await?;
     let left = reuse(&groups, &stored, &mut listed);
@@ -41,10 +46,18 @@ pub async fn indexes(ctx: &StreamContext, node: &Member, all: &[&FoundCollection
     Ok(listed)
 }
 
-async fn one_by_one(ctx: &StreamContext, node: &Member, all: &[&FoundCollection]) -> Result<Indexes, SourceError> {
-    let asked = stream::iter(0..all.len()).map(|at| listing::indexes(node, all[at], &ctx.server_version));
-    let answers: Vec<_> = asked.buffered(ctx.settings.scans_at_once.max(1)).try_collect().await?;
-    let existing = all.iter().zip(answers);
+async fn one_by_one(
+    ctx: &StreamContext,
+    node: &Member,
+    collections: &[&FoundCollection],
+) -> Result<Indexes, SourceError> {
+    let requests =
+        stream::iter(0..collections.len()).map(|index| listing::indexes(node, collections[index], &ctx.server_version));
+    let answers: Vec<_> = requests
+        .buffered(ctx.settings.scans_at_once.max(1))
+        .try_collect()
+        .await?;
+    let existing = collections.iter().zip(answers);
     Ok(existing
         .filter_map(|(found, specs)| Some((found.uuid, specs?)))
         .collect())
@@ -56,7 +69,9 @@ async fn read(node: &Member) -> Result<Indexes, SourceError> {
         "aggregate": 1, "cursor": {}, "readConcern": { "level": "local" },
         "pipeline": [{ "$listCatalog": {} }, { "$project": { "md.options.uuid": 1, "md.indexes.spec": 1, "md.indexes.ready": 1 } }],
     };
-    let (mut batches, mut stored) = (node.batches("admin", command, None).await?, Indexes::new());
+
+    let mut batches = node.batches("admin", command, None).await?;
+    let mut stored = Indexes::new();
     while let Some(batch) = batches.next().await? {
         for item in batch.documents()? {
             stored.extend(entry(item?));
@@ -79,12 +94,13 @@ fn entry(item: &RawDocument) -> Option<(CollectionUuid, Vec<RawDocumentBuf>)> {
 }
 
 /// Groups the collections with the same options and stored indexes. No group is empty.
-fn alike<'a>(all: &[&'a FoundCollection], stored: &Indexes) -> Vec<Vec<&'a FoundCollection>> {
-    let (mut alone, mut groups) = (Vec::new(), BTreeMap::<Vec<&[u8]>, Vec<&FoundCollection>>::new());
-    for found in all {
+fn group_by_definition<'a>(collections: &[&'a FoundCollection], stored: &Indexes) -> Vec<Vec<&'a FoundCollection>> {
+    let mut alone = Vec::new();
+    let mut groups = BTreeMap::<Vec<&[u8]>, Vec<&FoundCollection>>::new();
+    for found in collections {
         match stored.get(&found.uuid) {
             Some(specs) => {
-                let definition = specs.iter().chain([&found.options]).map(|one| one.as_bytes());
+                let definition = specs.iter().chain([&found.options]).map(|document| document.as_bytes());
                 groups.entry(definition.collect()).or_default().push(found);
             }
             None => alone.push(vec![*found]),
@@ -136,7 +152,7 @@ mod tests {
         let spec = |name: &str| vec![rawdoc! { "v": 2, "name": name }];
         let names = ["a", "a", "a", "changed", "changed", "dropped", "dropped"];
         let stored: Indexes = (0..).map(id).zip(names.map(spec)).collect();
-        let groups = alike(&all.iter().collect::<Vec<_>>(), &stored);
+        let groups = group_by_definition(&all.iter().collect::<Vec<_>>(), &stored);
         let numbers = |group: &[&FoundCollection]| group.iter().map(|one| one.uuid.0[0]).collect::<Vec<_>>();
         let grouped: Vec<_> = groups.iter().map(|group| numbers(group)).collect();
         assert_eq!(grouped, [&[7][..], &[8], &[0, 1], &[2], &[3, 4], &[5, 6]]);

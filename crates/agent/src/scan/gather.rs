@@ -35,13 +35,24 @@ impl Gatherer {
 
     /// Takes the next piece, and returns the slices that are complete now.
     pub fn add(&mut self, ScannedRun { piece, resume, last }: ScannedRun) -> Vec<Gathered> {
-        let before = std::mem::replace(&mut self.resume, resume.clone());
-        let full = self.slicer.close_if_full(piece.bytes);
-        let closed = self.slicer.add_together(piece.bytes, piece.documents());
-        let closed = closed.or_else(|| last.then(|| self.slicer.close().unwrap_or_default()));
-        let slices = [(full, before, false), (closed, resume, last)].into_iter();
-        let gathered = |(slice, resume, last): (Option<_>, _, _)| slice.map(|slice| Gathered { slice, resume, last });
-        slices.filter_map(gathered).collect()
+        let previous_resume = std::mem::replace(&mut self.resume, resume.clone());
+        let mut slices = Vec::new();
+        if let Some(slice) = self.slicer.close_if_full(piece.bytes) {
+            slices.push(Gathered {
+                slice,
+                resume: previous_resume,
+                last: false,
+            });
+        }
+
+        if let Some(slice) = self.slicer.add_together(piece.bytes, piece.documents()) {
+            slices.push(Gathered { slice, resume, last });
+        } else if last {
+            // The end of a part is sent even without documents.
+            let slice = self.slicer.close().unwrap_or_default();
+            slices.push(Gathered { slice, resume, last });
+        }
+        slices
     }
 }
 

@@ -89,6 +89,7 @@ impl Listing {
         let name = item.get_str("name").map_err(SourceError::answer)?;
         let kind = item.get_str("type").unwrap_or("collection");
         let namespace = Namespace::new(db, name);
+
         // Whatever its type is called, only what is stored has a UUID. Time series have one since MongoDB 9.0; before,
         // they were views of a collection with another name.
         if let Some(uuid) = identity(item) {
@@ -107,11 +108,11 @@ impl Listing {
         } else if let Some(view) = views::document(db, item, server_version)? {
             self.views.entry(db.to_owned()).or_default().push(view);
         } else {
-            let why = match kind {
+            let reason = match kind {
                 "timeseries" => "it is the view of a time series whose buckets do not exist".to_owned(),
                 kind => format!("this release of Headwater does not support a {kind} without a UUID"),
             };
-            self.remarks.left_out(&namespace.to_string(), &why);
+            self.remarks.left_out(&namespace.to_string(), &reason);
         }
         Ok(())
     }
@@ -134,7 +135,7 @@ pub async fn list_databases(
     let mut listing = Listing::default();
     for db in databases {
         let command = rawdoc! { "listCollections": 1 };
-        // MongoDB 8.3 refuses this command with `rawData` to the role `backup`.
+        // MongoDB 8.3 rejects this command with `rawData` to the role `backup`.
         let mut batches = node.batches(&db, command, None).await?;
         while let Some(batch) = batches.next().await? {
             for item in batch.documents()? {
@@ -187,7 +188,7 @@ pub async fn exists(node: &Member, db: &str, collection: CollectionUuid) -> Resu
 }
 
 /// Whether a time series is read as it is stored, in buckets. Its measurements could not be restored, nor could changes
-/// from the oplog be applied to them. An empty one counts as read rightly.
+/// from the oplog be applied to them. True for an empty one.
 pub async fn is_read_in_buckets(
     node: &Member,
     found: &FoundCollection,
@@ -223,8 +224,9 @@ pub async fn indexes(
         if with_builds {
             command.append(bson::raw::cstr!("includeBuildUUIDs"), true);
         }
+
         match node.stored_batches(&found.namespace.db, command, server_version).await {
-            Ok(batches) => return finished(batches).await.map(Some),
+            Ok(batches) => return finished_indexes(batches).await.map(Some),
             Err(error) if error.is_dropped() => return Ok(None),
             Err(error) if error.is_unauthorized() && found.is_defined_by_server() => {
                 return Ok(Some(found.standard_indexes()));
@@ -236,7 +238,7 @@ pub async fn indexes(
     Ok(None)
 }
 
-async fn finished(mut batches: Batches) -> Result<Vec<RawDocumentBuf>, SourceError> {
+async fn finished_indexes(mut batches: Batches) -> Result<Vec<RawDocumentBuf>, SourceError> {
     let mut specs = Vec::new();
     while let Some(batch) = batches.next().await? {
         for spec in batch.documents()? {
@@ -255,6 +257,7 @@ pub(super) fn index(spec: &RawDocument) -> Result<Option<RawDocumentBuf>, Source
     {
         return Ok(None);
     }
+
     let kept = raw::filtered(spec.as_bytes(), is_kept).map_err(SourceError::answer)?;
     RawDocumentBuf::from_bytes(kept).map(Some).map_err(SourceError::answer)
 }

@@ -52,6 +52,7 @@ pub async fn choose(
     if !found.may_split() {
         return Ok(Method::Natural);
     }
+
     let parts = plan::parts_wanted(size.bytes, settings.split_over_bytes, settings.split_max_parts);
     if parts > 1 {
         let ids = sample(node, found, parts * SAMPLE_PER_PART).await?;
@@ -66,18 +67,22 @@ pub async fn choose(
         };
         return Ok(planned.map_or(Method::Ranges(bounds), Method::Stretches));
     }
-    let (window, document) = (settings.window_bytes() as u64, size.average_bytes());
-    if !ctx.sends_leaves || size.bytes <= window / 2 {
+
+    let window_bytes = settings.window_bytes() as u64;
+    let document_bytes = size.average_bytes();
+    if !ctx.sends_leaves || size.bytes <= window_bytes / 2 {
         return Ok(Method::Natural);
     }
-    if document >= LARGE_DOCUMENT_BYTES {
+    if document_bytes >= LARGE_DOCUMENT_BYTES {
         return Ok(Method::Ranges(Vec::new()));
     }
-    // Only speed depends on the answers, so a server may refuse them.
-    let places = places_of_ends(node, found).await.unwrap_or_default();
-    if disorder(&places).saturating_mul(document) <= window / 2 {
+
+    // Only speed depends on the answers, so a server may reject them.
+    let records = record_ids_of_ends(node, found).await.unwrap_or_default();
+    if disorder(&records).saturating_mul(document_bytes) <= window_bytes / 2 {
         return Ok(Method::Natural);
     }
+
     let parts = settings.split_max_parts.min(settings.scans_at_once as u32);
     Ok(Method::Ranges(boundaries(node, found, parts).await.unwrap_or_default()))
 }
@@ -92,6 +97,7 @@ async fn stretches(
     let process = node.hello().await.ok()?.process?;
     let mut records = record_ids(node, found, ids).await.ok()?;
     records.sort_unstable();
+
     let end = |n: usize| i64::try_from(*records.get(n * records.len() / (bounds.len() + 1))?).ok();
     let mut ends = (1..=bounds.len()).map(end).collect::<Option<Vec<_>>>()?;
     ends.dedup();
@@ -110,28 +116,28 @@ async fn boundaries(node: &Member, found: &FoundCollection, parts: u32) -> Resul
 }
 
 /// The [`record_ids`] of the first and the last documents, in natural order and in that of `_id`.
-async fn places_of_ends(node: &Member, found: &FoundCollection) -> Result<Vec<u64>, SourceError> {
+async fn record_ids_of_ends(node: &Member, found: &FoundCollection) -> Result<Vec<u64>, SourceError> {
     let mut ids = Vec::new();
     for sort in [1, -1]
         .into_iter()
-        .flat_map(|way| [rawdoc! { "$natural": way }, rawdoc! { "_id": way }])
+        .flat_map(|direction| [rawdoc! { "$natural": direction }, rawdoc! { "_id": direction }])
     {
         let command = rawdoc! {
             "find": uuid(found.uuid), "filter": {}, "sort": sort, "skip": OUTERMOST, "limit": AT_EACH_END,
             "projection": { "_id": 1 }, "readConcern": { "level": "majority" },
         };
-        ids.extend(all(node, found, command).await?);
+        ids.extend(read_all(node, found, command).await?);
     }
     record_ids(node, found, &ids).await
 }
 
-/// By how many documents one is stored before another with a lower `_id`, at most. `places` are in the order of `_id`.
-fn disorder(places: &[u64]) -> u64 {
-    let behind = |greatest: &mut u64, place: &u64| {
-        *greatest = (*greatest).max(*place);
-        Some(*greatest - place)
+/// By how many documents one is stored before another with a lower `_id`, at most. `records` are in the order of `_id`.
+fn disorder(records: &[u64]) -> u64 {
+    let behind = |greatest: &mut u64, record_id: &u64| {
+        *greatest = (*greatest).max(*record_id);
+        Some(*greatest - record_id)
     };
-    places.iter().scan(0, behind).max().unwrap_or(0)
+    records.iter().scan(0, behind).max().unwrap_or(0)
 }
 
 /// Random `{_id: …}` documents in index order; none if the collection was renamed or dropped in the meantime.
@@ -142,7 +148,7 @@ async fn sample(node: &Member, found: &FoundCollection, size: u32) -> Result<Vec
         "cursor": { "batchSize": 10_000 },
         "readConcern": { "level": "majority" },
     };
-    all(node, found, command).await
+    read_all(node, found, command).await
 }
 
 /// The numbers under which the server stores these documents, in the order of `_id`. It counts them up as it inserts.
@@ -152,23 +158,27 @@ async fn record_ids(node: &Member, found: &FoundCollection, ids: &[RawDocumentBu
         "find": uuid(found.uuid), "filter": { "_id": { "$in": ids } }, "sort": { "_id": 1 }, "projection": { "_id": 1 },
         "showRecordId": true, "readConcern": { "level": "majority" },
     };
-    let place = |document: &RawDocumentBuf| u64::try_from(document.get_i64("$recordId").ok()?).ok();
-    Ok(all(node, found, command).await?.iter().filter_map(place).collect())
+    let record_id = |document: &RawDocumentBuf| u64::try_from(document.get_i64("$recordId").ok()?).ok();
+    Ok(read_all(node, found, command)
+        .await?
+        .iter()
+        .filter_map(record_id)
+        .collect())
 }
 
-async fn all(
+async fn read_all(
     node: &Member,
     found: &FoundCollection,
     command: RawDocumentBuf,
 ) -> Result<Vec<RawDocumentBuf>, SourceError> {
-    let mut all = Vec::new();
+    let mut documents = Vec::new();
     let mut batches = node.batches(&found.namespace.db, command, None).await?;
     while let Some(batch) = batches.next().await? {
         for document in batch.documents()? {
-            all.push(document?.to_owned());
+            documents.push(document?.to_owned());
         }
     }
-    Ok(all)
+    Ok(documents)
 }
 
 #[cfg(test)]

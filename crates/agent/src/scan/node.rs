@@ -18,6 +18,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// part ever reads data older than the start of the sync, or older than another part has read.
 pub struct ScanNode {
     ctx: Arc<StreamContext>,
+    /// The server, and the position that it must have reached.
     chosen: Mutex<Option<(Member, Ts)>>,
     /// The server that was read last. Parts in natural order can continue only there.
     former: BlockingMutex<Option<String>>,
@@ -61,29 +62,37 @@ impl ScanNode {
     /// The server, once it is recent enough.
     pub async fn get(&self) -> Result<Member, SourceError> {
         let mut chosen = self.chosen.lock().await;
-        if let Some((node, mark)) = chosen.as_ref() {
+        if let Some((node, required)) = chosen.as_ref() {
             // The server may have been restarted without an error here, and then shows older data for a while.
-            match node.reach(*mark).await {
+            match node.reach(*required).await {
                 Ok(_) => return Ok(node.clone()),
                 // At another server, parts in natural order would start again.
                 Err(error) if error.is_overloaded() => return Err(error),
                 Err(_) => *chosen = None,
             }
         }
+
         let avoided = self.avoided.lock().clone();
-        let (node, mark) = self
+        let (node, required) = self
             .ctx
             .source
-            .level(self.ctx.status.floor(), avoided.as_deref())
+            .caught_up_reader(self.ctx.status.floor(), avoided.as_deref())
             .await?;
+
         let former = self.former.lock().clone();
         let node = match former.filter(|former| former != node.address() && Some(former) != avoided.as_ref()) {
-            Some(former) => self.ctx.source.if_level(&former, mark).await.unwrap_or(node),
+            Some(former) => self
+                .ctx
+                .source
+                .member_if_caught_up(&former, required)
+                .await
+                .unwrap_or(node),
             None => node,
         };
+
         *self.former.lock() = Some(node.address().to_owned());
         self.load.lock().start(node.address());
-        *chosen = Some((node.clone(), mark));
+        *chosen = Some((node.clone(), required));
         Ok(node)
     }
 

@@ -62,24 +62,27 @@ impl Packer {
     pub fn add(&mut self, run: ScannedRun) -> Result<Vec<Packed>, BsonError> {
         self.window.push_within(run.piece.reply, &run.piece.spans)?;
         self.waiting.push_back(run.resume);
+
         let mut slices = Vec::new();
         while (run.last || self.window.bytes() > self.window_bytes)
-            && let Some(after) = self.waiting.pop_front()
+            && let Some(position_after) = self.waiting.pop_front()
         {
             let last = run.last && self.waiting.is_empty();
             self.writer.add(&self.window.take_oldest());
             if last || self.writer.open_bytes() >= self.slice_bytes {
                 self.writer.end_leaf();
             }
-            let before = std::mem::replace(&mut self.taken, after);
+
+            let position_before = std::mem::replace(&mut self.taken, position_after);
             for leaf in std::mem::take(&mut self.writer.finished) {
                 if self.is_full() {
                     slices.push(self.close(false));
                 }
                 // The first of these leaves has what earlier pieces left in the open one.
                 self.slice.append(leaf);
-                self.resume.clone_from(&before);
+                self.resume.clone_from(&position_before);
             }
+
             if self.writer.open_bytes() == 0 {
                 self.resume.clone_from(&self.taken);
             }

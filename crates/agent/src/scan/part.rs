@@ -95,16 +95,17 @@ struct Sealed {
 /// Scans a part in a task of its own. Dropping the future stops the task.
 pub async fn run(
     ctx: Arc<StreamContext>,
-    nodes: Arc<ScanNode>,
+    scan_node: Arc<ScanNode>,
     mut job: Job,
 ) -> Result<(CollectionUuid, Outcome), StreamError> {
     let uuid = job.part.collection;
     let host = ctx.host.clone();
     let task = host.spawn(async move {
-        // This wait is no hang. It comes before that for a slot, or the first part could wait for one that waits for it.
+        // This wait is not watched for hangs. It comes before taking a slot, or waiting parts could starve the first.
         job.turn.wait().await;
-        watched(Box::pin(steps(&ctx, &nodes, job))).await
+        watched(Box::pin(steps(&ctx, &scan_node, job))).await
     });
+
     match excused(task).await {
         Ok(Ok(result)) => result.map(|outcome| (uuid, outcome)),
         Ok(Err(stalled)) => Err(StreamError::Reopen(format!("scanning a collection hung: {stalled}"))),
@@ -120,17 +121,17 @@ async fn watched<F: Future + Unpin>(mut work: F) -> Result<F::Output, Stalled> {
     unless_stalled(work).await
 }
 
-async fn steps(ctx: &StreamContext, nodes: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
+async fn steps(ctx: &StreamContext, scan_node: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
     let slot = ctx.budget.scans.take(&ctx.set).await;
 
-    let turn = std::mem::replace(&mut job.turn, StartGate::Now);
+    let gate = std::mem::replace(&mut job.turn, StartGate::Now);
     let (pieces_in, pieces) = mpsc::channel(PIECES_AT_ONCE);
     let (sealed_in, sealed) = mpsc::channel(1);
     let sealer = Sealer::new(ctx, &job);
     let (outcome, (), ()) = tokio::try_join!(
-        read::run(ctx, nodes, job, &slot, pieces_in),
+        read::run(ctx, scan_node, job, &slot, pieces_in),
         seal(ctx, sealer, pieces, sealed_in),
-        ship(ctx, &slot, sealed, turn),
+        ship(ctx, &slot, sealed, gate),
     )?;
     Ok(outcome)
 }
@@ -151,9 +152,11 @@ enum Form {
 
 impl Sealer {
     fn new(ctx: &StreamContext, job: &Job) -> Sealer {
-        let (part, settings) = (&job.part, &ctx.settings);
+        let part = &job.part;
+        let settings = &ctx.settings;
         let window = if part.is_natural() { settings.window_bytes() } else { 0 };
         let packer = || Packer::new(part.resume(&part.place, part.counted), settings.slice_bytes, window);
+
         Sealer {
             name: job.name.clone(),
             next: SyncSliceHeader {
@@ -190,10 +193,10 @@ impl Sealer {
         let mut sealed = Vec::new();
         for run in runs {
             let slices: Result<Vec<Sealed>, FrameError> = match &mut self.form {
-                Form::Plain(gatherer) => gatherer.add(run).into_iter().map(|one| self.plain(one)).collect(),
+                Form::Plain(gatherer) => gatherer.add(run).into_iter().map(|slice| self.plain(slice)).collect(),
                 Form::Leaves(packer) => {
-                    let packed = packer.add(run).map_err(|fault| unusable(&self.name, fault))?;
-                    packed.into_iter().map(|one| self.leaves(one)).collect()
+                    let packed = packer.add(run).map_err(|error| unusable(&self.name, error))?;
+                    packed.into_iter().map(|slice| self.leaves(slice)).collect()
                 }
             };
             sealed.extend(slices.map_err(unsealable)?);
@@ -226,10 +229,10 @@ pub fn unsealable(error: FrameError) -> StreamError {
     StreamError::Reopen(format!("a sync slice cannot be sealed: {error}"))
 }
 
-/// The fault for a document that has no key.
-pub fn unusable(collection: &str, fault: BsonError) -> StreamError {
+/// The problem for a document that has no key.
+pub fn unusable(collection: &str, error: BsonError) -> StreamError {
     StreamError::refused(
-        format!("a document of collection {collection} cannot be backed up: {fault}"),
+        format!("a document of collection {collection} cannot be backed up: {error}"),
         "run the validate command on this collection, and repair or delete the document",
     )
 }
@@ -245,6 +248,7 @@ async fn seal(
         if pieces.recv_many(&mut runs, PIECES_AT_ONCE).await == 0 {
             return Ok(());
         }
+
         let slices;
         (slices, sealer) = ctx.host.blocking(move || (sealer.add(runs), sealer)).await;
         for slice in slices? {
@@ -259,12 +263,13 @@ async fn ship(
     ctx: &StreamContext,
     slot: &ScanSlot<'_>,
     mut sealed: mpsc::Receiver<Sealed>,
-    turn: StartGate,
+    gate: StartGate,
 ) -> Result<(), StreamError> {
-    let mut turn = Some(turn);
+    let mut gate = Some(gate);
     while let Some(slice) = sealed.recv().await {
         slot.upload(ctx.service.sync_slice(&ctx.set, slice.frame)).await?;
-        drop(turn.take());
+        // The first slice is stored, so the other parts may start.
+        drop(gate.take());
         ctx.status.scan(|scan| {
             scan.documents += slice.documents;
             scan.bytes += slice.bytes;

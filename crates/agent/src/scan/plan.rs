@@ -203,29 +203,24 @@ impl Part {
         }
     }
 
-    /// How many record ids of a stretch lie after `place`; `None` if the part ends with its cursor.
-    pub fn records_left(&self, place: &ScanPosition) -> Option<i64> {
-        Some(
-            self.stretches()?
-                .ends
-                .get(self.part as usize)?
-                .saturating_sub(place.record()?)
-                .max(0),
-        )
+    /// How many record ids of a stretch lie after `position`; `None` if the part ends with its cursor.
+    pub fn records_left(&self, position: &ScanPosition) -> Option<i64> {
+        let end = self.stretches()?.ends.get(self.part as usize)?;
+        Some(end.saturating_sub(position.record()?).max(0))
     }
 
-    /// The `resume` document of a slice, from which the part can continue at `place`.
-    pub fn resume(&self, place: &ScanPosition, counted: DocumentCount) -> Document {
+    /// The `resume` document of a slice, from which the part can continue at `position`.
+    pub fn resume(&self, position: &ScanPosition, counted: DocumentCount) -> Document {
         let mut resume = doc! { "documents": counted.documents as i64, "bytes": counted.bytes as i64 };
         resume.extend(match &self.method {
             Method::Natural => doc! {},
-            Method::Ranges(bounds) => doc! { "bounds": bounds.iter().map(written).collect::<Vec<_>>() },
+            Method::Ranges(bounds) => doc! { "bounds": bounds.iter().map(to_hex).collect::<Vec<_>>() },
             // An older agent fails at these bounds. Without them, it would take the first stretch for the whole collection.
-            Method::Stretches(plan) => doc! { "bounds": ["needs 0.3.0"], "stretches": written(&plan.encoded()) },
+            Method::Stretches(plan) => doc! { "bounds": ["needs 0.3.0"], "stretches": to_hex(&plan.encoded()) },
         });
-        resume.extend(match place {
-            ScanPosition::Range(Some(after)) => doc! { "after": written(after) },
-            ScanPosition::Natural(Some(token)) => doc! { "token": written(&token.token), "process": &token.process },
+        resume.extend(match position {
+            ScanPosition::Range(Some(after)) => doc! { "after": to_hex(after) },
+            ScanPosition::Natural(Some(token)) => doc! { "token": to_hex(&token.token), "process": &token.process },
             ScanPosition::Abandoned => doc! { "abandoned": true },
             ScanPosition::Range(None) | ScanPosition::Natural(None) => doc! {},
         });
@@ -255,15 +250,17 @@ fn unread(collection: CollectionUuid, method: &Method, with_ranges: bool) -> Vec
 /// What is still to scan of a collection, given what the service has stored.
 pub fn left(collection: CollectionUuid, progress: &[PartProgress]) -> Result<RemainingScan, SourceError> {
     let known: BTreeMap<u32, &PartProgress> = progress.iter().map(|part| (part.part, part)).collect();
-    let Some(any) = known.values().next() else {
+    let Some(any_part) = known.values().next() else {
         return Ok(RemainingScan::Everything);
     };
-    let (method, is_abandoned) = (method(&any.resume)?, is_abandoned(progress));
+
+    let method = method(&any_part.resume)?;
+    let is_abandoned = is_abandoned(progress);
     let mut parts = unread(collection, &method, is_abandoned || matches!(method, Method::Ranges(_)));
     for part in &mut parts {
         if let Some(progress) = known.get(&part.part) {
             part.number = progress.next_number;
-            part.place = place(part, &progress.resume)?;
+            part.place = position(part, &progress.resume)?;
             part.counted = counted(&progress.resume);
         }
         // The service requires an end of every part that has begun.
@@ -271,6 +268,7 @@ pub fn left(collection: CollectionUuid, progress: &[PartProgress]) -> Result<Rem
             part.place = ScanPosition::Abandoned;
         }
     }
+
     parts.retain(|part| !known.get(&part.part).is_some_and(|progress| progress.done));
     Ok(RemainingScan::Parts(parts))
 }
@@ -281,14 +279,14 @@ fn is_abandoned(progress: &[PartProgress]) -> bool {
 
 /// The stored parts of a collection that count as progress: not those that are read again.
 pub fn counting(progress: &[PartProgress]) -> impl Iterator<Item = &PartProgress> {
-    let abandoned = progress.first().filter(|_| is_abandoned(progress));
-    let first = abandoned
-        .and_then(|any| method(&any.resume).ok())
-        .map_or(0, |method| method.parts().0);
+    let first = match progress.first() {
+        Some(part) if is_abandoned(progress) => method(&part.resume).map_or(0, |method| method.parts().0),
+        _ => 0,
+    };
     progress.iter().filter(move |part| part.part >= first)
 }
 
-/// The server for which stretches were planned, above all unfinished ones.
+/// The server for which stretches were planned. That of an unfinished stretch is preferred.
 pub fn member(progress: &[PartProgress]) -> Option<String> {
     let planned = progress.iter().filter_map(|part| match method(&part.resume) {
         Ok(Method::Stretches(plan)) if part.part < plan.count() => Some((part.done, plan.member)),
@@ -299,14 +297,14 @@ pub fn member(progress: &[PartProgress]) -> Option<String> {
 
 fn method(resume: &Document) -> Result<Method, SourceError> {
     Ok(match (resume.get("stretches"), resume.get_array("bounds")) {
-        (Some(plan), _) => Method::Stretches(Stretches::decoded(&read(plan)?).ok_or_else(unreadable)?),
-        (None, Ok(bounds)) => Method::Ranges(bounds.iter().map(read).collect::<Result<_, _>>()?),
+        (Some(plan), _) => Method::Stretches(Stretches::decoded(&from_hex(plan)?).ok_or_else(unreadable)?),
+        (None, Ok(bounds)) => Method::Ranges(bounds.iter().map(from_hex).collect::<Result<_, _>>()?),
         (None, Err(_)) => Method::Natural,
     })
 }
 
-fn place(part: &Part, resume: &Document) -> Result<ScanPosition, SourceError> {
-    let value = |name| resume.get(name).map(read).transpose();
+fn position(part: &Part, resume: &Document) -> Result<ScanPosition, SourceError> {
+    let value = |name| resume.get(name).map(from_hex).transpose();
     Ok(if !part.is_natural() {
         ScanPosition::Range(value("after")?)
     } else {
@@ -325,11 +323,11 @@ pub fn counted(resume: &Document) -> DocumentCount {
     }
 }
 
-fn written(document: &RawDocumentBuf) -> String {
+fn to_hex(document: &RawDocumentBuf) -> String {
     hex::encode(document.as_bytes())
 }
 
-fn read(value: &Bson) -> Result<RawDocumentBuf, SourceError> {
+fn from_hex(value: &Bson) -> Result<RawDocumentBuf, SourceError> {
     let bytes = value.as_str().and_then(|text| hex::decode(text).ok());
     bytes
         .and_then(|bytes| RawDocumentBuf::from_bytes(bytes).ok())
@@ -348,14 +346,14 @@ fn number(resume: &Document, name: &str) -> u64 {
 }
 
 /// Into how many parts to split a collection of this size.
-pub fn parts_wanted(bytes: u64, split_over: u64, most: u32) -> u32 {
+pub fn parts_wanted(bytes: u64, split_over: u64, max_parts: u32) -> u32 {
     if bytes <= split_over {
         return 1;
     }
     let half = (split_over / 2).max(1);
     u32::try_from(bytes.div_ceil(half))
-        .unwrap_or(most)
-        .clamp(1, most.max(1))
+        .unwrap_or(max_parts)
+        .clamp(1, max_parts.max(1))
 }
 
 /// The longest boundary, in bytes. It is limited because every slice of every part carries all boundaries in its header.
@@ -364,7 +362,7 @@ pub const BOUNDARY_MAX_BYTES: usize = 8 << 10;
 /// Boundaries of `parts` parts, from a sample of `{_id: …}` documents in index order.
 pub fn boundaries(sample: &[RawDocumentBuf], parts: u32) -> Vec<RawDocumentBuf> {
     let parts = parts.max(1) as usize;
-    let picked = (1..parts).filter_map(|at| sample.get(at * sample.len() / parts));
+    let picked = (1..parts).filter_map(|index| sample.get(index * sample.len() / parts));
     let mut bounds: Vec<RawDocumentBuf> = picked
         .filter(|id| id.as_bytes().len() <= BOUNDARY_MAX_BYTES)
         .cloned()

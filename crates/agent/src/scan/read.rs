@@ -18,7 +18,7 @@ use super::plan::{DocumentCount, ResumeToken, ScanPosition};
 use super::{listing, stalls};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
-use crate::source::member::numbers;
+use crate::source::member::major_minor;
 use crate::source::{Batch, Member, Piece, SourceError, privileges, uuid};
 
 /// Some documents of a part, and the position at which the scan continues after them.
@@ -46,39 +46,40 @@ const OTHER_MEMBER_AFTER: u32 = 3;
 /// After so many the status names the collection: two members have failed, or one for some seconds.
 const STALLED_AFTER: u32 = 6;
 /// After more than these without an answer of the source, the stream is opened again.
-const FAILURES: u32 = 8;
-/// So often a part that begins again after the loss of its server counts its progress from the beginning. Servers do restart, but
-/// a document that takes down each of them must not keep a scan going round for ever.
+const REOPEN_AFTER: u32 = 8;
+/// How often a part may reset its record of progress when it begins again after the loss of its server. Servers do restart, but
+/// a document that crashes each of them must not keep a scan going round for ever.
 const FRESH_STARTS: u32 = 2;
 /// A longer `_id` is not used as a position, because the size of a slice's header is limited.
-const PLACE_MAX_BYTES: usize = 64 << 10;
+const POSITION_MAX_BYTES: usize = 64 << 10;
 /// The first series with `$_startAt`. Unlike `$_resumeAfter`, it also continues after a document that was deleted.
 const START_AT_SINCE: (u32, u32) = (8, 0);
 
 /// Reads until the end of the part, or of its collection.
 pub async fn run(
     ctx: &StreamContext,
-    nodes: &ScanNode,
+    scan_node: &ScanNode,
     job: Job,
     slot: &ScanSlot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
-    let place = Some((job.part.collection, job.part.part));
-    let outcome = attempts(ctx, nodes, job, slot, out).await?;
-    ctx.status.stalls.progress(place);
+    let part_id = Some((job.part.collection, job.part.part));
+    let outcome = attempts(ctx, scan_node, job, slot, out).await?;
+    ctx.status.stalls.progress(part_id);
     Ok(outcome)
 }
 
 async fn attempts(
     ctx: &StreamContext,
-    nodes: &ScanNode,
+    scan_node: &ScanNode,
     job: Job,
     slot: &ScanSlot<'_>,
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let piece_bytes = ctx.settings.slice_bytes.div_ceil(PIECES_PER_SLICE);
     let mut reader = Reader::new(job, piece_bytes, out);
-    reader.has_start_at = numbers(&ctx.server_version) >= START_AT_SINCE;
+    reader.has_start_at = major_minor(&ctx.server_version) >= START_AT_SINCE;
+
     if let Some(rebuilt) = reader.job.rebuilt.take() {
         for document in rebuilt {
             reader.send(Piece::of([document]), false).await;
@@ -86,14 +87,16 @@ async fn attempts(
         reader.finish().await;
         return Ok(Outcome::Complete);
     }
+
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut overload = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
     loop {
-        let (node, error) = match nodes.get().await {
-            Ok(node) => match reader.read(ctx, nodes, &node).await {
+        let (node, error) = match scan_node.get().await {
+            Ok(node) => match reader.read(ctx, scan_node, &node).await {
                 Ok(()) => {
                     reader.finish().await;
-                    if reader.place == ScanPosition::Abandoned && reader.job.part.place != reader.place {
+                    let was_abandoned = reader.job.part.place == ScanPosition::Abandoned;
+                    if reader.position == ScanPosition::Abandoned && !was_abandoned {
                         return Ok(Outcome::Abandoned);
                     }
                     return Ok(Outcome::Complete);
@@ -102,18 +105,21 @@ async fn attempts(
             },
             Err(error) => (None, error),
         };
+
         reader.has_lost_server = error.is_server_gone();
         if std::mem::take(&mut reader.has_advanced) {
             backoff.reset();
             overload.reset();
         }
+
         if backoff.failures().max(overload.failures()) + 1 >= STALLED_AFTER {
             ctx.status
                 .stalls
-                .record(reader.place_of_stall(), stalls::problem(&reader.job.name, &error));
+                .record(reader.part_id(), stalls::problem(&reader.job.name, &error));
             // This may last for ever, and must not keep other collections and sources from their scans.
             slot.give_way().await;
         }
+
         if error.is_overloaded() {
             // The server works, so there is no better one to look for, however long this lasts.
             let wait = overload.after_failure(ctx.host.entropy.number());
@@ -121,19 +127,24 @@ async fn attempts(
             tokio::time::sleep(wait).await;
             continue;
         }
+
         if let Some(node) = &node
-            && let Some(end) = recover(ctx, nodes, &mut reader, node, &error).await?
+            && let Some(end) = recover(ctx, scan_node, &mut reader, node, &error).await?
         {
             return Ok(end);
         }
+
         let wait = backoff.after_failure(ctx.host.entropy.number());
         // A source that answers is not helped by a new stream, and the tail must go on meanwhile.
-        if backoff.failures() > FAILURES && !matches!(error, SourceError::Server { .. }) {
+        if backoff.failures() > REOPEN_AFTER && !matches!(error, SourceError::Server { .. }) {
             return Err(error.into());
         }
-        // Query settings hold for every member.
-        if let Some(node) = node.filter(|_| backoff.failures() >= OTHER_MEMBER_AFTER && !error.is_rejected()) {
-            nodes.avoid(&node).await;
+        // Query settings hold for every member, so another one would reject the command too.
+        if let Some(node) = node
+            && backoff.failures() >= OTHER_MEMBER_AFTER
+            && !error.is_rejected()
+        {
+            scan_node.avoid(&node).await;
         }
         tracing::warn!(collection = %reader.job.name, part = reader.job.part.part, "the scan was interrupted: {error}");
         tokio::time::sleep(wait).await;
@@ -143,7 +154,7 @@ async fn attempts(
 /// Prepares to read on after an error of this server; `Some` if there is nothing left to read.
 async fn recover(
     ctx: &StreamContext,
-    nodes: &ScanNode,
+    scan_node: &ScanNode,
     reader: &mut Reader,
     node: &Member,
     error: &SourceError,
@@ -152,6 +163,7 @@ async fn recover(
     if error.is_unknown_option() && std::mem::take(&mut reader.has_start_at) {
         return Ok(None);
     }
+
     match error {
         _ if error.is_dropped() => return Ok(Some(Outcome::Dropped)),
         // The collection was renamed or dropped: find out which.
@@ -161,7 +173,7 @@ async fn recover(
             }
         }
         // Without `$_startAt`, a stretch cannot begin after a document that was deleted.
-        _ if error.is_place_lost() && reader.job.part.stretches().is_some() && reader.place == reader.start() => {
+        _ if error.is_place_lost() && reader.job.part.stretches().is_some() && reader.position == reader.start() => {
             reader.abandon("the document before one of its parts was deleted");
         }
         // The position to continue from is gone.
@@ -176,7 +188,7 @@ async fn recover(
             let what = format!("read collection {}", reader.job.name);
             return Err(StreamError::Fault(privileges::missing(&what, node).await));
         }
-        _ => nodes.failed(node).await,
+        _ => scan_node.failed(node).await,
     }
     Ok(None)
 }
@@ -184,7 +196,7 @@ async fn recover(
 struct Reader {
     job: Job,
     /// The position after all documents so far, if it can be expressed.
-    place: ScanPosition,
+    position: ScanPosition,
     /// Whether the server is taken to know `$_startAt`.
     has_start_at: bool,
     /// Whether the command has a limit that it never reaches, or lacks that of a stretch. Query settings tell these shapes apart.
@@ -204,9 +216,10 @@ struct Reader {
 
 impl Reader {
     fn new(job: Job, piece_bytes: usize, out: mpsc::Sender<ScannedRun>) -> Self {
-        let (place, counted) = (job.part.place.clone(), job.part.counted);
+        let position = job.part.place.clone();
+        let counted = job.part.counted;
         Reader {
-            place,
+            position,
             has_start_at: false,
             has_other_shape: false,
             has_lost_server: false,
@@ -225,7 +238,7 @@ impl Reader {
     async fn read_quickly(
         &mut self,
         ctx: &StreamContext,
-        nodes: &ScanNode,
+        scan_node: &ScanNode,
         node: &Member,
     ) -> Result<bool, SourceError> {
         let Some(quick) = self.job.quick.take() else {
@@ -237,24 +250,24 @@ impl Reader {
             .stored_batches(&self.job.db, self.command(false), &ctx.server_version)
             .await?;
         while !quick.is_too_slow(began.elapsed(), self.counted.bytes) {
-            let asked = Instant::now();
+            let asked_at = Instant::now();
             let Some(batch) = batches.next().await? else {
                 return Ok(true);
             };
-            let took = asked.elapsed();
+            let took = asked_at.elapsed();
             let bytes = batch.bytes();
 
             self.take_batch(&batch, None).await?;
             drop(batch);
-            nodes.pause(took, bytes).await;
+            scan_node.pause(took, bytes).await;
         }
 
         tracing::info!(collection = %self.job.name, "the scan is slow, so it starts again in a way that can be resumed");
         Ok(false)
     }
 
-    async fn read(&mut self, ctx: &StreamContext, nodes: &ScanNode, node: &Member) -> Result<(), SourceError> {
-        if self.job.tokens && self.read_quickly(ctx, nodes, node).await? {
+    async fn read(&mut self, ctx: &StreamContext, scan_node: &ScanNode, node: &Member) -> Result<(), SourceError> {
+        if self.job.tokens && self.read_quickly(ctx, scan_node, node).await? {
             return Ok(());
         }
 
@@ -262,6 +275,7 @@ impl Reader {
         if self.is_at_end() {
             return Ok(());
         }
+
         if self
             .job
             .part
@@ -271,7 +285,8 @@ impl Reader {
             self.abandon("its server changed or was restarted");
             return Ok(());
         }
-        if let ScanPosition::Natural(Some(token)) = &self.place
+
+        if let ScanPosition::Natural(Some(token)) = &self.position
             && process.as_ref() != Some(&token.process)
         {
             tracing::info!(
@@ -280,11 +295,13 @@ impl Reader {
             );
             self.start_over(ctx);
             if self.has_lost_server && self.fresh_starts < FRESH_STARTS {
-                (self.furthest, self.fresh_starts) = (0, self.fresh_starts + 1);
+                self.furthest = 0;
+                self.fresh_starts += 1;
             }
-        } else if self.place == self.start() {
+        } else if self.position == self.start() {
             self.start_over(ctx);
         }
+
         let mut batches = node
             .stored_batches(&self.job.db, self.command(self.job.tokens), &ctx.server_version)
             .await?;
@@ -292,19 +309,23 @@ impl Reader {
         if self.process(node).await? != process {
             return Err(SourceError::Lost(format!("{} was restarted", node.address())));
         }
+
         while !self.is_at_end() {
-            let asked = Instant::now();
+            let asked_at = Instant::now();
             let Some(batch) = batches.next().await? else {
                 return Ok(());
             };
-            let (took, bytes) = (asked.elapsed(), batch.bytes());
+            let took = asked_at.elapsed();
+            let bytes = batch.bytes();
+
             self.take_batch(&batch, process.as_deref()).await?;
             drop(batch);
             if self.counted.documents > self.furthest {
-                (self.furthest, self.has_advanced) = (self.counted.documents, true);
-                ctx.status.stalls.progress(self.place_of_stall());
+                self.furthest = self.counted.documents;
+                self.has_advanced = true;
+                ctx.status.stalls.progress(self.part_id());
             }
-            nodes.pause(took, bytes).await;
+            scan_node.pause(took, bytes).await;
         }
         Ok(())
     }
@@ -315,15 +336,15 @@ impl Reader {
 
     /// Whether a stretch has nothing left to read. Its cursor may go on into the next one.
     fn is_at_end(&self) -> bool {
-        self.place == ScanPosition::Abandoned || self.job.part.records_left(&self.place) == Some(0)
+        self.position == ScanPosition::Abandoned || self.job.part.records_left(&self.position) == Some(0)
     }
 
-    fn abandon(&mut self, why: &str) {
-        tracing::warn!(collection = %self.job.name, "reading the collection again, through its index of _id: {why}");
-        self.place = ScanPosition::Abandoned;
+    fn abandon(&mut self, reason: &str) {
+        tracing::warn!(collection = %self.job.name, "reading the collection again, through its index of _id: {reason}");
+        self.position = ScanPosition::Abandoned;
     }
 
-    fn place_of_stall(&self) -> stalls::ScanPart {
+    fn part_id(&self) -> stalls::ScanPart {
         Some((self.job.part.collection, self.job.part.part))
     }
 
@@ -342,16 +363,18 @@ impl Reader {
             "readConcern": { "level": "majority" },
             "batchSize": (BATCH_BYTES / self.job.document_bytes.max(1)).max(BATCH_MIN_DOCUMENTS) as i32,
         };
+
         // A limit ends the cursor with its stretch, unless documents of that were deleted.
-        let limit = self.job.part.records_left(&self.place);
+        let limit = self.job.part.records_left(&self.position);
         if limit.is_some() != self.has_other_shape {
             command.append(cstr!("limit"), limit.unwrap_or(i64::MAX / 2));
         }
-        match (self.job.part.is_natural(), &self.place) {
-            (false, place) => {
+
+        match (self.job.part.is_natural(), &self.position) {
+            (false, position) => {
                 command.append(cstr!("hint"), rawdoc! { "_id": 1 });
                 let (below, above) = self.job.part.bounds();
-                let from = match place {
+                let from = match position {
                     ScanPosition::Range(Some(after)) => Some(after),
                     _ => below,
                 };
@@ -362,11 +385,11 @@ impl Reader {
                     command.append(cstr!("max"), above.clone());
                 }
             }
-            (true, place) => {
+            (true, position) => {
                 command.append(cstr!("hint"), rawdoc! { "$natural": 1 });
                 if with_tokens {
                     command.append(cstr!("$_requestResumeToken"), true);
-                    if let ScanPosition::Natural(Some(token)) = place {
+                    if let ScanPosition::Natural(Some(token)) = position {
                         let option = if self.has_start_at {
                             cstr!("$_startAt")
                         } else {
@@ -382,13 +405,15 @@ impl Reader {
 
     async fn take_batch(&mut self, batch: &Batch, process: Option<&str>) -> Result<(), SourceError> {
         let mut pieces = batch.pieces(self.piece_bytes)?;
+        // The batch's token is the position after its last piece, so the earlier pieces carry the old position.
         let last = pieces.pop();
         for piece in pieces {
             self.send(piece, false).await;
         }
+
         if let (Some(process), Some(token)) = (process, batch.resume_token()) {
             let process = process.to_owned();
-            self.place = ScanPosition::Natural(Some(ResumeToken { token, process }));
+            self.position = ScanPosition::Natural(Some(ResumeToken { token, process }));
         }
         if let Some(piece) = last {
             self.send(piece, false).await;
@@ -402,10 +427,10 @@ impl Reader {
             && let Some(Ok(document)) = piece.documents().next_back().map(RawDocument::from_bytes)
             && let Ok(Some(id)) = document.get("_id")
         {
-            let mut place = RawDocumentBuf::new();
-            place.append(cstr!("_id"), id);
-            if place.as_bytes().len() <= PLACE_MAX_BYTES {
-                self.place = ScanPosition::Range(Some(place));
+            let mut position = RawDocumentBuf::new();
+            position.append(cstr!("_id"), id);
+            if position.as_bytes().len() <= POSITION_MAX_BYTES {
+                self.position = ScanPosition::Range(Some(position));
             }
         }
     }
@@ -421,24 +446,20 @@ impl Reader {
             state.given_up.documents += given_up.documents;
             state.given_up.bytes += given_up.bytes;
         });
-        self.place = self.start();
+        self.position = self.start();
     }
 
     async fn send(&mut self, piece: Piece, last: bool) {
         self.advance_past(&piece);
         self.counted.documents += piece.spans.len() as u64;
         self.counted.bytes += piece.bytes as u64;
-        let resume = self.job.part.resume(&self.place, self.counted);
+        let resume = self.job.part.resume(&self.position, self.counted);
+
         // A piece with a huge document waits for as much space as several usual ones would take.
         let space = (piece.bytes / self.piece_bytes).clamp(1, self.out.max_capacity());
-        match self
-            .out
-            .reserve_many(space)
-            .await
-            .ok()
-            .and_then(|mut space| space.next())
-        {
-            Some(place) => place.send(ScannedRun { piece, resume, last }),
+        let permits = self.out.reserve_many(space).await;
+        match permits.ok().and_then(|mut permits| permits.next()) {
+            Some(permit) => permit.send(ScannedRun { piece, resume, last }),
             // The steps after this one failed, and their error is about to end it.
             None => std::future::pending().await,
         }

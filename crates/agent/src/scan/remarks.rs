@@ -16,8 +16,8 @@ pub struct Warnings {
 
 impl Warnings {
     /// Adds something that is not backed up, and why.
-    pub fn left_out(&mut self, name: &str, why: &str) {
-        self.left_out.push(format!("{name} is not backed up: {why}"));
+    pub fn left_out(&mut self, name: &str, reason: &str) {
+        self.left_out.push(format!("{name} is not backed up: {reason}"));
     }
 
     /// Adds a type of collections that is not known.

@@ -32,7 +32,7 @@ const DOCUMENTS: i32 = 2048;
 const COLLECTIONS_PER_SLICE: usize = 2048;
 
 /// Whole collections with their documents.
-type Whole = Vec<(CollectionUuid, Vec<Piece>)>;
+type WholeCollections = Vec<(CollectionUuid, Vec<Piece>)>;
 
 /// What the service has of small collections.
 #[derive(Debug, Default, PartialEq)]
@@ -50,6 +50,7 @@ impl Sent {
         let Some(part) = begun.parts.iter().find(|part| part.collection == SMALL_COLLECTIONS) else {
             return Sent::default();
         };
+
         let bits = hex::decode(part.resume.get_str("sent").unwrap_or_default()).unwrap_or_default();
         let bits = bits.iter().flat_map(|byte| (0..8).map(move |bit| byte >> bit & 1 == 1));
         Sent {
@@ -78,12 +79,13 @@ impl Sent {
 /// Sends the small collections whose scan has not begun, if there are many.
 pub async fn run(
     ctx: &StreamContext,
-    nodes: &ScanNode,
+    scan_node: &ScanNode,
     listing: &Listing,
     begun: &SyncBegun,
 ) -> Result<Sent, StreamError> {
     let mut sent = Sent::of(begun);
     report(ctx, sent.counted);
+
     let started: BTreeSet<CollectionUuid> = begun.parts.iter().map(|part| part.collection).collect();
     let left = begun
         .collections
@@ -100,7 +102,7 @@ pub async fn run(
     let slot = ctx.budget.scans.take(&ctx.set).await;
     let (out, mut slices) = mpsc::channel(1);
     let reading = async {
-        if let Err(error) = gather(ctx, nodes, &candidates, out).await {
+        if let Err(error) = gather(ctx, scan_node, &candidates, out).await {
             tracing::info!(set = %ctx.set, "the remaining collections are scanned one by one: {error}");
         }
         Ok(())
@@ -117,19 +119,22 @@ pub async fn run(
 
 async fn gather(
     ctx: &StreamContext,
-    nodes: &ScanNode,
+    scan_node: &ScanNode,
     candidates: &[&FoundCollection],
-    out: mpsc::Sender<Whole>,
+    out: mpsc::Sender<WholeCollections>,
 ) -> Result<(), SourceError> {
     // A server shows older data for a while after a restart. So the process that was found recent enough must be the same
     // before that was checked and after the documents were read.
-    let process = nodes.get().await?.hello().await?.process;
-    let node = nodes.get().await?;
+    let process = scan_node.get().await?.hello().await?.process;
+    let node = scan_node.get().await?;
+
     let discarded = AtomicUsize::new(0);
-    let reads =
-        futures::stream::iter(0..candidates.len()).map(|at| read(ctx, nodes, &node, candidates[at], &discarded));
+    let reads = futures::stream::iter(0..candidates.len())
+        .map(|index| read(ctx, scan_node, &node, candidates[index], &discarded));
     let mut reads = reads.buffer_unordered(ctx.settings.scans_at_once.max(1));
-    let (mut gathered, mut bytes) = (Whole::new(), 0);
+
+    let mut gathered = WholeCollections::new();
+    let mut bytes = 0;
     for left in (0..candidates.len()).rev() {
         match reads.next().await.transpose() {
             Ok(Some(Some((uuid, pieces)))) => {
@@ -141,6 +146,7 @@ async fn gather(
             }
             _ => {}
         }
+
         let is_due = left == 0 || bytes >= ctx.settings.slice_bytes || gathered.len() == COLLECTIONS_PER_SLICE;
         if is_due && !gathered.is_empty() {
             if process.is_none() || node.hello().await?.process != process {
@@ -159,38 +165,45 @@ async fn gather(
 /// larger collections was read and `discarded`.
 async fn read(
     ctx: &StreamContext,
-    nodes: &ScanNode,
+    scan_node: &ScanNode,
     node: &Member,
     found: &FoundCollection,
     discarded: &AtomicUsize,
 ) -> Result<Option<(CollectionUuid, Vec<Piece>)>, SourceError> {
-    let most = ctx.settings.slice_bytes;
-    if discarded.load(Ordering::Relaxed) > most {
+    let max_bytes = ctx.settings.slice_bytes;
+    if discarded.load(Ordering::Relaxed) > max_bytes {
         let size = method::size(node, found).await;
-        if size.documents >= DOCUMENTS as u64 || size.bytes > most as u64 {
+        if size.documents >= DOCUMENTS as u64 || size.bytes > max_bytes as u64 {
             return Ok(None);
         }
     }
+
     let command = rawdoc! {
         "find": uuid(found.uuid), "hint": { "$natural": 1 }, "limit": DOCUMENTS, "batchSize": DOCUMENTS + 1,
         "readConcern": { "level": "majority" },
     };
-    let asked = tokio::time::Instant::now();
+    let asked_at = tokio::time::Instant::now();
     let mut batches = node
         .stored_batches(&found.namespace.db, command, &ctx.server_version)
         .await?;
-    let (mut pieces, mut count, mut bytes, mut is_small) = (Vec::new(), 0, 0, true);
+
+    let mut pieces = Vec::new();
+    let mut count = 0;
+    let mut bytes = 0;
+    let mut is_small = true;
     while is_small && let Some(batch) = batches.next().await? {
-        for piece in batch.pieces(most)? {
-            (count, bytes) = (count + piece.spans.len(), bytes + piece.bytes);
+        for piece in batch.pieces(max_bytes)? {
+            count += piece.spans.len();
+            bytes += piece.bytes;
             pieces.push(piece);
         }
-        is_small = count < DOCUMENTS as usize && bytes <= most;
+        is_small = count < DOCUMENTS as usize && bytes <= max_bytes;
     }
+
     if !is_small {
         discarded.fetch_add(bytes, Ordering::Relaxed);
     }
-    nodes.pause(asked.elapsed(), bytes as u64).await;
+    scan_node.pause(asked_at.elapsed(), bytes as u64).await;
     Ok(is_small.then_some((found.uuid, pieces)))
 }
 
@@ -199,17 +212,20 @@ async fn send(
     slot: &ScanSlot<'_>,
     all: &[CollectionUuid],
     sent: &mut Sent,
-    gathered: Whole,
+    gathered: WholeCollections,
 ) -> Result<(), StreamError> {
     sent.collections.extend(gathered.iter().map(|(uuid, _)| *uuid));
     let pack = move || {
-        let (mut leaves, mut counted) = (Vec::new(), DocumentCount::default());
+        let mut leaves = Vec::new();
+        let mut counted = DocumentCount::default();
         for (uuid, pieces) in gathered {
-            let (mut window, mut writer) = (Window::default(), LeafWriter::default());
+            let mut window = Window::default();
+            let mut writer = LeafWriter::default();
             for Piece { reply, spans, .. } in pieces {
                 let pushed = window.push_within(reply, &spans);
-                pushed.map_err(|fault| unusable(&uuid.to_string(), fault))?;
+                pushed.map_err(|error| unusable(&uuid.to_string(), error))?;
             }
+
             writer.add(&window.take_all());
             let finished = writer.finish();
             counted.documents += u64::from(finished.documents);
@@ -221,6 +237,7 @@ async fn send(
     let (leaves, counted) = ctx.host.blocking(pack).await?;
     sent.counted.documents += counted.documents;
     sent.counted.bytes += counted.bytes;
+
     let header = SyncSliceHeader {
         replica_set: ctx.set.clone(),
         incarnation: ctx.incarnation,
@@ -234,6 +251,7 @@ async fn send(
     };
     let slice = LeafSlice { header, leaves }.seal().map_err(unsealable)?;
     slot.upload(ctx.service.sync_slice(&ctx.set, slice)).await?;
+
     sent.slices += 1;
     report(ctx, counted);
     Ok(())

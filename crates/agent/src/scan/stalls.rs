@@ -1,4 +1,4 @@
-//! What keeps an initial sync from making progress. A stall outlasts the stream that met it: opening another one cures nothing.
+//! What keeps an initial sync from making progress. A stall outlasts the stream that met it: opening another one fixes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,15 +17,13 @@ pub(crate) type ScanPart = Option<(CollectionUuid, u32)>;
 pub(crate) struct Stalls(Arc<Mutex<BTreeMap<ScanPart, StreamProblem>>>);
 
 impl Stalls {
-    pub fn record(&self, place: ScanPart, fault: StreamProblem) {
-        self.0.lock().insert(place, fault);
+    pub fn record(&self, part: ScanPart, problem: StreamProblem) {
+        self.0.lock().insert(part, problem);
     }
 
     /// Records that a part has got further than ever, which also shows that the steps before the parts work.
-    pub fn progress(&self, place: ScanPart) {
-        self.0
-            .lock()
-            .retain(|stalled, _| stalled.is_some() && *stalled != place);
+    pub fn progress(&self, part: ScanPart) {
+        self.0.lock().retain(|stalled, _| stalled.is_some() && *stalled != part);
     }
 
     /// Forgets all: the scan has ended, or another one begins.
@@ -35,11 +33,11 @@ impl Stalls {
 
     /// The stall to report; one that names a collection, if there is any.
     pub fn first(&self) -> Option<StreamProblem> {
-        self.0.lock().last_key_value().map(|(_, fault)| fault.clone())
+        self.0.lock().last_key_value().map(|(_, problem)| problem.clone())
     }
 }
 
-/// The fault of a collection whose reads always end with this error.
+/// The problem of a collection whose reads always end with this error.
 pub(super) fn problem(collection: &str, error: &SourceError) -> StreamProblem {
     let detail = format!("the initial sync makes no progress in {collection}: {error}");
     let cure = match error {

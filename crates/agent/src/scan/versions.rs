@@ -4,7 +4,7 @@ use bson::{Bson, Document, RawDocumentBuf, doc, rawdoc};
 use headwater_model::Ts;
 
 use super::listing::Listing;
-use crate::source::member::numbers;
+use crate::source::member::major_minor;
 use crate::source::{Member, SourceError};
 
 /// The schema of users and roles since MongoDB 3.0.
@@ -34,11 +34,13 @@ pub async fn compatibility(node: &Member, after: Option<Ts>) -> Result<Compatibi
             "singleBatch": true, "readConcern": concern, "maxTimeMS": BARRIER_MS,
         }
     };
+
     let batch = match node.single_batch("admin", find(after)).await {
         Err(error) if error.is_time_limit() && after.is_some() => node.single_batch("admin", find(None)).await?,
         Err(error) if error.is_unauthorized() => vec![Bson::Document(from_parameter(node).await?)],
         other => other?,
     };
+
     let document = batch.first().and_then(Bson::as_document);
     let document = document.ok_or_else(|| SourceError::answer("there is no featureCompatibilityVersion"))?;
     let version = document.get_str("version").map_err(SourceError::answer)?.to_owned();
@@ -69,7 +71,7 @@ pub(super) async fn rebuild(node: &Member, listing: &Listing) -> Result<Vec<RawD
         .collections
         .values()
         .any(|found| found.namespace.holds_accounts());
-    let has_schema = has_accounts && numbers(&node.version().await?) < NO_AUTH_SCHEMA_SINCE;
+    let has_schema = has_accounts && major_minor(&node.version().await?) < NO_AUTH_SCHEMA_SINCE;
     let schema = has_schema.then(|| rawdoc! { "_id": "authSchema", "currentVersion": AUTH_SCHEMA });
     Ok(schema.into_iter().chain([compatibility]).collect())
 }

@@ -5,7 +5,7 @@ use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, rawdoc};
 use headwater_oplog::raw;
 
 use crate::source::SourceError;
-use crate::source::member::numbers;
+use crate::source::member::major_minor;
 
 /// The document for a view, or for the view of a time series; `None` for anything else. The view of a time series whose
 /// buckets are gone has no options, so its document cannot be rebuilt.
@@ -16,6 +16,7 @@ pub fn document(db: &str, item: &RawDocument, server_version: &str) -> Result<Op
     let empty = RawDocumentBuf::new();
     let options = item.get_document("options").unwrap_or(&empty);
     let id = format!("{db}.{name}");
+
     let mut view = match item.get_str("type").unwrap_or("collection") {
         "view" => {
             let on = options.get_str("viewOn").map_err(SourceError::answer)?;
@@ -32,6 +33,7 @@ pub fn document(db: &str, item: &RawDocument, server_version: &str) -> Result<Op
         }
         _ => return Ok(None),
     };
+
     if let Ok(collation) = options.get_document("collation") {
         view.append(cstr!("collation"), collation);
     }
@@ -42,7 +44,7 @@ fn unpack(series: &RawDocument, server_version: &str) -> Result<RawDocumentBuf, 
     const KEPT: [&[u8]; 3] = [b"timeField", b"metaField", b"bucketMaxSpanSeconds"];
     let stage = raw::filtered(series.as_bytes(), |field| KEPT.contains(&field.name)).map_err(SourceError::answer)?;
     let mut stage = RawDocumentBuf::from_bytes(stage).map_err(SourceError::answer)?;
-    if numbers(server_version) < (6, 0) {
+    if major_minor(server_version) < (6, 0) {
         stage.append(cstr!("exclude"), RawArrayBuf::new());
     }
     Ok(stage)

@@ -14,7 +14,7 @@ use crate::capacity::BATCH_OPEN_FOR;
 struct Report {
     set: ReplicaSetId,
     request: PollRequest,
-    written: Instant,
+    created_at: Instant,
 }
 
 impl Report {
@@ -22,14 +22,14 @@ impl Report {
         Report {
             set: set.clone(),
             request,
-            written: Instant::now(),
+            created_at: Instant::now(),
         }
     }
 
     /// The service takes a report for the present state, so each attempt updates its times.
     fn aged(&self, now_ms: i64) -> PollRequest {
         PollRequest {
-            source_silent_ms: self.request.source_silent_ms + self.written.elapsed().as_millis() as u64,
+            source_silent_ms: self.request.source_silent_ms + self.created_at.elapsed().as_millis() as u64,
             clock_ms: self.request.clock_ms.map(|_| now_ms),
             ..self.request.clone()
         }
@@ -79,18 +79,21 @@ impl Service {
             let count = batch.len().min(limits::POLLS_PER_BATCH);
             Vec::from_iter(batch.drain(..count))
         };
+
         let body = || {
             // A stream that gave up may have sent a newer report since.
             waiting.retain(|(_, stream)| !stream.is_closed());
             if waiting.is_empty() {
                 return Err(RequestError::invalid("no stream waits for the batch"));
             }
+
             let now_ms = self.host.clock.now_ms();
             let polls = waiting
                 .iter()
                 .map(|(report, _)| (report.set.clone(), report.aged(now_ms)));
             json(&PollBatch { polls: polls.collect() })
         };
+
         let Ok(PollReplies { replies }) = self.call_with(Queue::Reports, "/agent/v1/polls", JSON, body).await else {
             return;
         };

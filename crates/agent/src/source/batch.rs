@@ -58,20 +58,25 @@ impl Batch {
 
     /// The documents, in order.
     pub fn documents(&self) -> Result<impl Iterator<Item = Result<&RawDocument, SourceError>>, SourceError> {
-        let elements = raw::elements(self.slices()?.as_bytes());
+        let elements = raw::elements(self.array()?.as_bytes());
         Ok(elements.map(|item| RawDocument::from_bytes(document(item)?).map_err(SourceError::answer)))
     }
 
-    /// The documents, in pieces of at most `most` bytes or a single document. No piece is empty.
-    pub fn pieces(&self, most: usize) -> Result<Vec<Piece>, SourceError> {
-        let (mut pieces, mut spans, mut bytes) = (Vec::new(), Vec::new(), 0);
+    /// The documents, in pieces of at most `max_bytes` bytes or a single document. No piece is empty.
+    pub fn pieces(&self, max_bytes: usize) -> Result<Vec<Piece>, SourceError> {
+        let mut pieces = Vec::new();
+        let mut spans = Vec::new();
+        let mut bytes = 0;
         let mut close = |spans: Vec<Span>, bytes: usize| {
-            let reply = self.reply.clone();
-            pieces.extend((bytes > 0).then_some(Piece { reply, spans, bytes }));
+            if bytes > 0 {
+                let reply = self.reply.clone();
+                pieces.push(Piece { reply, spans, bytes });
+            }
         };
-        for item in raw::elements(self.slices()?.as_bytes()) {
+
+        for item in raw::elements(self.array()?.as_bytes()) {
             let document = document(item)?;
-            if bytes + document.len() > most {
+            if bytes + document.len() > max_bytes {
                 let next = Vec::with_capacity(spans.len());
                 close(std::mem::replace(&mut spans, next), std::mem::take(&mut bytes));
             }
@@ -79,6 +84,7 @@ impl Batch {
             spans.push(start as u32..(start + document.len()) as u32);
             bytes += document.len();
         }
+
         close(spans, bytes);
         Ok(pieces)
     }
@@ -88,7 +94,7 @@ impl Batch {
         reply.get_document("cursor").map_err(SourceError::answer)
     }
 
-    fn slices(&self) -> Result<&RawArray, SourceError> {
+    fn array(&self) -> Result<&RawArray, SourceError> {
         let cursor = self.cursor()?;
         let batch = cursor
             .get_array("firstBatch")
@@ -112,13 +118,16 @@ fn document<'a>(item: Result<Element<'a>, BsonError>) -> Result<&'a [u8], Source
 impl Piece {
     /// A copy of these documents.
     pub fn of(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Piece {
-        let (mut reply, mut spans) = (Vec::new(), Vec::new());
+        let mut reply = Vec::new();
+        let mut spans = Vec::new();
         for document in documents {
             let start = reply.len() as u32;
             reply.extend_from_slice(document.as_bytes());
             spans.push(start..reply.len() as u32);
         }
-        let (bytes, reply) = (reply.len(), reply.into());
+
+        let bytes = reply.len();
+        let reply = reply.into();
         Piece { reply, spans, bytes }
     }
 

@@ -51,11 +51,12 @@ struct Cursor {
 impl Connect for Driver {
     async fn connect(&self, uri: &str) -> Result<Arc<dyn Servers>, SourceError> {
         let redactor = Arc::new(Redactor::of_uri(uri));
-        let redacted = |e: mongodb::error::Error| SourceError::of_driver(&e, &redactor);
+        let redacted = |error: mongodb::error::Error| SourceError::of_driver(&error, &redactor);
         let parsed = ConnectionString::parse(uri).map_err(SourceError::Uri)?;
         for remark in parsed.warnings() {
             tracing::info!("the source's connection string: {remark}");
         }
+
         let mut options = parsed.options().await.map_err(redacted)?;
         options.app_name = Some("headwater-agent".to_owned());
         options.server_selection_timeout = Some(SELECT_WITHIN);
@@ -63,6 +64,7 @@ impl Connect for Driver {
         options.max_pool_size = Some(CONNECTIONS);
         options.max_idle_time.get_or_insert(IDLE_FOR);
         parsed.compress_if_remote(&mut options).await;
+
         let create = |options| std::future::ready(headwater_mongo::client(options)).boxed();
         let Connection { client, pinned } = route::connect(&options, &create).await.map_err(|error| match error {
             ConnectError::Unusable(message) => SourceError::Uri(redactor.clean(&message)),
@@ -71,6 +73,7 @@ impl Connect for Driver {
         if let Some(pinned) = &pinned {
             tracing::info!("reading only from the server in the connection string: {pinned}");
         }
+
         let direct = pinned.is_some() || options.direct_connection == Some(true);
         Ok(Arc::new(Deployment {
             client,
@@ -109,6 +112,7 @@ impl Deployment {
         let Some(tagged) = self.reading.tagged_only() else {
             return;
         };
+
         let options = RunCommandOptions::builder()
             .selection_criteria(SelectionCriteria::ReadPreference(tagged))
             .build();
@@ -134,12 +138,15 @@ impl Servers for Deployment {
         if *to == Target::Secondary {
             self.tags_detected.get_or_init(|| self.detect_tags()).await;
         }
+
         let options = RunCommandOptions::builder()
             .selection_criteria(criteria(to, &self.reading))
             .build();
         let db = self.client.database(db);
         let running = db.run_command(command).with_options(options);
-        running.await.map_err(|e| SourceError::of_driver(&e, &self.redactor))
+        running
+            .await
+            .map_err(|error| SourceError::of_driver(&error, &self.redactor))
     }
 
     async fn cursor(
@@ -156,7 +163,9 @@ impl Servers for Deployment {
             .build();
         let db = self.client.database(db);
         let running = db.run_raw_cursor_command(command).with_options(options).batch();
-        let cursor = running.await.map_err(|e| SourceError::of_driver(&e, &self.redactor))?;
+        let cursor = running
+            .await
+            .map_err(|error| SourceError::of_driver(&error, &self.redactor))?;
         Ok(Box::new(Cursor {
             cursor,
             redactor: self.redactor.clone(),

@@ -26,7 +26,7 @@ pub enum SourceError {
     /// The connection string cannot be used.
     #[error("the connection string cannot be used: {0}")]
     Uri(String),
-    /// The server is overloaded and refuses work for a while.
+    /// The server is overloaded and rejects work for a while.
     #[error("the source is overloaded and rejects requests for now: {0}")]
     Overloaded(String),
     /// No answer, or no connection.
@@ -154,7 +154,7 @@ impl SourceError {
         self.is(KEY_NOT_FOUND) || self.is(CAPPED_POSITION_LOST) || self.is(FOREIGN_TOKEN)
     }
 
-    /// The fault to report when retries did not help.
+    /// The problem to report when retries did not help.
     pub fn to_problem(&self) -> StreamProblem {
         match self {
             SourceError::Login(_) => StreamProblem::Refused {

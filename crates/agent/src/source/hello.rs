@@ -55,6 +55,7 @@ impl Hello {
         let position = |name: &str| last_write.and_then(|write| optime(write.get_document(name).ok()?));
         let process = reply.get_document("topologyVersion");
         let process = process.and_then(|version| version.get_object_id("processId")).ok();
+
         Hello {
             set: text("setName"),
             awaits_set: flag("isreplicaset"),

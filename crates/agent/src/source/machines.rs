@@ -21,10 +21,9 @@ pub(crate) async fn of_members(source: &Source, node: &Member, hello: &Hello) ->
     };
 
     let answers = tokio::time::timeout(ANSWERS_WITHIN, join_all(others.iter().map(marks))).await;
-    let all = answers
-        .ok()
-        .and_then(|others| others.into_iter().chain([Some(first)]).collect::<Option<Vec<_>>>());
-    all.unwrap_or_default()
+    let Ok(mut machines) = answers else { return Vec::new() };
+    machines.push(Some(first));
+    machines.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default()
 }
 
 async fn marks(node: &Member) -> Option<MachineMarks> {

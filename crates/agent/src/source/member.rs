@@ -51,7 +51,9 @@ impl Member {
     /// Runs a query whose small result comes in a single batch, and returns that.
     pub async fn single_batch(&self, db: &str, find: Document) -> Result<Vec<Bson>, SourceError> {
         let reply = self.command(db, find).await?;
-        let batch = reply.get_document("cursor").and_then(|c| c.get_array("firstBatch"));
+        let batch = reply
+            .get_document("cursor")
+            .and_then(|cursor| cursor.get_array("firstBatch"));
         batch.cloned().map_err(SourceError::answer)
     }
 
@@ -81,7 +83,7 @@ impl Member {
         command: RawDocumentBuf,
         server_version: &str,
     ) -> Result<Batches, SourceError> {
-        if numbers(server_version) >= RAW_DATA_SINCE {
+        if major_minor(server_version) >= RAW_DATA_SINCE {
             let mut raw = command.clone();
             raw.append(cstr!("rawData"), true);
             match self.batches(db, raw, None).await {
@@ -122,6 +124,7 @@ impl Member {
                 doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false },
             )
             .await?;
+
         let databases = reply.get_array("databases").map_err(SourceError::answer)?;
         let names = databases
             .iter()
@@ -195,7 +198,7 @@ impl Member {
 const RAW_DATA_SINCE: (u32, u32) = (8, 3);
 
 /// The first two numbers of a server version; 0 for one that is missing.
-pub fn numbers(server_version: &str) -> (u32, u32) {
+pub fn major_minor(server_version: &str) -> (u32, u32) {
     let mut numbers = server_version.split('.').map(|number| number.parse().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
@@ -247,7 +250,11 @@ mod tests {
 
     #[test]
     fn versions_are_compared_by_their_numbers() {
-        assert!(numbers("8.3.0-rc1") >= RAW_DATA_SINCE && numbers("9.0.4") >= RAW_DATA_SINCE);
-        assert!(numbers("8.2.11") < RAW_DATA_SINCE && numbers("8.0.30") < RAW_DATA_SINCE && numbers("") < (4, 0));
+        assert!(major_minor("8.3.0-rc1") >= RAW_DATA_SINCE && major_minor("9.0.4") >= RAW_DATA_SINCE);
+        assert!(
+            major_minor("8.2.11") < RAW_DATA_SINCE
+                && major_minor("8.0.30") < RAW_DATA_SINCE
+                && major_minor("") < (4, 0)
+        );
     }
 }

@@ -19,7 +19,7 @@ pub enum ReadConcern {
 }
 
 impl ReadConcern {
-    fn concern(self) -> Document {
+    fn to_document(self) -> Document {
         doc! { "level": if self == ReadConcern::Local { "local" } else { "majority" } }
     }
 }
@@ -37,11 +37,11 @@ impl Member {
         &self,
         filter: Document,
         direction: i32,
-        sight: ReadConcern,
+        read_concern: ReadConcern,
     ) -> Result<Option<Optime>, SourceError> {
         let find = doc! {
             "find": "oplog.rs", "filter": filter, "sort": { "$natural": direction }, "limit": 1,
-            "singleBatch": true, "projection": { "ts": 1, "t": 1 }, "readConcern": sight.concern(),
+            "singleBatch": true, "projection": { "ts": 1, "t": 1 }, "readConcern": read_concern.to_document(),
         };
         let batch = self.single_batch("local", find).await?;
         match batch.first().and_then(|entry| entry.as_document()) {
@@ -53,8 +53,8 @@ impl Member {
     }
 
     /// The newest entry. With a local read, there may still be holes before it.
-    pub async fn newest(&self, sight: ReadConcern) -> Result<Optime, SourceError> {
-        self.one_entry(doc! {}, -1, sight)
+    pub async fn newest(&self, read_concern: ReadConcern) -> Result<Optime, SourceError> {
+        self.one_entry(doc! {}, -1, read_concern)
             .await?
             .ok_or_else(|| SourceError::answer("the oplog is empty"))
     }
@@ -105,16 +105,18 @@ impl Member {
 
     async fn reach_while_it_advances(&self, ts: Ts, longest_stall: Duration) -> Result<Optime, SourceError> {
         let began = tokio::time::Instant::now();
-        let (mut last, mut advanced) = (None, began);
+        let mut last = None;
+        let mut advanced_at = began;
         loop {
             let newest = self.newest(ReadConcern::Majority).await?;
             if newest.ts >= ts {
                 return Ok(newest);
             }
+
             if last.replace(newest) != Some(newest) {
-                advanced = tokio::time::Instant::now();
+                advanced_at = tokio::time::Instant::now();
             }
-            if began.elapsed() >= REACH_WITHIN || advanced.elapsed() >= longest_stall {
+            if began.elapsed() >= REACH_WITHIN || advanced_at.elapsed() >= longest_stall {
                 return Err(SourceError::Lost(format!(
                     "the majority-committed point of {} stays at {} and does not reach {ts}",
                     self.address(),
@@ -130,7 +132,7 @@ impl Member {
         let command = doc! {
             "find": "oplog.rs", "filter": { "ts": { "$gte": bson::Timestamp::from(ts) } },
             "tailable": true, "awaitData": true, "batchSize": batch_entries as i32,
-            "readConcern": ReadConcern::Majority.concern(),
+            "readConcern": ReadConcern::Majority.to_document(),
         };
         let command = RawDocumentBuf::try_from(&command).map_err(SourceError::answer)?;
         self.batches("local", command, Some(AWAIT_DATA)).await

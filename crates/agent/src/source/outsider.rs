@@ -10,9 +10,9 @@ use headwater_mongo::{ConnectionString, lookalikes, topology};
 use super::{Connect, Hello, Member, Source, SourceError};
 use crate::context::StreamError;
 
-/// The fault for a connection string that led to no member. The driver ignores such servers, so a lone one is asked directly.
+/// The problem for a connection string that led to no member. The driver ignores such servers, so a lone one is asked directly.
 pub(crate) async fn explain(error: SourceError, connect: &dyn Connect, uri: &str, timeout: Duration) -> StreamError {
-    let asked = async {
+    let ask_directly = async {
         let parsed = ConnectionString::parse(uri).ok().filter(|parsed| !parsed.is_srv())?;
         let [host] = parsed.hosts() else { return None };
         let direct = headwater_mongo::direct_uri(uri, host);
@@ -21,26 +21,26 @@ pub(crate) async fn explain(error: SourceError, connect: &dyn Connect, uri: &str
     };
 
     if topology::names_outsider(&error.to_string())
-        && let Some((node, hello)) = asked.await
+        && let Some((node, hello)) = ask_directly.await
         && hello.set.is_none()
         && !hello.router
     {
-        return fault(&node, &hello, uri).await;
+        return diagnose(&node, &hello, uri).await;
     }
     error.into()
 }
 
-/// The fault for a server whose `hello` names no set.
-pub(crate) async fn fault(node: &Member, hello: &Hello, uri: &str) -> StreamError {
+/// The problem for a server whose `hello` names no set.
+pub(crate) async fn diagnose(node: &Member, hello: &Hello, uri: &str) -> StreamError {
     // Other products often answer like a standalone server, but cannot be converted.
     let build = node.command("admin", doc! { "buildInfo": 1 }).await;
-    if let Some(why) = build.as_ref().ok().and_then(lookalikes::by_build) {
-        return StreamError::refused(why, lookalikes::FIX);
+    if let Some(reason) = build.as_ref().ok().and_then(lookalikes::by_build) {
+        return StreamError::refused(reason, lookalikes::FIX);
     }
 
     let parsed = match ConnectionString::parse(uri) {
         Ok(parsed) => parsed,
-        Err(fault) => return SourceError::Uri(fault).into(),
+        Err(error) => return SourceError::Uri(error).into(),
     };
     let reply = node.command("admin", doc! { "getCmdLineOpts": 1 }).await.ok();
     let options = reply.as_ref().and_then(|reply| reply.get_document("parsed").ok());
@@ -52,7 +52,7 @@ pub(crate) async fn fault(node: &Member, hello: &Hello, uri: &str) -> StreamErro
 
     let listed = match node.command("admin", doc! { "replSetGetStatus": 1 }).await {
         Err(error) if error.is_not_initiated() => {
-            // This often passes by itself, so it must not reject a new connection string as a refusal would.
+            // This often passes by itself, so it is not reported as `Refused`, which would reject a new connection string.
             let steps = steps.initiate();
             let text = format!("the server's replica set is not initiated; if it is to be the only member, {steps}");
             return SourceError::Lost(text).into();

@@ -7,11 +7,11 @@ use headwater_mongo::provider::Provider;
 use headwater_protocol::agent::StreamProblem;
 
 use super::error::SourceError;
-use super::member::{Member, numbers};
+use super::member::{Member, major_minor};
 
 /// The built-in roles with which everything is backed up.
 const ROLES: [&str; 2] = ["backup", "clusterMonitor"];
-/// The role for reading a shard without a mongos. Shards of MongoDB 8.0 and later refuse that without it, as soon as
+/// The role for reading a shard without a mongos. Shards of MongoDB 8.0 and later reject that without it, as soon as
 /// their cluster has a second shard; before 8.0 it may not exist.
 const SHARD_ROLE: &str = "directShardOperations";
 const SHARD_ROLE_SINCE: (u32, u32) = (8, 0);
@@ -27,7 +27,7 @@ pub async fn of_login(node: &Member) -> Result<Option<BTreeSet<String>>, SourceE
     Ok(has_user.then(|| privileges.map(ToString::to_string).collect()))
 }
 
-/// The fault for a missing privilege. What cannot be asked without it is left out of the text.
+/// The problem to report for a missing privilege. Details that the server does not reveal are left out of its text.
 pub async fn missing(what: &str, node: &Member) -> StreamProblem {
     let status = node.command("admin", doc! { "connectionStatus": 1 }).await;
     let hello = node.hello().await.ok();
@@ -40,7 +40,7 @@ pub async fn missing(what: &str, node: &Member) -> StreamProblem {
 
 /// The roles that the source must grant.
 fn roles(is_shard: bool, server_version: &str) -> Vec<&'static str> {
-    let needs_more = is_shard && numbers(server_version) >= SHARD_ROLE_SINCE;
+    let needs_more = is_shard && major_minor(server_version) >= SHARD_ROLE_SINCE;
     ROLES.into_iter().chain(needs_more.then_some(SHARD_ROLE)).collect()
 }
 
@@ -52,6 +52,7 @@ fn problem(what: &str, status: &Document, is_shard: bool, version: &str, provide
         .and_then(|info| info.get_array("authenticatedUsers"));
     let user = users.ok().and_then(|users| users.first()?.as_document());
     let user = user.and_then(|user| Some((user.get_str("user").ok()?, user.get_str("db").ok()?)));
+
     let detail = match user {
         Some((name, db)) => format!("user {name:?} of database {db:?} lacks permission to {what}"),
         None => format!("without authentication the agent lacks permission to {what}"),
@@ -72,6 +73,7 @@ fn hosted_cure(provider: Provider, is_shard: bool, roles: &[&str]) -> String {
         }
         Provider::DigitalOcean | Provider::Ionos => "the roles readAnyDatabase and clusterMonitor",
     });
+
     if !roles.contains(&SHARD_ROLE) {
         return grant;
     }

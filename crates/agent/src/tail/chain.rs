@@ -48,6 +48,7 @@ pub fn link(
         count: run.slice.count,
     };
     let frame = frame::seal(FrameKind::OplogSlice, &header, &run.slice.payload)?;
+
     let checksum = Frame::open(FrameKind::OplogSlice, frame.clone())?.checksum();
     let tip = TailOrder {
         after: run.last,
@@ -65,12 +66,16 @@ pub async fn seal(
     links: mpsc::Sender<SealedSlice>,
 ) -> Result<(), Stop> {
     while let Some(run) = runs.recv().await {
-        let (set, incarnation, previous) = (ctx.set.clone(), ctx.incarnation, tip);
+        let set = ctx.set.clone();
+        let incarnation = ctx.incarnation;
+        let previous = tip;
         let sealed = ctx
             .host
             .blocking(move || link(&set, incarnation, &previous, &run))
             .await;
-        let sealed = sealed.map_err(|e| StreamError::Reopen(format!("an oplog slice cannot be sealed: {e}")))?;
+        let sealed =
+            sealed.map_err(|error| StreamError::Reopen(format!("an oplog slice cannot be sealed: {error}")))?;
+
         tip = sealed.tip.clone();
         if links.send(sealed).await.is_err() {
             break;

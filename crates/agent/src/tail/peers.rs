@@ -17,25 +17,25 @@ struct Gap {
     until: Optime,
 }
 
-/// Where the tail continues if `only` has lost the entry `after`, as `detail` describes.
+/// Where the tail continues if `member` has lost the entry `after`, as `detail` describes.
 pub(super) async fn locate(
-    only: &Member,
+    member: &Member,
     hello: &Hello,
     after: Optime,
     detail: String,
 ) -> Result<ResumePoint, SourceError> {
-    let until = only.oldest().await?;
+    let until = member.oldest().await?;
     if until.ts <= after.ts {
         // The member has another history, to which no entries lead.
         return Ok(ResumePoint::Lost(detail));
     }
 
-    let set_id = only.set_id().await?;
+    let set_id = member.set_id().await?;
     let gap = Gap { set_id, after, until };
-    let addresses = only.peers(hello).await?;
+    let addresses = member.peers(hello).await?;
     let mut answers = FuturesUnordered::new();
     for address in &addresses {
-        answers.push(ask(only, address, &gap));
+        answers.push(ask(member, address, &gap));
     }
 
     let mut outcome = ResumePoint::Lost(detail.clone());
@@ -50,8 +50,8 @@ pub(super) async fn locate(
 }
 
 /// The peer at an address if it can fill the gap, and `None` if it never will.
-async fn ask(only: &Member, address: &str, gap: &Gap) -> Result<Option<Member>, SourceError> {
-    let peer = only.connect_beside(address).await?;
+async fn ask(member: &Member, address: &str, gap: &Gap) -> Result<Option<Member>, SourceError> {
+    let peer = member.connect_beside(address).await?;
     if peer.set_id().await? != gap.set_id {
         return Ok(None);
     }

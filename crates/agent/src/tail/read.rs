@@ -21,7 +21,7 @@ use super::resume_point::{self, ResumeCheck, ResumePoint};
 use super::waits::{Content, Waits};
 use super::width::{Load, Width};
 use crate::capacity;
-use crate::context::{StreamContext, StreamError};
+use crate::context::{Demand, StreamContext, StreamError};
 use crate::slicer::{ClosedSlice, Slicer};
 use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError};
@@ -31,7 +31,7 @@ use crate::source::{Member, SourceError};
 const SILENCE: Duration = Duration::from_secs(15);
 /// If a server is this much further behind than the primary, another one is chosen; in seconds of the source's clock.
 const LAG_MAX_SECS: u32 = 30;
-/// Failures in a row before a fault is reported.
+/// Failures in a row before a problem is reported.
 const TROUBLE_AFTER: u32 = 3;
 /// Failures in a row before the source is connected to again. The driver forgets a member that left the set for a
 /// moment, and if it knows none any more, it never looks for them again.
@@ -39,8 +39,9 @@ const RECONNECT_AFTER: u32 = 3;
 
 /// How long to gather entries: what the service asks for, within the limits for how far a backup may be behind.
 pub fn slice_age(asked_ms: Option<u64>) -> Duration {
-    let (own, most) = (limits::OPLOG_SLICE_MAX_AGE_MS, limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS);
-    Duration::from_millis(asked_ms.unwrap_or(own).clamp(own, most))
+    let shortest = limits::OPLOG_SLICE_MAX_AGE_MS;
+    let longest = limits::OPLOG_SLICE_MAX_AGE_CHOSEN_MS;
+    Duration::from_millis(asked_ms.unwrap_or(shortest).clamp(shortest, longest))
 }
 
 /// Reads entries after `after` without end. Runs go to `out`; when it is full, reading waits.
@@ -55,26 +56,28 @@ pub async fn run(
         last: after,
         has_announced: false,
         width: Width::new(&ctx.budget.wide_tails),
-        cutter: RunSplitter::new(slice_age),
+        splitter: RunSplitter::new(slice_age),
         out,
     };
+
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut primary_first = false;
     loop {
         let before = reader.last;
         let paused = reader.follow(primary_first).await;
         // The source may be gone for good, and then the agent has the only copy of these entries.
-        let rest = reader.cutter.flush();
+        let rest = reader.splitter.flush();
         reader.send(rest).await;
         if reader.last > before {
             backoff.reset();
         }
-        let why = match paused {
+
+        let reason = match paused {
             Ok(Pause::GapFilled) => continue,
-            Ok(Pause::Behind(why)) => why,
-            Ok(Pause::Overtaken(why)) => {
+            Ok(Pause::Behind(reason)) => reason,
+            Ok(Pause::Overtaken(reason)) => {
                 primary_first = true;
-                why
+                reason
             }
             Ok(Pause::OtherVersion(version)) => {
                 return Err(StreamError::Reopen(format!("the source runs MongoDB {version} now")).into());
@@ -83,16 +86,18 @@ pub async fn run(
             Ok(Pause::Lost(detail)) => return Err(StreamError::Fault(StreamProblem::OplogLost { detail }).into()),
             Err(error) if error.is_unauthorized() => {
                 let (node, _) = ctx.source.reader().await?;
-                let fault = crate::source::privileges::missing("read the oplog", &node).await;
-                return Err(StreamError::Fault(fault).into());
+                let problem = crate::source::privileges::missing("read the oplog", &node).await;
+                return Err(StreamError::Fault(problem).into());
             }
             Err(error) if backoff.failures() >= RECONNECT_AFTER => return Err(error.into()),
             Err(error) => error.to_string(),
         };
+
         let wait = backoff.after_failure(ctx.host.entropy.number());
-        tracing::warn!(set = %ctx.set, after = %reader.last, "the tail was interrupted: {why}");
+        tracing::warn!(set = %ctx.set, after = %reader.last, "the tail was interrupted: {reason}");
         if backoff.failures() >= TROUBLE_AFTER {
-            ctx.status.set_problem(Some(StreamProblem::Unreachable { detail: why }));
+            ctx.status
+                .set_problem(Some(StreamProblem::Unreachable { detail: reason }));
         }
         tokio::time::sleep(wait).await;
     }
@@ -131,7 +136,7 @@ struct Reader<'a> {
     /// Whether an entry has carried the filter. The entries before may be those of an agent with another one.
     has_announced: bool,
     width: Width<'a>,
-    cutter: RunSplitter,
+    splitter: RunSplitter,
     out: mpsc::Sender<Run>,
 }
 
@@ -158,9 +163,9 @@ impl Reader<'_> {
                 );
                 self.read(peer, Some(until)).await
             }
-            ResumePoint::Wait(why) => Ok(Pause::Behind(why)),
-            ResumePoint::Unknown(why) if self.ctx.status.peer_wait.keep_waiting(self.last, Instant::now()) => {
-                Ok(Pause::Behind(why))
+            ResumePoint::Wait(reason) => Ok(Pause::Behind(reason)),
+            ResumePoint::Unknown(reason) if self.ctx.status.peer_wait.keep_waiting(self.last, Instant::now()) => {
+                Ok(Pause::Behind(reason))
             }
             ResumePoint::Unknown(detail) | ResumePoint::Lost(detail) => Ok(Pause::Lost(detail)),
         }
@@ -170,24 +175,23 @@ impl Reader<'_> {
     async fn read(&mut self, node: Member, until: Option<Optime>) -> Result<Pause, SourceError> {
         let mut batch_entries = self.width.batch_entries();
         let mut batches = node.tail(self.last.ts, batch_entries).await?;
-        let mut joined = false;
+        // A new cursor must begin with the last entry that was read. Only that proves that no entry is missing.
+        let mut is_continuous = false;
         let mut demand = self.ctx.status.demand.subscribe();
-        let (mut heard, mut compared) = (Instant::now(), Instant::now());
+        let mut heard_at = Instant::now();
+        let mut compared_at = Instant::now();
+
         loop {
             if batch_entries != self.width.batch_entries() {
                 // The driver fixes the size of batches when it opens a cursor.
                 batch_entries = self.width.batch_entries();
                 batches = node.tail(self.last.ts, batch_entries).await?;
-                joined = false;
+                is_continuous = false;
             }
-            self.cutter.slicer.set_target(self.width.slice_bytes());
-            self.cutter.waits = Waits {
-                may_hold_noops: self.ctx.may_hold_noops,
-                of_many_streams: capacity::noop_wait(self.ctx.service.streams(), &self.ctx.settings),
-                demand: *demand.borrow_and_update(),
-                ..self.cutter.waits
-            };
-            let batch = match self.cutter.due() {
+            self.configure_splitter(*demand.borrow_and_update());
+
+            // `None` means that the open run is due before the next batch has come.
+            let batch = match self.splitter.due() {
                 Some(due) => tokio::select! {
                     batch = batches.next() => Some(batch),
                     () = tokio::time::sleep_until(due) => None,
@@ -196,19 +200,21 @@ impl Reader<'_> {
                 None => Some(batches.next().await),
             };
             let Some(batch) = batch else {
-                let rest = self.cutter.flush();
+                let rest = self.splitter.flush();
                 self.send(rest).await;
                 continue;
             };
             let Some(batch) = batch? else {
                 return Ok(Pause::Behind(format!("{} closed the cursor", node.address())));
             };
-            let (mut taken, mut entries) = (false, 0);
+
+            let mut has_new_entries = false;
+            let mut entries = 0;
             for entry in batch.documents()? {
                 entries += 1;
                 let entry = entry?;
                 let at = position(entry)?;
-                if !joined {
+                if !is_continuous {
                     // The oplog may have been truncated after the check and before the cursor was opened.
                     if resume_point::judge(self.last, Some(at), None) != ResumeCheck::Here {
                         return Ok(Pause::Behind(format!(
@@ -217,10 +223,11 @@ impl Reader<'_> {
                             self.last
                         )));
                     }
-                    joined = true;
+                    is_continuous = true;
                     self.ctx.status.set_problem(None);
                     continue;
                 }
+
                 if at.ts <= self.last.ts {
                     return Err(SourceError::Answer(format!(
                         "entry {at} came after entry {}",
@@ -232,38 +239,36 @@ impl Reader<'_> {
                 {
                     return Ok(Pause::OtherVersion(version));
                 }
-                taken = true;
+
+                has_new_entries = true;
                 let entry = self.filtered(entry.as_bytes()).map_err(SourceError::answer)?;
-                if let Some(run) = self.cutter.close_if_full(entry.len()) {
+                if let Some(run) = self.splitter.close_if_full(entry.len()) {
                     self.send(Some(run)).await;
                 }
                 self.last = at;
-                if let Some(run) = self.cutter.add(at, &entry) {
+                if let Some(run) = self.splitter.add(at, &entry) {
                     self.send(Some(run)).await;
                 }
                 if until == Some(at) {
                     return Ok(Pause::GapFilled);
                 }
             }
-            if taken {
-                heard = Instant::now();
+
+            if has_new_entries {
+                heard_at = Instant::now();
                 self.ctx.status.source_at(self.last);
-            } else if heard.elapsed() > SILENCE {
-                if let Some(why) = self.overtaken(&node).await? {
-                    return Ok(Pause::Overtaken(why));
+            } else if heard_at.elapsed() > SILENCE {
+                if let Some(reason) = self.overtaken(&node).await? {
+                    return Ok(Pause::Overtaken(reason));
                 }
-                heard = Instant::now();
+                heard_at = Instant::now();
             }
-            if compared.elapsed() > SILENCE {
-                // Without a primary to compare with, no better server is known.
-                if let Ok(Some(why)) = self.lags(&node).await {
-                    return Ok(Pause::Overtaken(why));
+
+            if compared_at.elapsed() > SILENCE {
+                if let Some(pause) = self.check_lag_and_version(&node).await {
+                    return Ok(pause);
                 }
-                // A downgrade changes the programs after the compatibility version, and a patch release writes no entry at all.
-                if let Ok(Some(version)) = self.ctx.source.changed_version(&self.ctx.server_version).await {
-                    return Ok(Pause::OtherVersion(version));
-                }
-                compared = Instant::now();
+                compared_at = Instant::now();
             }
 
             let load = Load {
@@ -272,10 +277,33 @@ impl Reader<'_> {
                 has_queue: self.ctx.status.unacknowledged.load(Ordering::Relaxed) > super::READ_AHEAD,
                 streams: self.ctx.service.streams(),
             };
-            let rest = self.cutter.close_if_due(self.width.is_full(load));
+            let rest = self.splitter.close_if_due(self.width.is_full(load));
             self.width.adapt(load);
             self.send(rest).await;
         }
+    }
+
+    /// Sets the size and the age at which runs are closed.
+    fn configure_splitter(&mut self, demand: Demand) {
+        self.splitter.slicer.set_target(self.width.slice_bytes());
+        self.splitter.waits = Waits {
+            may_hold_noops: self.ctx.may_hold_noops,
+            of_many_streams: capacity::noop_wait(self.ctx.service.streams(), &self.ctx.settings),
+            demand,
+            ..self.splitter.waits
+        };
+    }
+
+    /// A reason to stop reading that the entries themselves do not show.
+    async fn check_lag_and_version(&self, node: &Member) -> Option<Pause> {
+        // Without a primary to compare with, no better server is known.
+        if let Ok(Some(reason)) = self.lags(node).await {
+            return Some(Pause::Overtaken(reason));
+        }
+
+        // A downgrade changes the programs after the compatibility version, and a patch release writes no entry at all.
+        let version = self.ctx.source.changed_version(&self.ctx.server_version).await;
+        version.ok().flatten().map(Pause::OtherVersion)
     }
 
     /// The entry as it is stored.
@@ -290,16 +318,18 @@ impl Reader<'_> {
             Some(wanted) => filter::apply(wanted, entry)?,
             None => entry.into(),
         };
+
         if let Some(wanted) = wanted
             && !self.has_announced
         {
-            (entry, self.has_announced) = (filter::announce(wanted, &entry)?.into(), true);
+            entry = filter::announce(wanted, &entry)?.into();
+            self.has_announced = true;
         }
         Ok(entry)
     }
 
     /// The primary; `None` if the tail cannot change to it. The poll then reports how far the only member is behind.
-    async fn other_choice(&self) -> Result<Option<Member>, SourceError> {
+    async fn reachable_primary(&self) -> Result<Option<Member>, SourceError> {
         match self.ctx.source.primary().await {
             Err(SourceError::NoPrimary(_)) => Ok(None),
             found => found.map(|(primary, _)| Some(primary)),
@@ -309,29 +339,33 @@ impl Reader<'_> {
     /// A server that is isolated from the others keeps answering with nothing. Asks the primary whether there are newer
     /// entries.
     async fn overtaken(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        let Some(primary) = self.other_choice().await? else {
+        let Some(primary) = self.reachable_primary().await? else {
             return Ok(None);
         };
+
         let newest = primary.newest(ReadConcern::Majority).await?;
-        Ok((newest.ts > self.last.ts).then(|| {
-            format!(
-                "{} has nothing after {}, {} is at {newest}",
-                node.address(),
-                self.last,
-                primary.address()
-            )
-        }))
+        if newest.ts <= self.last.ts {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "{} has nothing after {}, {} is at {newest}",
+            node.address(),
+            self.last,
+            primary.address()
+        )))
     }
 
     /// A server that is slow, or delayed on purpose, keeps sending entries, but old ones. Compares it with the primary.
     async fn lags(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        let Some(primary) = self.other_choice().await? else {
+        let Some(primary) = self.reachable_primary().await? else {
             return Ok(None);
         };
+
         let here = node.newest(ReadConcern::Majority).await?;
         let there = primary.newest(ReadConcern::Majority).await?;
         let lag = there.ts.seconds().saturating_sub(here.ts.seconds());
-        let (node, primary) = (node.address(), primary.address());
+        let node = node.address();
+        let primary = primary.address();
         Ok((lag > LAG_MAX_SECS).then(|| format!("{node} is {lag} s behind {primary}")))
     }
 
@@ -424,7 +458,7 @@ impl RunSplitter {
     fn close_if_due(&mut self, batch_is_full: bool) -> Option<Run> {
         let ends_backlog = std::mem::replace(&mut self.has_backlog, batch_is_full) && !batch_is_full;
         let is_due = ends_backlog || self.due().is_some_and(|due| due <= Instant::now());
-        is_due.then(|| self.flush()).flatten()
+        if is_due { self.flush() } else { None }
     }
 
     fn flush(&mut self) -> Option<Run> {

@@ -70,6 +70,7 @@ pub(super) async fn read_around(node: &Member, after: Optime) -> Result<ResumeCh
     } else {
         None
     };
+
     Ok(match judge(after, first, newest) {
         // An oplog that is too small loses its oldest entries first.
         ResumeCheck::Gone(_) if node.oldest().await?.ts <= after.ts => ResumeCheck::Gone(format!(
@@ -86,20 +87,21 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
     } else {
         source.reader().await?
     };
-    let first_look = read_around(&preferred, after).await?;
-    let detail = match first_look {
+
+    let first_check = read_around(&preferred, after).await?;
+    let detail = match first_check {
         ResumeCheck::Here => return Ok(ResumePoint::At(preferred)),
         ResumeCheck::Behind => format!("{} is not yet at {after}", preferred.address()),
         ResumeCheck::Gone(ref detail) => format!("at {}: {detail}", preferred.address()),
     };
     if source.is_direct() {
-        return match first_look {
+        return match first_check {
             ResumeCheck::Gone(_) => peers::locate(&preferred, &hello, after, detail).await,
             _ => Ok(ResumePoint::Wait(detail)),
         };
     }
 
-    let mut primary_lost = hello.primary && matches!(first_look, ResumeCheck::Gone(_));
+    let mut primary_lost = hello.primary && matches!(first_check, ResumeCheck::Gone(_));
     for address in hello
         .members
         .iter()
@@ -115,6 +117,7 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
             Err(error) => tracing::warn!(member = %address, "cannot be asked for the oplog position: {error}"),
         }
     }
+
     Ok(if primary_lost {
         ResumePoint::Lost(detail)
     } else {

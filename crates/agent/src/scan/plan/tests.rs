@@ -120,7 +120,7 @@ fn stretches_touch_each_other_and_are_known_from_any_one_stored_slice() {
     );
     let resume = parts[0].resume(&ScanPosition::Natural(Some(token())), DocumentCount::default());
     assert!(
-        read(&resume.get_array("bounds").unwrap()[0]).is_err(),
+        from_hex(&resume.get_array("bounds").unwrap()[0]).is_err(),
         "older agents must not continue"
     );
     let stored = [progress(0, 4, resume, true)];
