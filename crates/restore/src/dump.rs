@@ -1,6 +1,6 @@
 //! Exports that the original mongorestore reads: an archive stream, or a directory made from one.
 //!
-//! The documents are those of the restored instant, with the oplog applied, so there is no `oplog.bson`. mongorestore 100.5.3 or
+//! The documents are those of the point in time, with the oplog applied, so there is no `oplog.bson`. mongorestore 100.5.3 or
 //! newer restores every kind of collection, 100.3.1 all but clustered and time-series ones.
 //!
 //! The module `archive` describes archives. A directory has two files for each collection:

@@ -31,21 +31,23 @@ pub fn without_expiry(mut chosen: Chosen) -> Chosen {
 }
 
 fn expiries(item: &Item) -> impl Iterator<Item = String> {
-    let data = item
-        .data
-        .as_ref()
-        .filter(|_| matches!(item.kind, Kind::Collection | Kind::TimeSeries));
+    let data = match item.kind {
+        Kind::Collection | Kind::TimeSeries => item.data.as_ref(),
+        _ => None,
+    };
+
     let of_collection = data.and_then(|data| {
         let field = match data.options.get_document("timeseries") {
             Ok(timeseries) => timeseries.get_str("timeField").unwrap_or_default(),
             Err(_) => "_id",
         };
-        Some(after(data.options.get(OPTION)?, field))
+        Some(describe_expiry(data.options.get(OPTION)?, field))
     });
+
     // The index of a clustered collection repeats the expiry of the collection: report it once.
     let is_own = |index: &&Document| !index.contains_key("clustered");
     let indexes = data.into_iter().flat_map(|data| data.indexes.iter()).filter(is_own);
-    let of_indexes = indexes.filter_map(|index| Some(after(index.get(OPTION)?, first_field(index)?)));
+    let of_indexes = indexes.filter_map(|index| Some(describe_expiry(index.get(OPTION)?, first_field(index)?)));
     of_collection.into_iter().chain(of_indexes)
 }
 
@@ -53,11 +55,12 @@ fn first_field(index: &Document) -> Option<&str> {
     index.get_document("key").ok()?.keys().next().map(String::as_str)
 }
 
-fn after(seconds: &Bson, field: &str) -> String {
+fn describe_expiry(seconds: &Bson, field: &str) -> String {
     let seconds = create::number(seconds).unwrap_or(0);
     const UNITS: [(i64, &str); 4] = [(86_400, "day"), (3600, "hour"), (60, "minute"), (1, "second")];
     let is_whole = |(size, _): &&(i64, &str)| seconds >= *size && seconds % size == 0;
     let (size, unit) = UNITS.iter().find(is_whole).unwrap_or(&(1, "second"));
+
     let number = seconds / size;
     let plural = if number == 1 { "" } else { "s" };
     format!("documents are deleted {number} {unit}{plural} after {field}")

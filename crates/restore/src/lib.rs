@@ -1,5 +1,7 @@
 //! Writes a point in time, as `headwater_point` reads it, to a server, a dump or a data directory.
 //!
+//! Begin with [`load`], whose header lists the steps of a restore.
+//!
 //! * [`expiry`]: which collections delete documents by their age.
 //! * [`reconcile`]: compares what a target got with the plan (pure).
 //! * [`read_back`]: compares the documents at a target with those that were sent.

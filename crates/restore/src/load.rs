@@ -1,9 +1,9 @@
 //! Restores into a running MongoDB.
 //!
 //! Order, and what breaks if it is changed:
-//! 1. The target is checked and all names are claimed before anything is written, so that a refusal leaves no trace.
+//! 1. The target is checked and all names are claimed before anything is written, so that a rejection leaves no trace.
 //! 2. All collections of a round (see `schedule`) are created and the cursor is saved before any document is written. So a resumed
-//!    load knows which collections are its own, and refuses those that another client created meanwhile instead of dropping them.
+//!    load knows which collections are its own, and rejects those that another client created meanwhile instead of dropping them.
 //! 3. Documents are written into collections without secondary indexes, several collections and batches at once. Capped
 //!    collections take one batch after the other, because their order is part of the data.
 //! 4. Each collection is counted, or read back, before its indexes are built and its expiry is switched on: a TTL index or
@@ -12,7 +12,7 @@
 //!    Its search indexes follow at once.
 //! 6. Views follow; settings, users and roles come last, so that no application works on half a database.
 //!
-//! A fault of one collection costs only that one: the others are completed, and the error lists the state of each.
+//! An error of one collection costs only that one: the others are completed, and the error lists the state of each.
 //!
 //! Every write waits for a majority of the target's members, but for a minute at most: then the load ends as if the target could
 //! not be reached. The [`Cursor`] records how far each collection is, and a load that gets its cursor back continues there.
@@ -97,7 +97,7 @@ pub struct Settings {
     pub writers: usize,
     /// Collections that are loaded at once.
     pub collections: usize,
-    /// Whether collections that exist at the target are replaced. Otherwise they make the load refuse.
+    /// Whether collections that exist at the target are replaced. Otherwise they make the load fail.
     pub drop: bool,
     /// Whether a replacement may be built under a temporary name. A daemon before feature level 3 could not resume that.
     pub sets_aside: bool,
@@ -108,11 +108,11 @@ pub struct Settings {
     pub source_version: String,
     /// Whether collections keep their UUIDs. All shards of a cluster must have the same ones.
     pub keep_uuids: bool,
-    /// Whether definitions that the target refuses are left out and reported. Otherwise a refusal ends the load.
+    /// Whether definitions that the target rejects are left out and reported. Otherwise a rejection ends the load.
     pub leaves_out: bool,
     /// Whether every document is read back. Otherwise they are counted. The cursor gets the findings.
     pub reads_back: bool,
-    /// `host:port` of the source's members. A target among them is refused; empty to allow it.
+    /// `host:port` of the source's members. A target among them is rejected; empty to allow it.
     pub source_hosts: Vec<String>,
 }
 
@@ -220,28 +220,25 @@ async fn load_unboxed(
     let resumed = cursor != Cursor::default();
     let (documents, bytes) = cursor.amount();
     observer.progress(Step::Preparing, documents, bytes);
+
     let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
     let Schedule {
         items, rounds, groups, ..
     } = schedule(chosen, &survey, settings, &cursor);
-    let mut remarks = Vec::from_iter(chosen.remarks.iter().cloned().chain(survey.staying(chosen)));
+    let mut remarks = chosen.remarks.clone();
+    remarks.extend(survey.leftovers_remark(chosen));
+
+    // Only the first attempt can list the target's search indexes, since they vanish with the replaced collections.
     if !resumed {
-        let own = Endangered::at(target, &survey, chosen, settings).await?;
-        remarks.extend(own.doubt().map(|doubt| format!("it is not known {doubt}")));
-        cursor.search_indexes = own.indexes;
+        let endangered = Endangered::at(target, &survey, chosen, settings).await?;
+        remarks.extend(endangered.doubt().map(|doubt| format!("it is not known {doubt}")));
+        cursor.search_indexes = endangered.indexes;
     }
-    let (wanted, of_search) = search_indexes::wanted(&cursor.search_indexes, chosen);
-    remarks.extend(of_search);
-    let (mut search, outcomes) = (SearchIndexes::new(wanted), Outcomes::default());
-    for (item, making) in items.iter().filter(|(item, _)| needs_a_name(item)) {
-        if !survey.has(item) {
-            outcomes.record_absence(&item.to);
-        }
-        cursor.claim(&item.to, making.name != item.to);
-        for (what, why) in &making.left_out {
-            cursor.leave_out(what.clone(), why.clone());
-        }
-    }
+    let (wanted, search_remarks) = search_indexes::wanted(&cursor.search_indexes, chosen);
+    remarks.extend(search_remarks);
+    let mut search = SearchIndexes::new(wanted);
+
+    let outcomes = claim_names(&items, &survey, &mut cursor);
     let load = Load {
         source,
         target,
@@ -250,33 +247,49 @@ async fn load_unboxed(
         survey: &survey,
         writers: Semaphore::new(settings.writers.max(1)),
         resumed,
-        ledger: ProgressStore::new(cursor, observer),
+        progress: ProgressStore::new(cursor, observer),
         outcomes,
         items,
     };
-    load.ledger.persist().await?;
-    load.collections(&rounds, &groups, &mut search).await?;
-    let views = load
-        .items
-        .iter()
-        .enumerate()
-        .filter(|(_, (item, _))| matches!(item.kind, Kind::View(_)));
-    // One at a time, since the server checks each view against all others.
-    for (at, _) in views {
-        load.each(&[at], Step::Indexes, |item, making| load.view(item, making))
-            .await?;
+    load.progress.persist().await?;
+
+    load.load_collections(&rounds, &groups, &mut search).await?;
+    // One view at a time, since the server checks each against all others.
+    for (index, (item, _)) in load.items.iter().enumerate() {
+        if matches!(item.kind, Kind::View(_)) {
+            load.for_each_item(&[index], Step::Indexes, |item, plan| load.create_view(item, plan))
+                .await?;
+        }
     }
     load.search_indexes(&mut search, true).await?;
-    if load.outcomes.first().is_none() {
+
+    if load.outcomes.first_error().is_none() {
         let done = async {
             load.server_settings().await?;
             load.accounts().await
         };
         load.isolate(None, Step::Indexes, done.await)?;
     }
+
     load.finish(chosen, search, remarks).await
 }
 
+/// Enters the name of every collection and view in the cursor. The result knows which of these names are free.
+fn claim_names(items: &[(&Item, CreatePlan)], survey: &Survey, cursor: &mut Cursor) -> Outcomes {
+    let outcomes = Outcomes::default();
+    for (item, plan) in items.iter().filter(|(item, _)| needs_a_name(item)) {
+        if !survey.has(item) {
+            outcomes.record_absence(&item.to);
+        }
+        cursor.claim(&item.to, plan.name != item.to);
+        for (what, reason) in &plan.left_out {
+            cursor.leave_out(what.clone(), reason.clone());
+        }
+    }
+    outcomes
+}
+
+/// One attempt of a load. The submodules implement its steps.
 struct Load<'a> {
     source: &'a dyn Source,
     target: &'a Target,
@@ -286,13 +299,13 @@ struct Load<'a> {
     writers: Semaphore,
     /// Whether an earlier attempt may have written something.
     resumed: bool,
-    ledger: ProgressStore<'a>,
+    progress: ProgressStore<'a>,
     outcomes: Outcomes,
     items: Vec<(&'a Item, CreatePlan)>,
 }
 
 impl Load<'_> {
-    async fn collections(
+    async fn load_collections(
         &self,
         rounds: &[Round],
         groups: &BTreeMap<Namespace, Namespace>,
@@ -304,13 +317,13 @@ impl Load<'_> {
                     if number > 0 {
                         self.wait_for_space(round).await?;
                     }
-                    self.round(round, groups).await?;
+                    self.load_round(round, groups).await?;
                 }
-                // The cause of a fault may hit the next collection too, which would then be lost as well.
-                Round::DropFirst(_) if self.outcomes.first().is_some() => {}
+                // The cause of an error may hit the next collection too, which would then be lost as well.
+                Round::DropFirst(_) if self.outcomes.first_error().is_some() => {}
                 Round::DropFirst(group) => {
                     if self.rehearse_all(group).await? {
-                        self.round(group, groups).await?;
+                        self.load_round(group, groups).await?;
                     }
                 }
             }
@@ -319,42 +332,54 @@ impl Load<'_> {
         Ok(())
     }
 
-    async fn round(&self, round: &[usize], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadError> {
-        self.ledger.step(Step::Documents);
-        self.each(round, Step::Documents, |item, making| self.begin(item, making))
+    /// Takes some collections, given as indexes into `items`, through all steps.
+    async fn load_round(&self, round: &[usize], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadError> {
+        self.progress.step(Step::Documents);
+        self.for_each_item(round, Step::Documents, |item, plan| self.create_collection(item, plan))
             .await?;
-        self.ledger.persist().await?;
-        self.each(round, Step::Documents, |item, making| self.documents(item, making))
+        self.progress.persist().await?;
+
+        self.for_each_item(round, Step::Documents, |item, plan| self.load_documents(item, plan))
             .await?;
         // From here on documents may expire. Save the cursor, so that a resumed load neither counts nor writes any of them again.
-        self.ledger.persist().await?;
-        self.ledger.step(Step::Indexes);
-        self.each(round, Step::Indexes, |item, making| self.indexes(item, making))
+        self.progress.persist().await?;
+
+        self.progress.step(Step::Indexes);
+        self.for_each_item(round, Step::Indexes, |item, plan| self.build_indexes(item, plan))
             .await?;
-        self.each(round, Step::Indexes, |item, making| self.limits(item, making))
+        self.for_each_item(round, Step::Indexes, |item, plan| self.apply_limits(item, plan))
             .await?;
-        self.ledger.step(Step::Verifying);
-        self.each(round, Step::Verifying, |item, making| self.verify(item, making))
+
+        self.progress.step(Step::Verifying);
+        self.for_each_item(round, Step::Verifying, |item, plan| self.verify(item, plan))
             .await?;
         if self.settings.drop {
             // A resumed load does not look at a collection that was renamed, so it must find what was left out of it.
-            self.ledger.persist().await?;
+            self.progress.persist().await?;
         }
-        let (mut grouped, single): (Vec<usize>, Vec<usize>) =
-            round.iter().partition(|at| groups.contains_key(&self.items[**at].0.to));
-        self.each(&single, Step::Indexes, |item, making| self.replace(item, making))
+
+        self.replace_round(round, groups).await
+    }
+
+    /// Gives the complete collections of a round their final names.
+    async fn replace_round(&self, round: &[usize], groups: &BTreeMap<Namespace, Namespace>) -> Result<(), LoadError> {
+        let (mut grouped, single): (Vec<usize>, Vec<usize>) = round
+            .iter()
+            .partition(|index| groups.contains_key(&self.items[**index].0.to));
+        self.for_each_item(&single, Step::Indexes, |item, plan| self.replace(item, plan))
             .await?;
-        // One at a time, so that a fault stops the rest of its group. The server is strictest with the encrypted collection.
-        grouped.sort_by_key(|at| !self.items[*at].0.is_encrypted());
-        for at in grouped {
-            let own = groups.get(&self.items[at].0.to);
+
+        // One at a time, so that an error stops the rest of its group. The server is strictest with the encrypted collection.
+        grouped.sort_by_key(|index| !self.items[*index].0.is_encrypted());
+        for index in grouped {
+            let group_name = groups.get(&self.items[index].0.to);
             let group: Vec<_> = groups
                 .iter()
-                .filter(|(_, first)| Some(*first) == own)
+                .filter(|(_, first)| Some(*first) == group_name)
                 .map(|(name, _)| name)
                 .collect();
-            self.each(&[at], Step::Indexes, |item, making| {
-                self.replace_with(item, making, &group)
+            self.for_each_item(&[index], Step::Indexes, |item, plan| {
+                self.replace_with(item, plan, &group)
             })
             .await?;
         }
@@ -363,67 +388,70 @@ impl Load<'_> {
 
     /// Waits until the server has deleted the files of the collections that were replaced, if the next round needs that space.
     async fn wait_for_space(&self, round: &[usize]) -> Result<(), LoadError> {
-        let items = || round.iter().map(|at| self.items[*at].0);
+        let items = || round.iter().map(|index| self.items[*index].0);
         let bytes: u64 = items()
             .filter_map(|item| item.data.as_ref())
             .map(|data| data.bytes)
             .sum();
-        let (began, db) = (Instant::now(), items().next().map(|item| item.to.db.as_str()));
+
+        let began = Instant::now();
+        let db = items().next().map(|item| item.to.db.as_str());
         while began.elapsed() < FILES_GO_WITHIN && free_bytes(self.target, db).await?.is_some_and(|free| free < bytes) {
             tokio::time::sleep(SPACE_EVERY).await;
         }
         Ok(())
     }
 
-    /// Runs `act` for those of some items that are neither done nor failed, several at once.
-    async fn each<'s, F>(
+    /// Runs `act` for those of the given items that are neither done nor failed, several at once.
+    async fn for_each_item<'s, F>(
         &'s self,
-        some: &[usize],
+        item_indexes: &[usize],
         step: Step,
         act: impl Fn(&'s Item, &'s CreatePlan) -> F,
     ) -> Result<(), LoadError>
     where
         F: Future<Output = Result<(), LoadError>>,
     {
-        let mut waiting = some.iter();
-        let mut under_way = FuturesUnordered::new();
+        let mut waiting = item_indexes.iter();
+        let mut running = FuturesUnordered::new();
         let mut outcome = Ok(());
         loop {
             // After a general failure no new collection is started, but those in progress are finished.
             while outcome.is_ok()
-                && under_way.len() < self.settings.collections.max(1)
-                && let Some(at) = waiting.next()
+                && running.len() < self.settings.collections.max(1)
+                && let Some(index) = waiting.next()
             {
-                let (item, making) = &self.items[*at];
-                let is_done = matches!(self.ledger.stage(&item.to), Some(Stage::Done { .. }));
+                let (item, plan) = &self.items[*index];
+                let is_done = matches!(self.progress.stage(&item.to), Some(Stage::Done { .. }));
                 if !is_done && !self.outcomes.has_failed(&item.to) {
-                    let acting = act(item, making);
-                    under_way.push(async move { self.isolate(Some(&item.to), step, acting.await) });
+                    let acting = act(item, plan);
+                    running.push(async move { self.isolate(Some(&item.to), step, acting.await) });
                 }
             }
-            match under_way.next().await {
+
+            match running.next().await {
                 Some(result) => outcome = outcome.and(result),
                 None => return outcome,
             }
         }
     }
 
-    /// Records the fault of one part, so that the load goes on without it. Returns only a general one.
+    /// Records the error of one part, so that the load goes on without it. Returns only a general one.
     fn isolate(&self, name: Option<&Namespace>, step: Step, result: Result<(), LoadError>) -> Result<(), LoadError> {
         match result {
             Err(error @ LoadError::Differs { .. }) => {
                 self.outcomes.record_error(name, Step::Verifying, error);
                 Ok(())
             }
-            Err(fault) if !fault.is_general() => {
-                self.outcomes.record_error(name, step, fault);
+            Err(error) if !error.is_general() => {
+                self.outcomes.record_error(name, step, error);
                 Ok(())
             }
             other => other,
         }
     }
 
-    /// The fault for a refused definition. It only counts as one that can be left out if this load can report omissions at the
+    /// The error for a rejected definition. It only counts as one that can be left out if this load can report omissions at the
     /// end.
     fn definition_error(&self, what: &str, error: &mongodb::error::Error) -> LoadError {
         if self.settings.leaves_out {
@@ -433,40 +461,47 @@ impl Load<'_> {
         }
     }
 
+    /// The stage of what has the item's final name; `None` if the item still has its temporary name, or was left out.
+    fn visible_stage(&self, item: &Item, plan: &CreatePlan) -> Option<Stage> {
+        let stage = self.progress.stage(&item.to)?;
+        let has_final_name = plan.name == item.to || matches!(stage, Stage::Done { .. });
+        if has_final_name && !self.progress.is_left_out(&item.to.to_string()) {
+            Some(stage)
+        } else {
+            None
+        }
+    }
+
+    /// Saves the cursor, and compares what was written with the plan. Fails if any part has failed.
     async fn finish(
         self,
         chosen: &Chosen,
         search: SearchIndexes,
         mut remarks: Vec<String>,
     ) -> Result<Loaded, LoadError> {
-        self.ledger.persist().await?;
-        if let Some((step, first)) = self.outcomes.first() {
-            self.ledger.step(step);
+        self.progress.persist().await?;
+        if let Some((step, first)) = self.outcomes.first_error() {
+            self.progress.step(step);
             let named = self.items.iter().filter(|(item, _)| item.kind != Kind::AuthSchema);
-            let states = self.outcomes.states(named.map(|(item, making)| {
-                let stage = self
-                    .ledger
-                    .stage(&item.to)
-                    .filter(|stage| making.name == item.to || matches!(stage, Stage::Done { .. }));
-                (
-                    &item.to,
-                    stage.filter(|_| !self.ledger.is_left_out(&item.to.to_string())),
-                )
-            }));
+            let stages = named.map(|(item, plan)| (&item.to, self.visible_stage(item, plan)));
+            let states = self.outcomes.states(stages);
             return Err(LoadError::Partial {
                 first: Box::new(first),
                 states,
             });
         }
-        let (mut collections, mut written, mut left_out) = (Vec::new(), Written::default(), self.ledger.left_out());
+
+        let mut collections = Vec::new();
+        let mut written = Written::default();
+        let mut left_out = self.progress.left_out();
         let names = names_in(self.target, &databases(chosen)).await?;
-        for (item, making) in &self.items {
-            remarks.extend(making.remarks.iter().cloned());
-            if self.ledger.is_left_out(&item.to.to_string()) {
+        for (item, plan) in &self.items {
+            remarks.extend(plan.remarks.iter().cloned());
+            if self.progress.is_left_out(&item.to.to_string()) {
                 continue;
             }
             // Its indexes or accounts were compared with the target's before it was done.
-            let Some(Stage::Done { documents, bytes }) = self.ledger.stage(&item.to) else {
+            let Some(Stage::Done { documents, bytes }) = self.progress.stage(&item.to) else {
                 continue;
             };
             if !needs_a_name(item) || item.is_view_on_buckets() || names.contains(&item.to) {
@@ -476,16 +511,18 @@ impl Load<'_> {
                 to: item.to.clone(),
                 documents,
                 bytes,
-                indexes: making.indexes.len() as u64,
+                indexes: plan.indexes.len() as u64,
             });
         }
-        for (index, why) in search.tried {
-            match why {
-                Some(why) => left_out.push(format!("{index}: {why}")),
+
+        for (index, reason) in search.tried {
+            match reason {
+                Some(reason) => left_out.push(format!("{index}: {reason}")),
                 None => written.add(&index),
             }
         }
-        remarks.extend(self.ledger.warnings());
+
+        remarks.extend(self.progress.warnings());
         Ok(Loaded {
             collections,
             remarks,
@@ -496,6 +533,6 @@ impl Load<'_> {
 }
 
 /// Whether the item becomes a collection of its own, with documents.
-fn is_own(item: &Item) -> bool {
+fn is_user_collection(item: &Item) -> bool {
     matches!(item.kind, Kind::Collection | Kind::TimeSeries)
 }

@@ -116,14 +116,18 @@ pub struct Findings {
 impl Findings {
     /// How many collections differ.
     pub fn differing(&self) -> usize {
-        self.collections.iter().filter(|one| one.difference.is_some()).count()
+        self.collections
+            .iter()
+            .filter(|collection| collection.difference.is_some())
+            .count()
     }
 
-    /// The report for users. Its verdict is true only if something differs, or everything was read.
+    /// The report for users. Its verdict is meaningful only if something differs, or everything was read.
     pub fn report(mut self) -> ReadBackReport {
         let differing = self.differing();
-        // A long list is cut at its end.
-        self.collections.sort_by_key(|one| one.difference.is_none());
+        // The collections that differ come first, since `shortened` cuts off the end of a long list.
+        self.collections
+            .sort_by_key(|collection| collection.difference.is_none());
 
         ReadBackReport {
             verdict: if differing == 0 {
@@ -133,7 +137,7 @@ impl Findings {
             },
             target_version: Vec::from_iter(self.versions).join(", "),
             read_ms: self.read_ms,
-            documents: self.collections.iter().map(|one| one.documents).sum(),
+            documents: self.collections.iter().map(|collection| collection.documents).sum(),
             collections_read: self.collections.len() as u64,
             collections_differing: differing as u64,
             collections: self.collections,

@@ -68,22 +68,24 @@ pub async fn rebuild(
         ..settings.clone()
     };
     let resumed = cursor != Cursor::default();
-    let whole = ClusterLoad::new(cursor, observer);
+    let progress = ClusterLoad::new(cursor, observer);
     observer.progress(Step::Preparing, 0, 0);
-    let members = judge(old, new, &settings, resumed).await?;
+    let members = prepare_members(old, new, &settings, resumed).await?;
     // Save the cursor: a resumed restore then knows that whatever it finds at the targets is its own.
-    whole.persist().await?;
+    progress.persist().await?;
+
     let shards = stream::iter(&old.shards).map(|(owned, chosen)| {
-        let (whole, settings) = (&whole, &settings);
+        let progress = &progress;
+        let settings = &settings;
         async move {
             let target = target_of(new, owned.shard())?;
-            let observer = whole.of_shard(owned.shard());
+            let observer = progress.of_shard(owned.shard());
             load(
                 owned,
                 chosen,
                 target,
                 settings,
-                whole.cursor_of(owned.shard()),
+                progress.cursor_of(owned.shard()),
                 &observer,
             )
             .await
@@ -91,28 +93,31 @@ pub async fn rebuild(
     });
     let shards = shards.buffer_unordered(SHARDS_AT_ONCE);
     let shards: Vec<Loaded> = shards.try_collect().await?;
-    let of_plan = Loaded {
+    let initial = Loaded {
         remarks: old.planned.remarks.clone(),
         ..Loaded::default()
     };
-    let mut loaded = shards.into_iter().fold(of_plan, joined);
-    let accounts = whole.of_shard(CONFIG_SERVERS);
-    let on_config = load(
+    let mut loaded = shards.into_iter().fold(initial, joined);
+
+    let config_observer = progress.of_shard(CONFIG_SERVERS);
+    let config_load = load(
         &*old.catalog.config,
         &old.config_chosen,
         &new.config,
         &settings,
-        whole.cursor_of(CONFIG_SERVERS),
-        &accounts,
+        progress.cursor_of(CONFIG_SERVERS),
+        &config_observer,
     );
-    loaded = joined(loaded, on_config.await?);
-    whole.step(Step::Indexes);
+    loaded = joined(loaded, config_load.await?);
+
+    progress.step(Step::Indexes);
     tables::write(&old.catalog, &new.config, &members, &mut loaded).await?;
     let all: Vec<&Target> = new.shards.values().chain([&new.config]).collect();
     loaded
         .left_out
         .extend(copy_parameters(&*old.catalog.config, &all).await?);
     loaded.written.add(&Namespace::new("config", PARAMETERS));
+
     join(new, &members).await?;
     // Older servers write shard versions differently. They read the tables at the first request of a mongos.
     if release(&members.config.version) >= Some((6, 0)) {
@@ -123,9 +128,10 @@ pub async fn rebuild(
         settle::record_several_shards(new).await?;
     }
     loaded.remarks.extend(settle::fill_placement_history(&new.config).await);
-    whole.step(Step::Verifying);
+
+    progress.step(Step::Verifying);
     verify(new, &members).await?;
-    whole.persist().await?;
+    progress.persist().await?;
     loaded.left_out = reconcile(&old.planned, &loaded.written, loaded.left_out);
     Ok(loaded)
 }
@@ -133,11 +139,11 @@ pub async fn rebuild(
 /// The name under which the cursor of the config servers' users is saved. No shard can have it.
 const CONFIG_SERVERS: &str = "/config";
 
-fn joined(mut all: Loaded, one: Loaded) -> Loaded {
-    all.collections.extend(one.collections);
-    all.remarks.extend(one.remarks);
-    all.left_out.extend(one.left_out);
-    all.written.join(one.written);
+fn joined(mut all: Loaded, member: Loaded) -> Loaded {
+    all.collections.extend(member.collections);
+    all.remarks.extend(member.remarks);
+    all.left_out.extend(member.left_out);
+    all.written.join(member.written);
     all
 }
 
@@ -161,7 +167,13 @@ struct Members {
     shards: BTreeMap<String, Member>,
 }
 
-async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed: bool) -> Result<Members, LoadError> {
+/// Checks that the targets can form the cluster, and gives them the feature compatibility version of the source.
+async fn prepare_members(
+    old: &OldCluster,
+    new: &NewCluster,
+    settings: &Settings,
+    resumed: bool,
+) -> Result<Members, LoadError> {
     let fcv = crate::load::prepare::source_fcv(&*old.catalog.config).await?;
     let needed = fcv.as_deref().unwrap_or(&settings.source_version);
     let config = Member::of(&new.config).await?;
@@ -170,30 +182,33 @@ async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed:
         shards.insert(CONFIG_SHARD.to_owned(), config.clone());
     }
     let names = shards.keys().chain(new.shards.keys());
-    refuse(
+    fail_if_unfit(
         &new.config,
         freshness::check_target_config_servers(&config, names, resumed),
     )?;
+
     for (name, target) in &new.shards {
         let member = Member::of(target).await?;
-        refuse(target, freshness::check_target_shard(&member, name, resumed))?;
+        fail_if_unfit(target, freshness::check_target_shard(&member, name, resumed))?;
         if let Some((other, _)) = shards.iter().find(|(_, other)| other.hosts == member.hosts) {
-            refuse(
+            fail_if_unfit(
                 target,
                 Some(format!("shards {other} and {name} cannot be one replica set")),
             )?;
         }
         shards.insert(name.clone(), member);
     }
-    let all = || [(&new.config, &config)].into_iter().chain(pairs(new, &shards));
+
+    let all = || [(&new.config, &config)].into_iter().chain(shard_targets(new, &shards));
     let fcv = release(needed);
     for (target, member) in all() {
-        let why = fcv.and_then(|fcv| too_old(&member.version, fcv).or_else(|| freshness::too_new(member, fcv)));
-        refuse(target, why)?;
+        let reason = fcv.and_then(|fcv| too_old(&member.version, fcv).or_else(|| freshness::too_new(member, fcv)));
+        fail_if_unfit(target, reason)?;
     }
     for (target, member) in all() {
         freshness::set_compatibility(target, member, fcv).await?;
     }
+
     let version = new
         .config
         .run("config", &doc! { "find": "version", "limit": 1 })
@@ -213,7 +228,7 @@ async fn judge(old: &OldCluster, new: &NewCluster, settings: &Settings, resumed:
     })
 }
 
-fn pairs<'a>(
+fn shard_targets<'a>(
     new: &'a NewCluster,
     shards: &'a BTreeMap<String, Member>,
 ) -> impl Iterator<Item = (&'a Target, &'a Member)> {
@@ -222,8 +237,8 @@ fn pairs<'a>(
         .filter_map(|(name, target)| Some((target, shards.get(name)?)))
 }
 
-fn refuse(target: &Target, why: Option<String>) -> Result<(), LoadError> {
-    why.map_or(Ok(()), |why| Err(target.unfit(why)))
+fn fail_if_unfit(target: &Target, reason: Option<String>) -> Result<(), LoadError> {
+    reason.map_or(Ok(()), |reason| Err(target.unfit(reason)))
 }
 
 /// Writes the identity of each shard, which makes it join the cluster.
@@ -253,20 +268,23 @@ async fn verify(new: &NewCluster, members: &Members) -> Result<(), LoadError> {
         what,
         detail: format!("it says {found}"),
     };
+
     for target in [&new.config].into_iter().chain(new.shards.values()) {
         let fcv = target.about().await?.fcv;
         let differs = members.fcv.is_some() && release(&fcv) != members.fcv;
-        let why = format!("its feature compatibility version is {fcv}, unlike that of the source");
-        refuse(target, differs.then_some(why))?;
+        let reason = format!("its feature compatibility version is {fcv}, unlike that of the source");
+        fail_if_unfit(target, differs.then_some(reason))?;
     }
+
     for (name, target) in &new.shards {
         let state = target.run("admin", &doc! { "shardingState": 1 }).await?;
         let joined =
-            state.get_bool("enabled").unwrap_or(false) && state.get_str("shardName").is_ok_and(|is| is == name);
+            state.get_bool("enabled").unwrap_or(false) && state.get_str("shardName").is_ok_and(|actual| actual == name);
         if !joined {
             return Err(refused(format!("to be shard {name}"), &state));
         }
     }
+
     let shards = new
         .config
         .run("config", &doc! { "find": "shards", "batchSize": 1000 })

@@ -1,7 +1,7 @@
 //! Compares what a target got with the plan. Pure.
 //!
-//! Plan and writer choose apart, and the members of a cluster choose once more. So every restore ends with [`reconcile`]: each
-//! namespace, index and account of the plan was written, or is listed as left out.
+//! The plan, the writer and each member of a cluster select their items independently, and could disagree. So every restore ends
+//! with [`reconcile`]: each namespace, index and account of the plan was written, or is listed as left out.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use crate::load::index_of;
 pub struct Written(BTreeSet<String>);
 
 /// The indexes or the accounts of an item.
-fn parts(item: &Item, of: &Chosen) -> Vec<String> {
+fn parts(item: &Item, plan: &Chosen) -> Vec<String> {
     let accounts = |kind: &str| {
-        of.accounts
+        plan.accounts
             .iter()
             .filter(|name| name.starts_with(kind))
             .cloned()
@@ -40,9 +40,9 @@ impl Written {
     }
 
     /// Adds an item with its indexes or accounts.
-    pub(crate) fn add_item(&mut self, item: &Item, of: &Chosen) {
+    pub(crate) fn add_item(&mut self, item: &Item, plan: &Chosen) {
         self.add(&item.to);
-        self.0.extend(parts(item, of));
+        self.0.extend(parts(item, plan));
     }
 
     /// Adds what another member of the cluster got.
@@ -54,13 +54,16 @@ impl Written {
 /// The complete list of omissions, each once and as `what: why`: those of the plan, those that the writer has `reported`, and
 /// whatever else the target lacks.
 pub fn reconcile(plan: &Chosen, written: &Written, reported: Vec<String>) -> Vec<String> {
-    let (mut left_out, mut seen) = ([plan.left_out.clone(), reported].concat(), BTreeSet::new());
+    let mut left_out = [plan.left_out.clone(), reported].concat();
+    let mut seen = BTreeSet::new();
     left_out.retain(|line| seen.insert(line.clone()));
-    // A name may contain the separator too.
+
+    // A name may contain ": " too, so whatever precedes any such separator counts as listed.
     let listed: BTreeSet<&str> = seen
         .iter()
         .flat_map(|line| line.match_indices(": ").map(|(end, _)| &line[..end]))
         .collect();
+
     let mut missing = Vec::new();
     for item in &plan.items {
         let name = item.to.to_string();
@@ -72,8 +75,9 @@ pub fn reconcile(plan: &Chosen, written: &Written, reported: Vec<String>) -> Vec
     }
     missing.extend(plan.search_indexes.iter().map(ToString::to_string));
     missing.retain(|what| !written.0.contains(what) && !listed.contains(what.as_str()));
-    let why = "the plan has it, but the target does not; unless a client has dropped it, report this as a bug";
-    left_out.extend(missing.iter().map(|what| format!("{what}: {why}")));
+
+    let reason = "the plan has it, but the target does not; unless a client has dropped it, report this as a bug";
+    left_out.extend(missing.iter().map(|what| format!("{what}: {reason}")));
     left_out
 }
 

@@ -15,7 +15,7 @@ use super::contents::{Compatibility, Contents, Documents, id_of, version_row, ve
 use super::plan::renamed_sets;
 use crate::load::server_settings::{Acknowledgers, PARAMETERS, rows};
 use crate::rebuild::settle::{CARDINALITY, NO_PLACEMENT_HISTORY};
-use crate::rebuild::tables::{Change, TABLES};
+use crate::rebuild::tables::{TABLES, TableAdapter};
 use crate::rebuild::{OldCluster, identity};
 use crate::reconcile::{Written, reconcile};
 
@@ -27,18 +27,16 @@ struct Cluster<'a> {
     id: Bson,
     /// `SET/HOST,…` of the config servers.
     config: String,
-    tables: Change,
+    adapter: TableAdapter,
 }
 
 impl Sender {
     /// Sends the directories of a cluster. `config` is the name of the config servers' replica set.
     pub async fn cluster(&mut self, old: &OldCluster, config: &str, new: &ClusterHosts) -> Result<(), RequestError> {
         let routing = &old.catalog.routing;
-        let shard_of = |member: &str| {
-            routing
-                .shard_named(member)
-                .filter(|_| member != config)
-                .unwrap_or(CONFIG_SHARD)
+        let shard_of = |member: &str| match routing.shard_named(member) {
+            Some(shard) if member != config => shard,
+            _ => CONFIG_SHARD,
         };
         let hosts = new
             .hosts
@@ -48,22 +46,28 @@ impl Sender {
             .hosts
             .iter()
             .filter(|(member, _)| routing.shards().contains_key(shard_of(member)));
-        let all: Vec<String> = new.hosts.keys().map(|member| new.address(member)).collect();
-        let (at, compatibility) = (Ts::from(self.at), Compatibility::of(&*old.catalog.config).await?);
+        let acknowledgers = shards.map(|(_, hosts)| Acknowledgers::untagged(hosts.len())).collect();
+
+        // The id is not random, so that separate commands give their directories the same one.
+        let at = Ts::from(self.at);
+        let addresses: Vec<String> = new.hosts.keys().map(|member| new.address(member)).collect();
+        let id = ObjectId::from_bytes(derived_id(
+            "cluster",
+            format!("{at} {}", addresses.join(" ")).as_bytes(),
+        ));
+
+        let compatibility = Compatibility::of(&*old.catalog.config).await?;
         let cluster = Cluster {
             old,
             at,
-            id: ObjectId::from_bytes(derived_id("cluster", format!("{at} {}", all.join(" ")).as_bytes())).into(),
+            id: id.into(),
             config: new.address(config),
-            tables: Change::new(
-                &old.catalog,
-                hosts.collect(),
-                compatibility.release,
-                shards.map(|(_, hosts)| Acknowledgers::untagged(hosts.len())).collect(),
-            ),
+            adapter: TableAdapter::new(&old.catalog, hosts.collect(), compatibility.release, acknowledgers),
             compatibility,
         };
-        let (mut written, mut left_out) = (Written::default(), Vec::new());
+
+        let mut written = Written::default();
+        let mut left_out = Vec::new();
         for (member, hosts) in &new.hosts {
             let seed = Seed {
                 name: new.set_of(member).to_owned(),
@@ -78,11 +82,12 @@ impl Sender {
                 self.directory(contents, &old.planned).await?;
             }
         }
-        left_out.extend(cluster.tables.left_out());
+
+        left_out.extend(cluster.adapter.left_out());
         self.left_out = reconcile(&old.planned, &written, left_out);
         self.remarks.extend(renamed_sets(routing, new));
         self.remarks.extend_from_slice(&old.planned.remarks);
-        self.remarks.extend(cluster.tables.warnings());
+        self.remarks.extend(cluster.adapter.warnings());
         if cluster.compatibility.release < (8, 3) {
             self.remarks.push(NO_PLACEMENT_HISTORY.to_owned());
         }
@@ -91,18 +96,23 @@ impl Sender {
 }
 
 impl Cluster<'_> {
+    /// The contents of the directory of one shard, or of the config servers.
     async fn member(&self, shard: &str, seed: Seed) -> Result<Contents<'_>, SourceError> {
-        let (catalog, config) = (&self.old.catalog, &*self.old.catalog.config);
+        let catalog = &self.old.catalog;
+        let config = &*self.old.catalog.config;
         let mut contents = Contents::new(Some(seed.clone()), &self.compatibility)?;
         if let Some((owned, chosen)) = self.old.shards.iter().find(|(owned, _)| owned.shard() == shard) {
             let has_view = |series: &Namespace| series.db == "admin" || catalog.routing.is_primary(shard, series);
             contents.add_chosen(owned, chosen, &has_view).await?;
         }
+
         if !seed.is_config || version_row(config, "shardIdentity").await?.is_some() {
             contents.add_rows(&versions(), [identity(shard, &self.id, &self.config)])?;
         }
+
         let parameters = Namespace::new("config", PARAMETERS);
         contents.add_settings(config, &parameters).await?;
+
         // Early releases of 7.0 do not know this parameter.
         let is_known = self.compatibility.release >= (8, 0)
             || rows(config, &parameters)
@@ -113,6 +123,7 @@ impl Cluster<'_> {
             let row = doc! { "_id": CARDINALITY, "clusterParameterTime": Timestamp::from(self.at), "hasTwoOrMoreShards": true };
             contents.add_rows(&parameters, [row])?;
         }
+
         if seed.is_config {
             contents.add_chosen(config, &self.old.config_chosen, &|_| true).await?;
             contents.add_rows(
@@ -122,7 +133,7 @@ impl Cluster<'_> {
             for table in config.collections() {
                 let Namespace { db, coll } = &table.namespace;
                 if db == "config" && TABLES.contains(&coll.as_str()) {
-                    let rows = Documents::Table(self.tables.table(catalog, coll).await?);
+                    let rows = Documents::Table(self.adapter.table(catalog, coll).await?);
                     contents.add(table.namespace.clone(), &table, rows)?;
                     contents.written.add(&table.namespace);
                 }

@@ -34,7 +34,7 @@ pub(super) async fn version_row(source: &dyn Source, id: &str) -> Result<Option<
 
 /// The feature compatibility version of a source.
 pub(super) struct Compatibility {
-    /// It names no version while that changes, so the writer rejects it.
+    /// The version. During an upgrade or downgrade this is `changing to …`, which the writer of the directory rejects.
     pub text: String,
     pub release: Release,
     row: Option<Document>,
@@ -69,8 +69,8 @@ pub(super) struct Contents<'a> {
     pub written: Written,
 }
 
-fn encoded(of: &Namespace, document: &Document) -> Result<RawDocumentBuf, SourceError> {
-    definitions::encode(document).map_err(|detail| SourceError::malformed(of, detail))
+fn encode(namespace: &Namespace, document: &Document) -> Result<RawDocumentBuf, SourceError> {
+    definitions::encode(document).map_err(|detail| SourceError::malformed(namespace, detail))
 }
 
 impl<'a> Contents<'a> {
@@ -93,9 +93,10 @@ impl<'a> Contents<'a> {
         data: &PointInTimeCollection,
         documents: Documents<'a>,
     ) -> Result<(), SourceError> {
-        // No server checks what it finds in its catalog.
+        // A server does not validate the catalog on which it starts, so the options must already fit its release.
         let (mut options, _) = Features::of_release(self.compatibility.release).options(&data.options, &name);
         options.remove("uuid");
+
         let indexes = data
             .indexes
             .iter()
@@ -103,12 +104,13 @@ impl<'a> Contents<'a> {
             .map(|index| {
                 let mut index = compatible(index);
                 never_expiring(&mut index);
-                encoded(&name, &index)
+                encode(&name, &index)
             });
+
         let definition = Definition {
             namespace: name.clone(),
             uuid: data.uuid,
-            options: encoded(&name, &options)?,
+            options: encode(&name, &options)?,
             indexes: indexes.collect::<Result<_, _>>()?,
         };
         self.collections.insert(name, (definition, documents));
@@ -126,7 +128,7 @@ impl<'a> Contents<'a> {
                 )
             };
             match self.collections.entry(name.clone()).or_insert_with(new) {
-                (_, Documents::Made(made)) => made.push(encoded(name, &row)?),
+                (_, Documents::Made(made)) => made.push(encode(name, &row)?),
                 _ => {
                     return Err(SourceError::malformed(
                         name,
@@ -146,7 +148,8 @@ impl<'a> Contents<'a> {
         has_view: &(dyn Fn(&Namespace) -> bool + Sync),
     ) -> Result<(), SourceError> {
         for item in &chosen.items {
-            let (to, views) = (&item.to, Namespace::new(&item.to.db, "system.views"));
+            let to = &item.to;
+            let views = Namespace::new(&item.to.db, "system.views");
             match (&item.kind, &item.data) {
                 (Kind::View(view), _) => {
                     let mut row = doc! { "_id": to.to_string() };
@@ -174,11 +177,12 @@ impl<'a> Contents<'a> {
         self.written.add(name);
         for row in rows(source, name).await? {
             match set.unsatisfiable(&row) {
-                Some(why) => self.left_out.push(format!("{DEFAULT_CONCERN}: {why}")),
+                Some(reason) => self.left_out.push(format!("{DEFAULT_CONCERN}: {reason}")),
                 None if INTERNAL.contains(&id_of(&row)) => {}
                 None => self.add_rows(name, [row])?,
             }
         }
+
         if name.coll == PARAMETERS {
             let queries = Namespace::new("config", QUERY_SHAPES);
             self.add_rows(&queries, rows(source, &queries).await?)?;
@@ -189,11 +193,11 @@ impl<'a> Contents<'a> {
 
 fn view_of_series(name: &Namespace, options: &Document) -> Result<Option<Document>, SourceError> {
     let form = SeriesForm::Buckets { has_view: true };
-    let series =
-        converted(encoded(name, options)?.as_bytes(), name, form).map_err(|e| SourceError::malformed(name, e))?;
+    let series = converted(encode(name, options)?.as_bytes(), name, form)
+        .map_err(|error| SourceError::malformed(name, error))?;
     series
         .view
         .map(|view| definitions::decode(&view))
         .transpose()
-        .map_err(|e| SourceError::malformed(name, e))
+        .map_err(|error| SourceError::malformed(name, error))
 }

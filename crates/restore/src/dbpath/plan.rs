@@ -38,7 +38,9 @@ pub fn check(topology: &Topology) -> Result<(), String> {
                 .collect(),
         },
     };
-    let (mut seen, mut names) = (BTreeSet::new(), BTreeSet::new());
+
+    let mut addresses = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for (name, hosts) in sets {
         if !names.insert(name) {
             return Err(format!(
@@ -55,21 +57,23 @@ pub fn check(topology: &Topology) -> Result<(), String> {
                 "the replica set {name} needs 1 to {REPLICA_SET_MEMBERS_MAX} members"
             ));
         }
+
         for host in hosts {
             if !is_address(host) {
                 return Err(format!("{host:?} is not a valid member address; write HOST:PORT"));
             }
-            if !seen.insert(host.to_lowercase()) {
+            if !addresses.insert(host.to_lowercase()) {
                 return Err(format!("{host} is named twice; give each member its own host or port"));
             }
         }
     }
+
     let is_local = |host: &String| {
         ["localhost:", "127.", "[::1]"]
             .iter()
             .any(|start| host.starts_with(start))
     };
-    if seen.iter().any(is_local) && !seen.iter().all(is_local) {
+    if addresses.iter().any(is_local) && !addresses.iter().all(is_local) {
         Err("MongoDB rejects a mixture of localhost and other hosts; use names that all members can reach".to_owned())
     } else {
         Ok(())
@@ -84,8 +88,8 @@ fn is_name(text: &str) -> bool {
 fn is_address(text: &str) -> bool {
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    bracketed.map_or(is_name(host), |ip| ip.parse::<Ipv6Addr>().is_ok())
-        && port.parse::<u16>().is_ok_and(|port| port > 0)
+    let is_host = bracketed.map_or(is_name(host), |ip| ip.parse::<Ipv6Addr>().is_ok());
+    is_host && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
 /// A warning for each replica set that gets the name of its shard in place of its own.
@@ -110,11 +114,11 @@ pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePla
         Err(untested) => format!("{untested}; restore with --to-uri"),
     });
     view.feature_compatibility = Some(compatibility);
-    for (to, data) in chosen
-        .items
-        .iter()
-        .filter_map(|item| Some((&item.to, item.data.as_ref()?)))
-    {
+
+    for item in &chosen.items {
+        let Some(data) = &item.data else { continue };
+        let to = &item.to;
+
         for index in data.indexes.iter().filter(|index| !index.contains_key("clustered")) {
             let doubt = definitions::encode(index).ok().and_then(|index| foreseen_doubt(&index));
             let name = index_of(index, to);
@@ -130,6 +134,7 @@ pub async fn foresee(source: &dyn Source, chosen: &Chosen, view: &mut RestorePla
                 None => {}
             }
         }
+
         if data.options.get_document("clusteredIndex").is_ok() && data.options.contains_key("collation") {
             view.unchecked.push(format!(
                 "whether an _id of {to} has text, with which only --to-uri can restore it"

@@ -30,8 +30,11 @@ pub type Frames = mpsc::Sender<Bytes>;
 /// The frames, and a sign of life whenever there was none for a while.
 pub fn with_pauses(frames: mpsc::Receiver<Bytes>) -> impl Stream<Item = Bytes> {
     futures::stream::unfold(frames, |mut frames| async {
-        let next = tokio::time::timeout(PAUSE_AFTER, frames.next()).await;
-        Some((next.unwrap_or_else(|_| Some(stream::pause()))?, frames))
+        let frame = match tokio::time::timeout(PAUSE_AFTER, frames.next()).await {
+            Ok(frame) => frame?,
+            Err(_) => stream::pause(),
+        };
+        Some((frame, frames))
     })
 }
 
@@ -45,16 +48,17 @@ pub struct Sender {
 }
 
 /// A collection whose first documents are read.
-struct Opened<'a> {
+struct OpenCollection<'a> {
     definition: Definition,
     batch: Vec<Row>,
     rest: Option<Box<dyn Rows + 'a>>,
-    /// Of these, only some documents are sent.
+    /// The item, if it holds users or roles. Only the chosen ones among them are sent.
     accounts: Option<&'a Item>,
 }
 
-async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened<'_>, SourceError> {
-    let (mut batch, mut accounts) = (Vec::new(), None);
+async fn open(definition: Definition, documents: Documents<'_>) -> Result<OpenCollection<'_>, SourceError> {
+    let mut batch = Vec::new();
+    let mut accounts = None;
     let mut rest: Option<Box<dyn Rows>> = match documents {
         Documents::Item(source, item) => {
             accounts = item.is_account().then_some(item);
@@ -70,10 +74,11 @@ async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened
             None
         }
     };
+
     if let Some(rest) = &mut rest {
         batch = rest.next_batch().await?;
     }
-    Ok(Opened {
+    Ok(OpenCollection {
         definition,
         batch,
         rest,
@@ -81,7 +86,7 @@ async fn open(definition: Definition, documents: Documents<'_>) -> Result<Opened
     })
 }
 
-impl Opened<'_> {
+impl OpenCollection<'_> {
     /// Empties the batch, and returns the frames that it has filled.
     fn frames(&mut self, batcher: &mut Batcher) -> Vec<Bytes> {
         let is_sent = |row: &Row| self.accounts.is_none_or(|item| should_restore(item, &row.doc));
@@ -120,9 +125,11 @@ impl Sender {
             }),
             _ => None,
         };
+
         let compatibility = Compatibility::of(source).await?;
         let mut contents = Contents::new(seed, &compatibility)?;
         contents.add_chosen(source, chosen, &|_| true).await?;
+
         self.remarks.extend_from_slice(&chosen.remarks);
         self.left_out = reconcile(chosen, &contents.written, contents.left_out.clone());
         self.directory(contents, chosen).await
@@ -143,21 +150,23 @@ impl Sender {
         };
         self.send(stream::directory(&directory).map_err(RequestError::internal)?)
             .await?;
+
         let mut waiting = contents.collections;
         while !waiting.is_empty() {
-            let some = std::iter::from_fn(|| waiting.pop_first()).take(OPENED_AT_ONCE);
-            let some: Vec<_> = some
+            let group = std::iter::from_fn(|| waiting.pop_first()).take(OPENED_AT_ONCE);
+            let group: Vec<_> = group
                 .map(|(_, (definition, documents))| open(definition, documents))
                 .collect();
-            for opened in try_join_all(some).await? {
+            for opened in try_join_all(group).await? {
                 self.collection(opened).await?;
             }
         }
         Ok(())
     }
 
-    async fn collection(&mut self, mut opened: Opened<'_>) -> Result<(), RequestError> {
+    async fn collection(&mut self, mut opened: OpenCollection<'_>) -> Result<(), RequestError> {
         self.send(stream::collection(&opened.definition)).await?;
+
         let mut batcher = Batcher::default();
         while !opened.batch.is_empty() {
             for frame in opened.frames(&mut batcher) {
@@ -167,6 +176,7 @@ impl Sender {
                 opened.batch = rest.next_batch().await?;
             }
         }
+
         match batcher.take() {
             Some(frame) => self.send(frame).await,
             None => Ok(()),

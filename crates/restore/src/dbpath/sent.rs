@@ -17,7 +17,7 @@ use crate::read_back::{self, Digest};
 /// How a server warns of a table that was too busy to be checked.
 const SKIPPED_TABLE: &str = "Could not complete validation";
 
-/// The digests of a stream. They are taken before the writer sees a document, so that they share none of its faults.
+/// The digests of a stream. They are taken before the writer sees a document, so that they reveal its bugs.
 #[derive(Debug, Default)]
 pub struct Sent {
     /// The collections of each directory, in the order of the stream.
@@ -92,7 +92,7 @@ impl SentCollection {
                 self.name()
             ));
         }
-        Ok(complaint(&reply))
+        Ok(validation_problem(&reply))
     }
 
     async fn validate(&self, target: &Target) -> Result<Document, LoadError> {
@@ -119,7 +119,7 @@ fn texts(reply: &Document, list: &str) -> impl Iterator<Item = String> {
 }
 
 /// What a reply of `validate` finds wrong, for people.
-fn complaint(reply: &Document) -> Option<String> {
+fn validation_problem(reply: &Document) -> Option<String> {
     let is_valid = |result: &Document| result.get("valid") == Some(&Bson::Boolean(true));
     if is_valid(reply) {
         // A standalone server corrects the marks of multikey indexes. Without them, queries would have missed documents.

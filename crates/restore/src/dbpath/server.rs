@@ -29,7 +29,7 @@ pub fn pending_indexes(mut file: &[u8]) -> Result<Chosen, Error> {
         collections.push(collection_of(Definition::decode(definition)?)?);
         file = rest;
     }
-    choose(collections, Vec::new(), &Selection::default()).map_err(|e| Error::Bson(e.to_string()))
+    choose(collections, Vec::new(), &Selection::default()).map_err(|error| Error::Bson(error.to_string()))
 }
 
 /// Creates a user who can read all data and the state of the server, and change nothing. Then the server makes a checkpoint,
@@ -40,12 +40,14 @@ pub async fn create_reader(target: &Target, user: &str, password: &str) -> Resul
     let role =
         doc! { "createRole": "readEverything", "privileges": [reads], "roles": ["readAnyDatabase", "clusterMonitor"] };
     target.run("admin", &role).await?;
+
     target
         .run(
             "admin",
             &doc! { "createUser": user, "pwd": password, "roles": ["readEverything"] },
         )
         .await?;
+
     target.run("admin", &doc! { "fsync": 1 }).await.map(drop)
 }
 
@@ -58,12 +60,15 @@ pub async fn queries(target: &Target) -> Result<(i64, bool), LoadError> {
         .and_then(|metrics| metrics.get_document("commands"))
         .ok();
     let total = |name: &&str| commands?.get_document(name).ok()?.get_i64("total").ok();
+
+    let begun = READS.iter().filter_map(total).sum();
+
     let is_read = READS
         .map(|name| doc! { format!("command.{name}"): { "$exists": true } })
         .to_vec();
     let running = target.run("admin", &doc! { "currentOp": 1, "$or": is_read }).await?;
-    Ok((
-        READS.iter().filter_map(total).sum(),
-        running.get_array("inprog").is_ok_and(|all| !all.is_empty()),
-    ))
+    let is_running = running
+        .get_array("inprog")
+        .is_ok_and(|operations| !operations.is_empty());
+    Ok((begun, is_running))
 }

@@ -21,24 +21,27 @@ use crate::load::{Cursor, LoadError, Observer, Settings, Step, Target, load};
 pub struct Spool {
     file: File,
     compatibility: String,
-    /// Each with the places of its batches.
+    /// Each collection with the byte ranges of its batches in the file.
     collections: Vec<(PointInTimeCollection, Vec<Range<u64>>)>,
 }
 
 impl Spool {
     /// Reads a whole stream into an empty file. This blocks.
     pub fn fill(mut file: File, pieces: &mut dyn Iterator<Item = Bytes>, watch: &Watch) -> Result<Spool, Error> {
-        let (mut reader, mut compatibility, mut end) = (Reader::new(pieces), String::new(), 0);
+        let mut reader = Reader::new(pieces);
+        let mut compatibility = String::new();
+        let mut end = 0;
         let mut collections = Vec::new();
+
         loop {
             match reader.frame()? {
                 Frame::Directory(directory) => compatibility = directory.compatibility,
                 Frame::Collection(definition) => collections.push((collection_of(definition)?, Vec::new())),
                 Frame::Documents(batch) => {
-                    let (collection, places) = collections.last_mut().ok_or(Error::Stream("names no collection"))?;
+                    let (collection, ranges) = collections.last_mut().ok_or(Error::Stream("names no collection"))?;
                     let bytes = batch.bytes.len() as u64;
                     file.write_all(&batch.bytes)?;
-                    places.push(end..end + bytes);
+                    ranges.push(end..end + bytes);
                     end += bytes;
                     collection.documents += u64::from(batch.documents);
                     collection.bytes += bytes;
@@ -55,18 +58,17 @@ impl Spool {
         }
     }
 
-    /// Loads everything into an empty server, and returns what that has rejected. `progress` hears the step and the bytes.
+    /// Loads everything into an empty server, and returns what that has rejected. `progress` gets the step and the bytes.
     pub async fn load(&self, target: &Target, progress: &(dyn Fn(&str, u64) + Sync)) -> Result<Vec<String>, LoadError> {
         let chosen = choose(self.collections(), views(self).await?.views, &Selection::default()).map_err(unreadable)?;
         let settings = Settings {
             allow_older_target: true,
             ..Settings::new(&self.compatibility)
         };
-        Ok(
-            load(self, &chosen, target, &settings, Cursor::default(), &Shown(progress))
-                .await?
-                .left_out,
-        )
+
+        let observer = ProgressObserver(progress);
+        let loaded = load(self, &chosen, target, &settings, Cursor::default(), &observer).await?;
+        Ok(loaded.left_out)
     }
 }
 
@@ -75,10 +77,10 @@ fn unreadable(error: impl ToString) -> SourceError {
 }
 
 /// The observer of a load that is never resumed.
-struct Shown<'a>(&'a (dyn Fn(&str, u64) + Sync));
+struct ProgressObserver<'a>(&'a (dyn Fn(&str, u64) + Sync));
 
 #[async_trait]
-impl Observer for Shown<'_> {
+impl Observer for ProgressObserver<'_> {
     async fn persist(&self, _: &Cursor) -> Result<(), String> {
         Ok(())
     }
@@ -98,43 +100,46 @@ impl Source for Spool {
     }
 
     async fn rows<'a>(&'a self, uuid: CollectionUuid, after: Option<Bytes>) -> Result<Box<dyn Rows + 'a>, SourceError> {
-        let (_, places) = self
+        let (_, ranges) = self
             .collections
             .iter()
-            .find(|(one, _)| one.uuid == uuid)
+            .find(|(collection, _)| collection.uuid == uuid)
             .ok_or(SourceError::Unknown(uuid))?;
-        let at = after
+        let offset = after
             .and_then(|key| key.first_chunk().copied())
             .map_or(0, u64::from_be_bytes);
         Ok(Box::new(SpooledRows {
             file: &self.file,
-            places: places.iter(),
-            at,
+            ranges: ranges.iter(),
+            offset,
         }))
     }
 }
 
 struct SpooledRows<'a> {
     file: &'a File,
-    places: std::slice::Iter<'a, Range<u64>>,
-    at: u64,
+    ranges: std::slice::Iter<'a, Range<u64>>,
+    offset: u64,
 }
 
 #[async_trait]
 impl Rows for SpooledRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
-        let Some(place) = self.places.find(|place| place.end > self.at) else {
+        let Some(range) = self.ranges.find(|range| range.end > self.offset) else {
             return Ok(Vec::new());
         };
-        self.at = self.at.max(place.start);
-        let mut bytes = vec![0; (place.end - self.at) as usize];
-        self.file.read_exact_at(&mut bytes, self.at).map_err(unreadable)?;
-        let (mut bytes, mut rows) = (Bytes::from(bytes), Vec::new());
+
+        self.offset = self.offset.max(range.start);
+        let mut bytes = vec![0; (range.end - self.offset) as usize];
+        self.file.read_exact_at(&mut bytes, self.offset).map_err(unreadable)?;
+
+        let mut bytes = Bytes::from(bytes);
+        let mut rows = Vec::new();
         while !bytes.is_empty() {
             let doc = bytes.split_to(split_document(&bytes).map_err(unreadable)?.0.len());
-            self.at += doc.len() as u64;
+            self.offset += doc.len() as u64;
             rows.push(Row {
-                key: self.at.to_be_bytes().to_vec().into(),
+                key: self.offset.to_be_bytes().to_vec().into(),
                 doc,
             });
         }

@@ -5,7 +5,7 @@
 //! - Each namespace of the prelude also has a field `type`: `collection`, `view` or `timeseries`. Old tools leave it empty.
 //! - The documents of a time-series collection have the name of its buckets.
 //! - The checksum is CRC-64/XZ over all documents of a namespace.
-//! - mongorestore refuses documents over 16 MiB, unknown fields in headers, and a namespace without its end.
+//! - mongorestore rejects documents over 16 MiB, unknown fields in headers, and a namespace without its end.
 
 use crc_fast::CrcAlgorithm;
 use headwater_model::Namespace;

@@ -47,7 +47,7 @@ pub enum DirectoryError {
         /// The file of both.
         path: PathBuf,
     },
-    /// The name of the database cannot be that of a folder.
+    /// The name of the database cannot be that of a directory.
     #[error("{0:?} is not a valid directory name; rename the database")]
     Database(String),
     /// The file system failed.
@@ -82,12 +82,14 @@ pub fn check_root(root: &Path) -> Result<(), DirectoryError> {
     if root.file_name().is_none() {
         return Err(fixed("a directory in use"));
     }
-    let Ok(there) = root.symlink_metadata() else {
+
+    let Ok(metadata) = root.symlink_metadata() else {
         return Ok(());
     };
-    if !there.is_dir() {
+    if !metadata.is_dir() {
         return Err(DirectoryError::Exists(root.to_owned()));
     }
+
     let mut entries = std::fs::read_dir(root).map_err(io(root))?;
     if entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)) {
         Ok(())
@@ -107,6 +109,7 @@ pub fn partial_of(root: &Path) -> PathBuf {
         // No database has a dot in its name.
         return root.join("dump.partial");
     }
+
     let mut name = root.file_name().unwrap_or_default().to_owned();
     name.push(".partial");
     root.with_file_name(name)
@@ -126,7 +129,7 @@ pub struct DirectoryWriter {
     /// The files that were written, and are not durable yet.
     unsynced: Vec<(PathBuf, DumpFile)>,
     /// The files that were created.
-    begun: BTreeSet<PathBuf>,
+    created: BTreeSet<PathBuf>,
 }
 
 impl DirectoryWriter {
@@ -141,10 +144,10 @@ impl DirectoryWriter {
                 partial,
                 open: BTreeMap::new(),
                 unsynced: Vec::new(),
-                begun: BTreeSet::new(),
+                created: BTreeSet::new(),
             }),
-            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => Err(DirectoryError::Exists(partial)),
-            Err(e) => Err(io(&partial)(e)),
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(DirectoryError::Exists(partial)),
+            Err(error) => Err(io(&partial)(error)),
         }
     }
 
@@ -185,6 +188,7 @@ impl DirectoryWriter {
             self.close_file(path).await?;
         }
         self.sync_files().await?;
+
         let mut entries = fs::read_dir(&self.partial).await.map_err(io(&self.partial))?;
         while let Some(entry) = entries.next_entry().await.map_err(io(&self.partial))? {
             if entry.path().is_dir() {
@@ -192,8 +196,9 @@ impl DirectoryWriter {
             }
         }
         sync_directory(&self.partial).await?;
+
         if self.partial.starts_with(&self.root) {
-            // No interruption can come between these moves, after which a part of the dump would look like the whole.
+            // The root is a volume. No `await` may come between these moves: a cancellation would leave half a dump there.
             for entry in std::fs::read_dir(&self.partial).map_err(io(&self.partial))? {
                 let entry = entry.map_err(io(&self.partial))?;
                 let to = self.root.join(entry.file_name());
@@ -203,6 +208,7 @@ impl DirectoryWriter {
             fs::remove_dir(&self.partial).await.map_err(io(&self.partial))?;
             return sync_directory(&self.root).await;
         }
+
         std::fs::rename(&self.partial, &self.root).map_err(io(&self.root))?;
         sync_directory(parent(&self.root)).await
     }
@@ -226,10 +232,12 @@ impl DirectoryWriter {
             {
                 self.close_file(other).await?;
             }
-            if let Some(folder) = path.parent() {
-                std::fs::create_dir_all(folder).map_err(io(folder))?;
+
+            if let Some(directory) = path.parent() {
+                std::fs::create_dir_all(directory).map_err(io(directory))?;
             }
-            let is_new = self.begun.insert(path.clone());
+
+            let is_new = self.created.insert(path.clone());
             let has_accounts =
                 namespace.db == "admin" && matches!(namespace.coll.as_str(), "system.users" | "system.roles");
             let opened = std::fs::OpenOptions::new()
@@ -237,15 +245,16 @@ impl DirectoryWriter {
                 .create_new(is_new)
                 .mode(file_mode(has_accounts))
                 .open(&path);
-            let file = opened.map_err(|e| match e.kind() {
+            let file = opened.map_err(|error| match error.kind() {
                 std::io::ErrorKind::AlreadyExists => DirectoryError::Shared {
                     namespace: namespace.clone(),
                     path: path.clone(),
                 },
-                _ => io(&path)(e),
+                _ => io(&path)(error),
             })?;
             self.open.insert(path.clone(), DumpFile::new(file));
         }
+
         match self.open.get_mut(&path) {
             Some(file) => file.append(bytes).map_err(io(&path)),
             None => Ok(()),

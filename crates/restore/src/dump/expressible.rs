@@ -1,7 +1,7 @@
 //! Fits what is restored to a dump, and says what its user must do for mongorestore to give the same result as a load. Pure.
 //!
 //! The metadata of a dump are extended JSON: text is UTF-8, and some field names denote a type. Tools would misinterpret a
-//! definition with such a name, or refuse the whole dump, so it is left out.
+//! definition with such a name, or reject the whole dump, so it is left out.
 
 use std::sync::Arc;
 
@@ -38,32 +38,35 @@ const TYPES: [&str; 18] = [
 pub fn expressible(mut chosen: Chosen) -> Chosen {
     let mut left_out = Vec::new();
     chosen.items.retain(|item| match &item.kind {
-        Kind::View(view) if view.pipeline.iter().any(is_beyond_json) => {
+        Kind::View(view) if view.pipeline.iter().any(is_inexpressible) => {
             left_out.push(format!("view {}", item.from));
             false
         }
         _ => true,
     });
+
     for item in &mut chosen.items {
         left_out.extend(leave_out(item));
         chosen.remarks.extend(widen(item));
-        if let Some((gives, replaced)) = fit_automatic_index(item) {
+        if let Some((remark, replaced)) = fit_automatic_index(item) {
             match replaced {
                 Some(index) => chosen.left_out.push(format!(
-                    "{}: {gives}, which conflicts with it",
+                    "{}: {remark}, which conflicts with it",
                     index_of(&index, &item.to)
                 )),
                 None => chosen
                     .remarks
-                    .push(format!("{gives}, which it lacked: drop it afterwards")),
+                    .push(format!("{remark}, which it lacked: drop it afterwards")),
             }
         }
         chosen.left_out.extend(untranslatable(item));
     }
-    let why = "a dump cannot express text that is not UTF-8, nor names such as $date in a definition";
+
+    let reason = "a dump cannot express text that is not UTF-8, nor names such as $date in a definition";
     chosen
         .left_out
-        .extend(left_out.into_iter().map(|what| format!("{what}: {why}")));
+        .extend(left_out.into_iter().map(|what| format!("{what}: {reason}")));
+
     if let Some(item) = chosen.items.iter().find(|item| item.is_validated()) {
         chosen.remarks.push(format!(
             "{} validates its documents: run mongorestore with --bypassDocumentValidation, or it skips those that are not valid",
@@ -75,33 +78,41 @@ pub fn expressible(mut chosen: Chosen) -> Chosen {
 
 /// The indexes of a series that only the server itself can create.
 fn untranslatable(item: &Item) -> Vec<String> {
-    let series = item.data.iter().filter(|_| item.kind == Kind::TimeSeries);
-    let indexes = series.flat_map(|data| {
-        data.indexes
-            .iter()
-            .map(|index| (index, seen_index(&data.options, index)))
-    });
-    let line = |index| format!("{}: only the server itself can create it", index_of(index, &item.to));
-    let own = indexes.filter(|(index, seen)| seen.is_none() && !index.contains_key("clustered"));
-    own.map(|(index, _)| line(index)).collect()
+    let (Kind::TimeSeries, Some(data)) = (&item.kind, &item.data) else {
+        return Vec::new();
+    };
+
+    data.indexes
+        .iter()
+        .filter(|index| seen_index(&data.options, index).is_none() && !index.contains_key("clustered"))
+        .map(|index| format!("{}: only the server itself can create it", index_of(index, &item.to)))
+        .collect()
 }
 
 /// A dump cannot keep the server from creating the automatic index of a series, and mongorestore fails on an index that
 /// conflicts with that one. Returns a sentence about the automatic index, and the one that it takes the place of.
 fn fit_automatic_index(item: &mut Item) -> Option<(String, Option<Document>)> {
-    let data = item.data.as_mut().filter(|_| item.kind == Kind::TimeSeries)?;
+    if item.kind != Kind::TimeSeries {
+        return None;
+    }
+
+    let data = item.data.as_mut()?;
     let automatic = automatic_index(&data.options).filter(|index| !data.indexes.contains(index))?;
     let name = automatic.get_str("name").ok()?;
-    let gives = format!(
+    let remark = format!(
         "mongorestore gives {} the index {name} on MongoDB 6.3 or later",
         item.to
     );
+
     let conflicts = |index: &&mut Document| {
         let is_same = |field: &str| index.get(field) == automatic.get(field);
         is_same("name") || ["key", "collation", "partialFilterExpression"].into_iter().all(is_same)
     };
     let replaced = Arc::make_mut(&mut data.indexes).iter_mut().find(conflicts);
-    Some((gives, replaced.map(|other| std::mem::replace(other, automatic.clone()))))
+    Some((
+        remark,
+        replaced.map(|other| std::mem::replace(other, automatic.clone())),
+    ))
 }
 
 /// Widens a capped collection that holds more than its bounds allow: a restore of the dump would drop its oldest documents.
@@ -111,25 +122,30 @@ fn widen(item: &mut Item) -> Option<String> {
     let mut options = data.options.clone();
     let mut bounds = widened(&mut options, data)?;
     data.options = options;
+
     bounds.insert("collMod", &name.coll);
     Some(format!(
         "{name} holds more than its bounds, so the dump widens them; once it is restored, this command sets them again: {bounds}"
     ))
 }
 
+/// Removes the options and indexes that extended JSON cannot express, and returns their names.
 fn leave_out(item: &mut Item) -> Vec<String> {
-    let (from, mut left_out) = (item.from.clone(), Vec::new());
+    let from = item.from.clone();
+    let mut left_out = Vec::new();
     let Some(data) = &mut item.data else { return left_out };
-    let options = data.options.iter().filter(|(_, value)| is_beyond_json(value));
+
+    let options = data.options.iter().filter(|(_, value)| is_inexpressible(value));
     let options: Vec<String> = options.map(|(name, _)| name.clone()).collect();
     for name in options {
         data.options.remove(&name);
         left_out.push(format!("{name} of {from}"));
     }
+
     data.change_indexes(|indexes| {
         indexes.iter_mut().for_each(never_expiring);
         indexes.retain(|index| {
-            let is_written = !index.values().any(is_beyond_json);
+            let is_written = !index.values().any(is_inexpressible);
             if !is_written {
                 left_out.push(index_of(index, &from));
             }
@@ -139,16 +155,16 @@ fn leave_out(item: &mut Item) -> Vec<String> {
     left_out
 }
 
-fn is_beyond_json(value: &Bson) -> bool {
+fn is_inexpressible(value: &Bson) -> bool {
     match value {
         Bson::Document(document) => {
             let means_a_type = document
                 .keys()
                 .next()
                 .is_some_and(|name| TYPES.contains(&name.as_str()));
-            means_a_type || document.values().any(is_beyond_json)
+            means_a_type || document.values().any(is_inexpressible)
         }
-        Bson::Array(values) => values.iter().any(is_beyond_json),
+        Bson::Array(values) => values.iter().any(is_inexpressible),
         value => definitions::has_other_text(value),
     }
 }

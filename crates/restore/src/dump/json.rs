@@ -76,18 +76,18 @@ fn raw_value(out: &mut String, kind: u8, bytes: &[u8]) {
         raw::kind::STRING => text(out, &lossy(bytes.get(4..bytes.len() - 1).unwrap_or_default())),
         raw::kind::REGEX => {
             let mut parts = bytes.split(|byte| *byte == 0).map(lossy);
-            let (pattern, options) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+            let pattern = parts.next().unwrap_or_default();
+            let options = parts.next().unwrap_or_default();
             value(
                 out,
                 &Bson::Document(doc! { "$regularExpression": { "pattern": pattern, "options": options } }),
             );
         }
         raw::kind::BINARY => {
-            let (subtype, data) = (
-                bytes.get(4).copied().unwrap_or_default(),
-                bytes.get(5..).unwrap_or_default(),
-            );
-            let (base64, subtype) = (BASE64_STANDARD.encode(data), format!("{subtype:02x}"));
+            let subtype = bytes.get(4).copied().unwrap_or_default();
+            let data = bytes.get(5..).unwrap_or_default();
+            let base64 = BASE64_STANDARD.encode(data);
+            let subtype = format!("{subtype:02x}");
             value(
                 out,
                 &Bson::Document(doc! { "$binary": { "base64": base64, "subType": subtype } }),

@@ -22,17 +22,22 @@ pub fn metadata(item: &Item) -> String {
         (_, Some(collection)) => (collection.options.clone(), collection.indexes.to_vec()),
         (_, None) => (Document::new(), Vec::new()),
     };
+
     let mut out = String::from("{");
     if !options.is_empty() {
         out.push_str("\"options\":");
         json::document(&mut out, &options);
         out.push(',');
     }
+
     out.push_str("\"indexes\":");
     json::value(&mut out, &Bson::from(indexes));
-    if let (Some(uuid), false) = (item.uuid(), item.kind == Kind::TimeSeries) {
+    if let Some(uuid) = item.uuid()
+        && item.kind != Kind::TimeSeries
+    {
         out.push_str(&format!(",\"uuid\":\"{uuid}\""));
     }
+
     out.push_str(",\"collectionName\":");
     json::text(&mut out, &item.to.coll);
     out.push_str(&format!(",\"type\":\"{}\"}}", EntryType::of(item).text()));
@@ -40,12 +45,12 @@ pub fn metadata(item: &Item) -> String {
 }
 
 fn index_of_series(buckets: &Document, index: &Document) -> Option<Document> {
-    let mut seen = timeseries::seen_index(buckets, index)?;
+    let mut user_index = timeseries::seen_index(buckets, index)?;
     // mongorestore takes a missing version for 1, which a series rejects.
     if let Some(version) = index.get("2dsphereIndexVersion") {
-        seen.insert("2dsphereIndexVersion", version);
+        user_index.insert("2dsphereIndexVersion", version);
     }
-    Some(seen)
+    Some(user_index)
 }
 
 #[cfg(test)]

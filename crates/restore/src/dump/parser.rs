@@ -109,6 +109,7 @@ pub struct ArchiveParser {
     entries: Vec<Progress>,
     /// The number of each entry, by the name that its documents have in the archive.
     by_name: BTreeMap<Namespace, usize>,
+    /// How many entries have not ended yet.
     open: usize,
 }
 
@@ -141,7 +142,7 @@ impl ArchiveParser {
                     return Ok(Some(Event::Header { server_version }));
                 }
                 State::Prelude => {
-                    if self.terminator() {
+                    if self.skip_terminator() {
                         self.open = self.entries.len();
                         self.state = if self.open == 0 {
                             State::Finished
@@ -150,6 +151,7 @@ impl ArchiveParser {
                         };
                         continue;
                     }
+
                     let Some(document) = self.document(limits::DOCUMENT_MAX_BYTES)? else {
                         return Ok(None);
                     };
@@ -162,31 +164,33 @@ impl ArchiveParser {
                     };
                     self.state = self.segment(&document)?;
                 }
-                State::Segment(n) => {
-                    if self.terminator() {
+                State::Segment(index) => {
+                    if self.skip_terminator() {
                         self.state = State::Between;
                         continue;
                     }
+
                     let Some(documents) = self.documents()? else {
                         return Ok(None);
                     };
-                    self.entries[n].crc.update(&documents.bytes);
-                    return Ok(Some(Event::Documents(n, documents)));
+                    self.entries[index].crc.update(&documents.bytes);
+                    return Ok(Some(Event::Documents(index, documents)));
                 }
-                State::Ending(n) => {
+                State::Ending(index) => {
                     if self.buffer.len() < TERMINATOR.len() {
                         return Ok(None);
                     }
-                    if !self.terminator() {
+                    if !self.skip_terminator() {
                         return Err(self.malformed("the end of a namespace is not terminated"));
                     }
+
                     self.open -= 1;
                     self.state = if self.open == 0 {
                         State::Finished
                     } else {
                         State::Between
                     };
-                    return Ok(Some(Event::End(n)));
+                    return Ok(Some(Event::End(index)));
                 }
                 State::Finished => return self.finish().map(|()| None),
             }
@@ -200,7 +204,7 @@ impl ArchiveParser {
             State::Finished => Err(self.malformed("there is more after the last namespace")),
             _ => Err(ArchiveError::Truncated {
                 at: self.consumed + self.buffer.len() as u64,
-                open: self.entries.iter().filter(|e| !e.ended).count(),
+                open: self.entries.iter().filter(|entry| !entry.ended).count(),
                 all: self.entries.len(),
             }),
         }
@@ -218,12 +222,12 @@ impl ArchiveParser {
         self.consumed += bytes as u64;
     }
 
-    fn terminator(&mut self) -> bool {
-        let there = self.buffer.starts_with(&TERMINATOR);
-        if there {
+    fn skip_terminator(&mut self) -> bool {
+        let is_next = self.buffer.starts_with(&TERMINATOR);
+        if is_next {
             self.advance(TERMINATOR.len());
         }
-        there
+        is_next
     }
 
     fn take(&mut self, bytes: usize) -> Bytes {
@@ -288,12 +292,14 @@ impl ArchiveParser {
             kind: EntryType::parse(self.text(kind)?)
                 .ok_or_else(|| self.malformed("a namespace is of an unknown type"))?,
         };
+
         if self.by_name.insert(entry.data_name(), self.entries.len()).is_some() {
             return Err(self.malformed(format!("{} is named twice", entry.namespace)));
         }
         if self.consumed > PRELUDE_MAX as u64 {
             return Err(self.malformed("the list of namespaces is too long"));
         }
+
         self.entries.push(Progress {
             crc: crc_fast::Digest::new(CRC),
             ended: false,
@@ -304,20 +310,21 @@ impl ArchiveParser {
     fn segment(&mut self, document: &[u8]) -> Result<State, ArchiveError> {
         let [db, collection, end, crc] = self.fields(document, ["db", "collection", "EOF", "CRC"])?;
         let name = Namespace::new(self.text(db)?, self.text(collection)?);
-        let n = self.by_name.get(&name).copied();
-        let n = n.ok_or_else(|| self.malformed(format!("{name} was not announced")))?;
-        if self.entries[n].ended {
+        let index = self.by_name.get(&name).copied();
+        let index = index.ok_or_else(|| self.malformed(format!("{name} was not announced")))?;
+        if self.entries[index].ended {
             return Err(self.malformed(format!("{name} continues after its end")));
         }
+
         match (end, crc) {
-            (RawBsonRef::Boolean(false), RawBsonRef::Int64(_)) => Ok(State::Segment(n)),
+            (RawBsonRef::Boolean(false), RawBsonRef::Int64(_)) => Ok(State::Segment(index)),
             (RawBsonRef::Boolean(true), RawBsonRef::Int64(crc)) => {
-                let progress = &mut self.entries[n];
+                let progress = &mut self.entries[index];
                 if progress.crc.finalize() as i64 != crc {
                     return Err(ArchiveError::Checksum { namespace: name });
                 }
                 progress.ended = true;
-                Ok(State::Ending(n))
+                Ok(State::Ending(index))
             }
             _ => Err(self.malformed("a segment's header has values of wrong types")),
         }
@@ -330,19 +337,21 @@ impl ArchiveParser {
         names: [&str; N],
     ) -> Result<[RawBsonRef<'d>; N], ArchiveError> {
         let wrong = || self.malformed(format!("fields other than {}", names.join(", ")));
-        let document = RawDocument::from_bytes(document).map_err(|e| self.malformed(e.to_string()))?;
+        let document = RawDocument::from_bytes(document).map_err(|error| self.malformed(error.to_string()))?;
+
         let mut values = [RawBsonRef::Null; N];
         let mut elements = document.iter();
         for (value, expected) in values.iter_mut().zip(names) {
             let (name, found) = elements
                 .next()
                 .ok_or_else(wrong)?
-                .map_err(|e| self.malformed(e.to_string()))?;
+                .map_err(|error| self.malformed(error.to_string()))?;
             if name.as_str() != expected {
                 return Err(wrong());
             }
             *value = found;
         }
+
         if elements.next().is_some() {
             Err(wrong())
         } else {

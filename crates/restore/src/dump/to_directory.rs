@@ -31,7 +31,7 @@ pub struct ArchiveToDirectory {
     parser: ArchiveParser,
     writer: DirectoryWriter,
     entries: Vec<Entry>,
-    done: Extracted,
+    extracted: Extracted,
 }
 
 impl ArchiveToDirectory {
@@ -41,7 +41,7 @@ impl ArchiveToDirectory {
             parser: ArchiveParser::default(),
             writer: DirectoryWriter::create(root)?,
             entries: Vec::new(),
-            done: Extracted::default(),
+            extracted: Extracted::default(),
         })
     }
 
@@ -49,7 +49,7 @@ impl ArchiveToDirectory {
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), ExtractError> {
         self.parser.push(chunk);
         while let Some(event) = self.parser.next_event()? {
-            self.take(event).await?;
+            self.write_event(event).await?;
         }
         Ok(())
     }
@@ -58,10 +58,10 @@ impl ArchiveToDirectory {
     pub async fn finish(self) -> Result<Extracted, ExtractError> {
         self.parser.finish()?;
         self.writer.finish().await?;
-        Ok(self.done)
+        Ok(self.extracted)
     }
 
-    async fn take(&mut self, event: Event) -> Result<(), ExtractError> {
+    async fn write_event(&mut self, event: Event) -> Result<(), ExtractError> {
         match event {
             Event::Header { server_version } => self.writer.prelude(&server_version).await?,
             Event::Entry(entry) => {
@@ -69,17 +69,18 @@ impl ArchiveToDirectory {
                     self.writer.metadata(&entry.namespace, &entry.metadata).await?;
                 }
                 self.entries.push(entry);
-                self.done.namespaces += 1;
+                self.extracted.namespaces += 1;
             }
-            Event::Documents(n, documents) => {
+            Event::Documents(index, documents) => {
                 self.writer
-                    .documents(&self.entries[n].data_name(), &documents.bytes)
+                    .documents(&self.entries[index].data_name(), &documents.bytes)
                     .await?;
-                self.done.documents += documents.count;
+                self.extracted.documents += documents.count;
             }
-            Event::End(n) if self.entries[n].kind == EntryType::View => {}
-            Event::End(n) => {
-                let name = self.entries[n].data_name();
+            Event::End(index) if self.entries[index].kind == EntryType::View => {}
+            Event::End(index) => {
+                // An empty collection needs a file too.
+                let name = self.entries[index].data_name();
                 self.writer.documents(&name, &[]).await?;
                 self.writer.end(&name).await?;
             }

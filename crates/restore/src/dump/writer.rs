@@ -44,10 +44,12 @@ pub fn archive(
     let (mut chunks, received) = mpsc::channel(1);
     let server_version = server_version.to_owned();
     let work = async move {
-        let ended = |item: &Item| written.lock().add_item(item, &chosen);
-        if let Err(Ended::Fault(fault)) = write(&*source, &chosen.items, &server_version, &mut chunks, ended).await {
+        let on_written = |item: &Item| written.lock().add_item(item, &chosen);
+        if let Err(WriteError::Dump(error)) =
+            write(&*source, &chosen.items, &server_version, &mut chunks, on_written).await
+        {
             // If the receiver is gone, there is nothing to report.
-            let _ = chunks.send(Err(fault)).await;
+            let _ = chunks.send(Err(error)).await;
         }
     };
     stream::select(received, work.into_stream().filter_map(|()| future::ready(None)))
@@ -55,20 +57,20 @@ pub fn archive(
 
 type Chunks = mpsc::Sender<Result<Bytes, DumpError>>;
 
-enum Ended {
-    Fault(DumpError),
+enum WriteError {
+    Dump(DumpError),
     ReaderGone,
 }
 
-impl From<DumpError> for Ended {
-    fn from(fault: DumpError) -> Self {
-        Ended::Fault(fault)
+impl From<DumpError> for WriteError {
+    fn from(error: DumpError) -> Self {
+        WriteError::Dump(error)
     }
 }
 
-impl From<mpsc::SendError> for Ended {
+impl From<mpsc::SendError> for WriteError {
     fn from(_: mpsc::SendError) -> Self {
-        Ended::ReaderGone
+        WriteError::ReaderGone
     }
 }
 
@@ -77,13 +79,14 @@ async fn write(
     items: &[Item],
     server_version: &str,
     out: &mut Chunks,
-    ended: impl Fn(&Item),
-) -> Result<(), Ended> {
+    on_written: impl Fn(&Item),
+) -> Result<(), WriteError> {
     // The original mongorestore first looks for the schema version of users, and only in what has arrived by then. So accounts
     // come first.
     let (accounts, others): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| is_of_accounts(item));
     let in_order: Vec<&Item> = accounts.iter().chain(&others).copied().collect();
     out.send(Ok(prelude(&in_order, server_version)?)).await?;
+
     for item in accounts.into_iter().rev() {
         let mut part = Part::open(source, item).await?;
         while !part.ended {
@@ -91,25 +94,39 @@ async fn write(
             out.send(Ok(chunk)).await?;
             part = next;
         }
-        ended(item);
+        on_written(item);
     }
-    let (views, with_data): (Vec<_>, Vec<_>) = others.into_iter().partition(|i| matches!(i.kind, Kind::View(_)));
+
+    let (views, with_data): (Vec<_>, Vec<_>) = others.into_iter().partition(|item| matches!(item.kind, Kind::View(_)));
     for view in views {
         let mut chunk = BytesMut::new();
         header(&mut chunk, &view.to, Some(0))?;
         out.send(Ok(chunk.freeze())).await?;
-        ended(view);
+        on_written(view);
     }
-    let mut waiting = with_data.into_iter();
-    let (mut under_way, mut unended) = (FuturesUnordered::new(), Vec::new());
+
+    write_interleaved(source, with_data, out, on_written).await
+}
+
+/// Writes the segments of [`CONCURRENT`] collections at a time, in the order in which they become ready.
+async fn write_interleaved(
+    source: &dyn Source,
+    items: Vec<&Item>,
+    out: &mut Chunks,
+    on_written: impl Fn(&Item),
+) -> Result<(), WriteError> {
+    let mut waiting = items.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut open_names = Vec::new();
     for item in waiting.by_ref().take(CONCURRENT) {
         let part = Part::open(source, item).await?;
-        unended.push(part.name.clone());
-        under_way.push(next_segment(part));
+        open_names.push(part.name.clone());
+        running.push(next_segment(part));
     }
+
     loop {
-        let Ok(segment) = timeout(SIGN_OF_LIFE_AFTER, under_way.next()).await else {
-            if let Some(name) = unended.first() {
+        let Ok(segment) = timeout(SIGN_OF_LIFE_AFTER, running.next()).await else {
+            if let Some(name) = open_names.first() {
                 let mut chunk = BytesMut::new();
                 header(&mut chunk, name, None)?;
                 chunk.extend_from_slice(&TERMINATOR);
@@ -120,17 +137,19 @@ async fn write(
         let Some((part, chunk)) = segment.transpose()? else {
             return Ok(());
         };
+
         out.send(Ok(chunk)).await?;
         if !part.ended {
-            under_way.push(next_segment(part));
+            running.push(next_segment(part));
             continue;
         }
-        ended(part.item);
-        unended.retain(|name| *name != part.name);
+
+        on_written(part.item);
+        open_names.retain(|name| *name != part.name);
         if let Some(item) = waiting.next() {
             let part = Part::open(source, item).await?;
-            unended.push(part.name.clone());
-            under_way.push(next_segment(part));
+            open_names.push(part.name.clone());
+            running.push(next_segment(part));
         }
     }
 }
@@ -165,6 +184,7 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError
     let mut chunk = BytesMut::new();
     header(&mut chunk, &part.name, None)?;
     let start = chunk.len();
+
     while chunk.len() < SEGMENT_TARGET && !part.ended {
         let batch = match &mut part.rows {
             Some(rows) => rows.next_batch().await?,
@@ -183,6 +203,7 @@ async fn next_segment(mut part: Part<'_>) -> Result<(Part<'_>, Bytes), DumpError
             chunk.extend_from_slice(&row.doc);
         }
     }
+
     part.crc.update(&chunk[start..]);
     if chunk.len() == start {
         chunk.clear();
@@ -208,6 +229,7 @@ fn prelude(items: &[&Item], server_version: &str) -> Result<Bytes, DumpError> {
         "server_version": server_version, "tool_version": TOOL,
     };
     append(&mut out, &about, &Namespace::new("archive", "header"))?;
+
     for item in items {
         let text = metadata(item);
         if text.len() > limits::DOCUMENT_MAX_BYTES / 2 {
@@ -223,6 +245,7 @@ fn prelude(items: &[&Item], server_version: &str) -> Result<Bytes, DumpError> {
         };
         append(&mut out, &entry, &item.from)?;
     }
+
     out.extend_from_slice(&TERMINATOR);
     Ok(out.freeze())
 }
@@ -239,10 +262,10 @@ fn header(out: &mut BytesMut, name: &Namespace, end: Option<u64>) -> Result<(), 
 }
 
 fn append(out: &mut BytesMut, document: &Document, namespace: &Namespace) -> Result<(), DumpError> {
-    let fault = |e: bson::error::Error| DumpError::Metadata {
+    let unwritable = |error: bson::error::Error| DumpError::Metadata {
         namespace: namespace.clone(),
-        detail: e.to_string(),
+        detail: error.to_string(),
     };
-    out.extend_from_slice(&bson::serialize_to_vec(document).map_err(fault)?);
+    out.extend_from_slice(&bson::serialize_to_vec(document).map_err(unwritable)?);
     Ok(())
 }

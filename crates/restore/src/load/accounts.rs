@@ -20,25 +20,29 @@ use super::{Load, LoadError, Stage, batch};
 const DATABASE: &str = "admin";
 
 /// The commands and fields for users or for roles.
-struct Way {
+struct AccountCommands {
+    /// The command that lists accounts.
     info: &'static str,
+    /// The field with the name of an account.
     name: &'static str,
-    passed_in: &'static str,
+    /// The collection through which accounts are passed to the server.
+    temporary: &'static str,
+    /// The argument of `_mergeAuthzCollections` that names this collection.
     argument: &'static str,
 }
 
-fn way(kind: &Kind) -> Option<Way> {
+fn commands_for(kind: &Kind) -> Option<AccountCommands> {
     match kind {
-        Kind::Users => Some(Way {
+        Kind::Users => Some(AccountCommands {
             info: "usersInfo",
             name: "user",
-            passed_in: "tempusers",
+            temporary: "tempusers",
             argument: "tempUsersCollection",
         }),
-        Kind::Roles => Some(Way {
+        Kind::Roles => Some(AccountCommands {
             info: "rolesInfo",
             name: "role",
-            passed_in: "temproles",
+            temporary: "temproles",
             argument: "tempRolesCollection",
         }),
         _ => None,
@@ -52,28 +56,37 @@ impl Load<'_> {
         let roles = self.items.iter().filter(|(item, _)| item.kind == Kind::Roles);
         let users = self.items.iter().filter(|(item, _)| item.kind == Kind::Users);
         for (item, _) in roles.chain(users) {
-            let Some(way) = way(&item.kind) else { continue };
-            let accounts = self.given(item).await?;
-            let there = self.known(&way, &accounts).await?;
-            let is_new = |account: &&Bytes| identity(&way, account).is_some_and(|identity| !there.contains(&identity));
+            let Some(commands) = commands_for(&item.kind) else {
+                continue;
+            };
+            let accounts = self.accounts_to_restore(item).await?;
+            let existing = self.existing_accounts(&commands, &accounts).await?;
+            let is_new =
+                |account: &&Bytes| identity(&commands, account).is_some_and(|identity| !existing.contains(&identity));
             let new: Vec<Bytes> = accounts.iter().filter(is_new).cloned().collect();
+
             if new.len() < accounts.len() {
                 let kept = accounts.len() - new.len();
-                self.ledger.add_warning(format!(
+                self.progress.add_warning(format!(
                     "{kept} of the {}s already exist at the target and are not changed",
-                    way.name
+                    commands.name
                 ));
             }
+
             if !new.is_empty() {
-                self.merge(item, &way, &new).await?;
+                self.merge(item, &commands, &new).await?;
             }
+
             let bytes = new.iter().map(|account| account.len() as u64).sum();
             let documents = new.len() as u64;
-            self.ledger.advance(&item.to, Stage::Done { documents, bytes }).await?;
+            self.progress
+                .advance(&item.to, Stage::Done { documents, bytes })
+                .await?;
         }
+
         // The server has its own version of the schema of users, so nothing is written.
         for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::AuthSchema) {
-            self.ledger
+            self.progress
                 .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
                 .await?;
         }
@@ -81,65 +94,73 @@ impl Load<'_> {
     }
 
     /// The accounts that exist at the target, by database and name.
-    async fn known(&self, way: &Way, accounts: &[Bytes]) -> Result<BTreeSet<(String, String)>, LoadError> {
+    async fn existing_accounts(
+        &self,
+        commands: &AccountCommands,
+        accounts: &[Bytes],
+    ) -> Result<BTreeSet<(String, String)>, LoadError> {
         let mut known = BTreeSet::new();
-        for some in accounts.chunks(1000) {
-            let wanted = some.iter().filter_map(|account| identity(way, account));
+        for chunk in accounts.chunks(1000) {
+            let wanted = chunk.iter().filter_map(|account| identity(commands, account));
             let wanted: Vec<Bson> = wanted
-                .map(|(db, name)| Bson::Document(doc! { way.name: name, "db": db }))
+                .map(|(db, name)| Bson::Document(doc! { commands.name: name, "db": db }))
                 .collect();
             if wanted.is_empty() {
                 continue;
             }
-            let reply = self.target.run(DATABASE, &doc! { way.info: wanted }).await?;
-            let found = reply.get_array(format!("{}s", way.name)).into_iter().flatten();
+
+            let reply = self.target.run(DATABASE, &doc! { commands.info: wanted }).await?;
+            let found = reply.get_array(format!("{}s", commands.name)).into_iter().flatten();
             let text = |found: &Document, name: &str| found.get_str(name).unwrap_or_default().to_owned();
             known.extend(
                 found
                     .filter_map(Bson::as_document)
-                    .map(|found| (text(found, "db"), text(found, way.name))),
+                    .map(|found| (text(found, "db"), text(found, commands.name))),
             );
         }
         Ok(known)
     }
 
-    async fn merge(&self, item: &Item, way: &Way, accounts: &[Bytes]) -> Result<(), LoadError> {
-        self.forget(way).await?;
-        let passed_in = DataCollection::ordinary(Namespace::new(DATABASE, way.passed_in));
-        for some in accounts.chunks(1000) {
-            let command = batch::insert(&passed_in, some).map_err(|e| SourceError::malformed(&item.to, e))?;
+    async fn merge(&self, item: &Item, commands: &AccountCommands, accounts: &[Bytes]) -> Result<(), LoadError> {
+        self.drop_temporary(commands).await?;
+        let temporary = DataCollection::ordinary(Namespace::new(DATABASE, commands.temporary));
+        for chunk in accounts.chunks(1000) {
+            let command = batch::insert(&temporary, chunk).map_err(|error| SourceError::malformed(&item.to, error))?;
             let sent = self.target.run_raw(DATABASE, &command).await;
-            sent.map_err(|e| self.target.error(&format!("documents of {}", passed_in.name), &e))?;
+            sent.map_err(|error| self.target.error(&format!("documents of {}", temporary.name), &error))?;
         }
+
         let mut merge = doc! {
             "_mergeAuthzCollections": 1, "tempUsersCollection": "", "tempRolesCollection": "", "db": "", "drop": false,
             "writeConcern": majority(),
         };
-        merge.insert(way.argument, format!("{DATABASE}.{}", way.passed_in));
+        merge.insert(commands.argument, format!("{DATABASE}.{}", commands.temporary));
         self.target.run(DATABASE, &merge).await?;
-        let there = self.known(way, accounts).await?;
-        for account in accounts.iter().filter_map(|account| identity(way, account)) {
-            if !there.contains(&account) {
+
+        let existing = self.existing_accounts(commands, accounts).await?;
+        for account in accounts.iter().filter_map(|account| identity(commands, account)) {
+            if !existing.contains(&account) {
                 let (db, name) = account;
-                let why = "the target rejected it; see its log for the cause";
-                self.ledger
-                    .leave_out(format!("{} {db}.{name}", way.name), why.to_owned());
+                let reason = "the target rejected it; see its log for the cause";
+                self.progress
+                    .leave_out(format!("{} {db}.{name}", commands.name), reason.to_owned());
             }
         }
-        self.forget(way).await
+
+        self.drop_temporary(commands).await
     }
 
     /// Drops the temporary collection, also one that an earlier attempt left.
-    async fn forget(&self, way: &Way) -> Result<(), LoadError> {
+    async fn drop_temporary(&self, commands: &AccountCommands) -> Result<(), LoadError> {
         self.target
-            .drop_collection(&Namespace::new(DATABASE, way.passed_in))
+            .drop_collection(&Namespace::new(DATABASE, commands.temporary))
             .await
     }
 }
 
 /// Database and name of an account.
-fn identity(way: &Way, account: &[u8]) -> Option<(String, String)> {
+fn identity(commands: &AccountCommands, account: &[u8]) -> Option<(String, String)> {
     let account = RawDocument::from_bytes(account).ok()?;
     let text = |name| account.get_str(name).ok().map(str::to_owned);
-    Some((text("db")?, text(way.name)?))
+    Some((text("db")?, text(commands.name)?))
 }

@@ -60,7 +60,10 @@ pub(super) async fn read(uri: &str) -> Result<ClientOptions, String> {
         tracing::info!("the target's connection string: {remark}");
     }
     // Only the DNS record of `mongodb+srv` can fail here, and errors about it contain no login.
-    parsed.options().await.map_err(|e| message::plain(&e.kind.to_string()))
+    parsed
+        .options()
+        .await
+        .map_err(|error| message::plain(&error.kind.to_string()))
 }
 
 /// The database in the path of a connection string, unless the login needs it. A restore does not write into that database,
@@ -79,10 +82,11 @@ async fn client(deployment: &str, options: ClientOptions) -> Result<Client, Stri
     if !matches!(options.tls, Some(Tls::Enabled(_))) {
         return headwater_mongo::client(options);
     }
+
     let reading = async {
-        let place = READS.take(deployment, 1).await;
+        let permit = READS.take(deployment, 1).await;
         let created = tokio::task::spawn_blocking(move || {
-            let _place = place;
+            let _permit = permit;
             headwater_mongo::client(options)
         });
         created.await.map_err(|error| error.to_string())?

@@ -67,6 +67,7 @@ impl Batcher {
         if self.documents.is_empty() {
             return None;
         }
+
         let batch = Batch {
             number: self.number,
             last_key: self.last_key.clone(),
@@ -82,6 +83,7 @@ impl Batcher {
 /// Writes BSON from front to back. The length of a document or array is filled in when it ends.
 struct Writer {
     out: Vec<u8>,
+    /// The offsets of the documents and arrays that have not ended yet.
     open: Vec<usize>,
 }
 
@@ -111,19 +113,19 @@ impl Writer {
     }
 
     fn text(&mut self, name: &str, value: &str) {
-        self.name(0x02, name);
+        self.name(kind::STRING, name);
         self.out.extend_from_slice(&(value.len() as u32 + 1).to_le_bytes());
         self.out.extend_from_slice(value.as_bytes());
         self.out.push(0);
     }
 
     fn boolean(&mut self, name: &str, value: bool) {
-        self.name(0x08, name);
+        self.name(kind::BOOL, name);
         self.out.push(u8::from(value));
     }
 
     fn document(&mut self, name: &str, raw: &[u8]) {
-        self.name(0x03, name);
+        self.name(kind::DOCUMENT, name);
         self.out.extend_from_slice(raw);
     }
 
@@ -150,7 +152,7 @@ impl Writer {
     }
 
     /// The arguments that writes into a collection need.
-    fn writing(&mut self, to: &DataCollection) {
+    fn write_options(&mut self, to: &DataCollection) {
         if to.bypasses_validation {
             self.boolean("bypassDocumentValidation", true);
         }
@@ -196,13 +198,15 @@ fn command(to: &DataCollection, verb: Verb, statements: &[Bytes]) -> Writer {
         Verb::Update => ("update", "updates"),
         Verb::Insert => ("insert", "documents"),
     };
-    let bytes: usize = statements.iter().map(|d| d.len() + 8).sum();
+
+    let bytes: usize = statements.iter().map(|statement| statement.len() + 8).sum();
     let mut writer = Writer::new(bytes + 512);
     writer.text(name, &to.name.coll);
     if verb != Verb::Delete {
-        writer.writing(to);
+        writer.write_options(to);
     }
-    writer.nest(0x04, list);
+
+    writer.nest(kind::ARRAY, list);
     for (n, statement) in statements.iter().enumerate() {
         writer.document(&n.to_string(), statement);
     }
@@ -225,13 +229,15 @@ pub fn insert(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<R
 }
 
 /// The command that counts how many of these documents exist, by their `_id`.
-pub(super) fn count_there(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
+pub(super) fn count_existing(to: &DataCollection, documents: &[Bytes]) -> bson::error::Result<RawDocumentBuf> {
     let mut writer = Writer::new(256);
     writer.text("aggregate", &to.name.coll);
     if to.raw_data {
         writer.boolean("rawData", true);
     }
-    writer.nest(0x04, "pipeline");
+
+    // pipeline: [{ $match: { _id: { $in: IDS } } }, { $count: "n" }]
+    writer.nest(kind::ARRAY, "pipeline");
     for name in ["0", "$match", "_id"] {
         writer.nest(kind::DOCUMENT, name);
     }
@@ -241,6 +247,7 @@ pub(super) fn count_there(to: &DataCollection, documents: &[Bytes]) -> bson::err
     }
     writer.document("1", rawdoc! { "$count": "n" }.as_bytes());
     writer.end();
+
     writer.document("cursor", &raw::EMPTY_DOCUMENT);
     writer.finish()
 }
@@ -253,6 +260,7 @@ pub fn find_by_ids(collection: &str, documents: &[&[u8]]) -> bson::error::Result
     writer
         .out
         .extend_from_slice(&(documents.len() as i32 + 1).to_le_bytes());
+
     writer.nest(kind::DOCUMENT, "filter");
     writer.nest(kind::DOCUMENT, "_id");
     writer.ids("$in", documents.iter().copied());
@@ -278,13 +286,20 @@ pub fn deletion(query: &RawDocument) -> Bytes {
 pub fn replacement(query: &RawDocument, document: &[u8], upsert: bool) -> Bytes {
     let mut writer = Writer::new(document.len() + 256);
     writer.document("q", query.as_bytes());
-    for (kind, name) in [(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")] {
+
+    // u: [{ $replaceWith: { $literal: DOCUMENT } }]
+    for (kind, name) in [
+        (kind::ARRAY, "u"),
+        (kind::DOCUMENT, "0"),
+        (kind::DOCUMENT, "$replaceWith"),
+    ] {
         writer.nest(kind, name);
     }
     writer.document("$literal", document);
     for _ in 0..3 {
         writer.end();
     }
+
     writer.boolean("upsert", upsert);
     writer.statement()
 }
@@ -292,16 +307,19 @@ pub fn replacement(query: &RawDocument, document: &[u8], upsert: bool) -> Bytes 
 /// Like [`replacement`], by `$set`, which takes a server two thirds of the time of a pipeline. `None` unless the documents have the
 /// same fields in the same order, and differ only in a few values that `$set` writes byte for byte.
 pub fn assignment(present: &[u8], wanted: &[u8]) -> Option<Bytes> {
-    let (id, mut values) = (raw::id_of(present).ok()?, Vec::new());
+    let id = raw::id_of(present).ok()?;
+    let mut values = Vec::new();
     differing_values(present, wanted, "", &mut values)?;
-    // The server's shortcut takes only a plain value, and rejects a new type for `_id`.
+    // The server's fast path for queries by `_id` takes only a scalar, and an update may not change the type of `_id`.
     if !is_scalar(id.kind) || id != raw::id_of(wanted).ok()? || values.is_empty() || has_empty_timestamp(wanted) {
         return None;
     }
+
     let mut writer = Writer::new(128);
     writer.nest(kind::DOCUMENT, "q");
     writer.value("_id", id);
     writer.end();
+
     writer.nest(kind::DOCUMENT, "u");
     writer.nest(kind::DOCUMENT, "$set");
     values.iter().for_each(|(path, value)| writer.value(path, *value));
@@ -311,10 +329,10 @@ pub fn assignment(present: &[u8], wanted: &[u8]) -> Option<Bytes> {
 }
 
 /// Whether a value of this type means itself in a query and in an update.
-fn is_scalar(of: u8) -> bool {
+fn is_scalar(value_kind: u8) -> bool {
     use kind::{BINARY, BOOL, DATE, DECIMAL128, DOUBLE, INT32, INT64, NULL, OBJECT_ID, STRING};
     matches!(
-        of,
+        value_kind,
         DOUBLE | STRING | BINARY | OBJECT_ID | BOOL | DATE | NULL | INT32 | INT64 | DECIMAL128
     )
 }
@@ -328,18 +346,21 @@ fn differing_values<'a>(
 ) -> Option<()> {
     let mut old = raw::elements(present);
     for new in raw::elements(wanted) {
-        let (old, new) = (old.next()?.ok()?, new.ok()?);
+        let old = old.next()?.ok()?;
+        let new = new.ok()?;
         if old.name != new.name || new.name.starts_with(b"$") {
             return None;
         }
         if old == new {
             continue;
         }
+
         let name = std::str::from_utf8(new.name).ok()?;
         let namesakes = raw::elements(wanted).flatten().filter(|other| other.name == new.name);
         if name.is_empty() || name.contains('.') || namesakes.count() > 1 || values.len() == ASSIGNED_FIELDS {
             return None;
         }
+
         match (old.document(), new.document()) {
             (Some(old), Some(new)) => differing_values(old, new, &format!("{prefix}{name}."), values)?,
             _ if is_scalar(new.kind) => values.push(([prefix, name].concat(), new)),
@@ -355,20 +376,46 @@ pub fn replacements(documents: &[&[u8]]) -> Bytes {
     let mut writer = Writer::new(2 * documents.iter().map(|document| document.len()).sum::<usize>() + 256);
     let nest = |writer: &mut Writer, path: &[(u8, &str)]| path.iter().for_each(|(kind, name)| writer.nest(*kind, name));
     let end = |writer: &mut Writer, levels: usize| (0..levels).for_each(|_| writer.end());
-    nest(&mut writer, &[(0x03, "q"), (0x03, "_id")]);
+
+    // q: { _id: { $in: IDS } }
+    nest(&mut writer, &[(kind::DOCUMENT, "q"), (kind::DOCUMENT, "_id")]);
     writer.ids("$in", documents.iter().copied());
     end(&mut writer, 2);
-    nest(&mut writer, &[(0x04, "u"), (0x03, "0"), (0x03, "$replaceWith")]);
-    nest(&mut writer, &[(0x04, "$arrayElemAt"), (0x03, "0"), (0x04, "$literal")]);
+
+    // u: [{ $replaceWith: { $arrayElemAt: [{ $literal: DOCUMENTS }, { $indexOfArray: [{ $literal: IDS }, "$_id"] }] } }]
+    nest(
+        &mut writer,
+        &[
+            (kind::ARRAY, "u"),
+            (kind::DOCUMENT, "0"),
+            (kind::DOCUMENT, "$replaceWith"),
+        ],
+    );
+    nest(
+        &mut writer,
+        &[
+            (kind::ARRAY, "$arrayElemAt"),
+            (kind::DOCUMENT, "0"),
+            (kind::ARRAY, "$literal"),
+        ],
+    );
     for (n, document) in documents.iter().enumerate() {
         writer.document(&n.to_string(), document);
     }
     end(&mut writer, 2);
-    nest(&mut writer, &[(0x03, "1"), (0x04, "$indexOfArray"), (0x03, "0")]);
+    nest(
+        &mut writer,
+        &[
+            (kind::DOCUMENT, "1"),
+            (kind::ARRAY, "$indexOfArray"),
+            (kind::DOCUMENT, "0"),
+        ],
+    );
     writer.ids("$literal", documents.iter().copied());
     writer.end();
     writer.text("1", "$_id");
     end(&mut writer, 6);
+
     writer.boolean("multi", true);
     writer.statement()
 }
@@ -381,9 +428,10 @@ pub(super) fn replace(
 ) -> bson::error::Result<Option<RawDocumentBuf>> {
     let Ok(id) = raw::id_of(document) else { return Ok(None) };
     let mut query = Writer::new(64);
-    query.nest(0x03, "_id");
+    query.nest(kind::DOCUMENT, "_id");
     query.value("$eq", id);
     query.end();
+
     let mut writer = command(to, Verb::Update, &[replacement(&query.finish()?, document, upsert)]);
     writer.majority();
     writer.finish().map(Some)
@@ -454,11 +502,11 @@ mod tests {
         let documents = [raw(doc! { "a": 1, "_id": "x" }), raw(doc! { "_id": { "b": 2 } })];
         let matched = doc! { "$match": { "_id": { "$in": ["x", { "b": 2 }] } } };
         assert_eq!(
-            decoded(&count_there(&ordinary(), &documents).unwrap()),
+            decoded(&count_existing(&ordinary(), &documents).unwrap()),
             doc! { "aggregate": "c", "pipeline": [matched.clone(), { "$count": "n" }], "cursor": {} }
         );
         assert_eq!(
-            decoded(&count_there(&series(), &documents).unwrap()),
+            decoded(&count_existing(&series(), &documents).unwrap()),
             doc! { "aggregate": "c", "rawData": true, "pipeline": [matched, { "$count": "n" }], "cursor": {} }
         );
     }

@@ -22,7 +22,7 @@ const IGNORED: [&str; 12] = [
 /// Fields that every server fills in by itself if they are missing.
 const FILLED_IN: [&str; 4] = ["v", "2dsphereIndexVersion", "textIndexVersion", "recordIdsReplicated"];
 /// The options of one type of index. Servers accept them for other types, where they mean nothing, and may not list them.
-const OF_TYPES: [(&str, &[&str]); 3] = [
+const OPTIONS_BY_INDEX_TYPE: [(&str, &[&str]); 3] = [
     ("2d", &["bits", "min", "max"]),
     ("2dsphere", &["coarsestIndexedLevel", "finestIndexedLevel"]),
     ("text", &["weights", "default_language", "language_override"]),
@@ -30,7 +30,7 @@ const OF_TYPES: [(&str, &[&str]); 3] = [
 /// Fields within options that are fitted to the target: the version of a collation, and a promise about buckets.
 const FITTED: [&str; 2] = ["version", "fixedBucketing"];
 /// Documents of options, to which a newer server adds defaults. In all others every field and their order count.
-const OF_OPTIONS: [&str; 6] = [
+const OPTION_DOCUMENTS: [&str; 6] = [
     "timeseries",
     "clusteredIndex",
     "encryptedFields",
@@ -54,10 +54,11 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
     let names = stored
         .keys()
         .chain(found.keys().filter(|name| !stored.contains_key(name)));
+
     for name in names.filter(|name| !IGNORED.contains(&name.as_str()) && !is_of_other_type(name, stored)) {
-        let [wanted, there] = [stored, found].map(|side| side.get(name).filter(|value| !is_default(name, value)));
-        match (wanted, there) {
-            (Some(wanted), Some(there)) if is_kept(name, wanted, there) => {}
+        let [wanted, actual] = [stored, found].map(|side| side.get(name).filter(|value| !is_default(name, value)));
+        match (wanted, actual) {
+            (Some(wanted), Some(actual)) if is_kept(name, wanted, actual) => {}
             (Some(_), _) => differences.changed.push(name.clone()),
             (None, Some(_)) if !FILLED_IN.contains(&name.as_str()) => differences.added.push(name.clone()),
             (None, _) => {}
@@ -68,15 +69,19 @@ pub(super) fn differences(stored: &Document, found: &Document) -> Differences {
 
 /// Whether `definition` is an index, and this an option of another type of index.
 fn is_of_other_type(name: &str, definition: &Document) -> bool {
-    let Some((kind, _)) = OF_TYPES.iter().find(|(_, options)| options.contains(&name)) else {
+    let Some((kind, _)) = OPTIONS_BY_INDEX_TYPE
+        .iter()
+        .find(|(_, options)| options.contains(&name))
+    else {
         return false;
     };
+
     // A key with a name that is not UTF-8 is no document here, and shows no type.
     let kinds = definition.get_document("key").into_iter().flat_map(Document::values);
-    definition.contains_key("key")
-        && !kinds
-            .filter_map(Bson::as_str)
-            .any(|own| own.trim_end_matches("_bucket") == *kind)
+    let has_type = kinds
+        .filter_map(Bson::as_str)
+        .any(|key_type| key_type.trim_end_matches("_bucket") == *kind);
+    definition.contains_key("key") && !has_type
 }
 
 /// Whether an option means the same as its absence.
@@ -95,6 +100,7 @@ fn is_default(name: &str, value: &Bson) -> bool {
     }
 }
 
+/// Whether the target's value of an option means the same as the stored one.
 fn is_kept(name: &str, wanted: &Bson, found: &Bson) -> bool {
     let seconds = |value| number(value).map(|seconds| seconds.min(i32::MAX.into()));
     match name {
@@ -103,23 +109,24 @@ fn is_kept(name: &str, wanted: &Bson, found: &Bson) -> bool {
         // Servers before 6.2 round the size of a capped collection up.
         "size" => number(found) >= number(wanted),
         "expireAfterSeconds" => seconds(found) == seconds(wanted),
-        _ => is_same(wanted, found, OF_OPTIONS.contains(&name)),
+        _ => is_same(wanted, found, OPTION_DOCUMENTS.contains(&name)),
     }
 }
 
-/// Compares values; numbers by their value. `of_options` permits further fields, and those that are fitted.
-fn is_same(wanted: &Bson, found: &Bson, of_options: bool) -> bool {
+/// Compares values; numbers by their value. `is_options` permits further fields, and those that are fitted.
+fn is_same(wanted: &Bson, found: &Bson, is_options: bool) -> bool {
     match (wanted, found) {
-        (Bson::Document(wanted), Bson::Document(found)) if of_options => wanted.iter().all(|(name, value)| {
-            FITTED.contains(&name.as_str()) || found.get(name).is_some_and(|there| is_same(value, there, true))
+        (Bson::Document(wanted), Bson::Document(found)) if is_options => wanted.iter().all(|(name, value)| {
+            FITTED.contains(&name.as_str()) || found.get(name).is_some_and(|actual| is_same(value, actual, true))
         }),
         (Bson::Document(wanted), Bson::Document(found)) => {
             let mut pairs = wanted.iter().zip(found);
-            wanted.len() == found.len() && pairs.all(|((a, value), (b, there))| a == b && is_same(value, there, false))
+            wanted.len() == found.len()
+                && pairs.all(|((a, value), (b, actual))| a == b && is_same(value, actual, false))
         }
         (Bson::Array(wanted), Bson::Array(found)) => {
             let mut pairs = wanted.iter().zip(found);
-            wanted.len() == found.len() && pairs.all(|(value, there)| is_same(value, there, of_options))
+            wanted.len() == found.len() && pairs.all(|(value, actual)| is_same(value, actual, is_options))
         }
         (Bson::Double(wanted), Bson::Double(found)) => wanted.total_cmp(found).is_eq(),
         _ => wanted == found || number(wanted).is_some() && number(wanted) == number(found),

@@ -50,85 +50,89 @@ impl CreatePlan {
     }
 }
 
-/// Decides how an item is created under the name `at`, at a target with these features.
-pub fn making(item: &Item, at: &Namespace, features: Features) -> CreatePlan {
-    let (Some(data), to) = (&item.data, &item.to) else {
+/// Decides how an item is created under the name `name`, at a target with these features.
+pub fn making(item: &Item, name: &Namespace, features: Features) -> CreatePlan {
+    let to = &item.to;
+    let Some(data) = &item.data else {
         return match &item.kind {
             Kind::View(view) => {
-                let mut create = doc! { "create": &at.coll };
+                let mut create = doc! { "create": &name.coll };
                 create.extend(view.options());
                 CreatePlan {
                     create: Some(create),
-                    ..CreatePlan::nothing(at)
+                    ..CreatePlan::nothing(name)
                 }
             }
-            _ => CreatePlan::nothing(at),
+            _ => CreatePlan::nothing(name),
         };
     };
+
     let (known, remarks) = features.options(&data.options, to);
-    let mut making = CreatePlan {
-        data: DataCollection::of(item, at, &known, features),
+    let mut plan = CreatePlan {
+        data: DataCollection::of(item, name, &known, features),
         remarks,
-        ..CreatePlan::nothing(at)
+        ..CreatePlan::nothing(name)
     };
     let options = match item.kind {
         Kind::Collection => known,
         Kind::TimeSeries => timeseries::seen_options(&known),
         // Accounts and settings are merged into collections that every server has.
-        _ => return CreatePlan::nothing(at),
+        _ => return CreatePlan::nothing(name),
     };
 
     if data.options.get_bool("recordPreImages").is_ok_and(|is_on| is_on) && !options.contains_key("recordPreImages") {
-        let why = "the target does not support it; run collMod with changeStreamPreAndPostImages: { enabled: true }";
-        making
-            .left_out
-            .push((format!("recordPreImages of {to}"), why.to_owned()));
+        let reason = "the target does not support it; run collMod with changeStreamPreAndPostImages: { enabled: true }";
+        plan.left_out
+            .push((format!("recordPreImages of {to}"), reason.to_owned()));
     }
-    making.drops_automatic_index =
+    plan.drops_automatic_index =
         timeseries::automatic_index(&data.options).is_some_and(|index| !data.indexes.contains(&index));
-    let mut create = doc! { "create": &at.coll };
-    for (name, value) in options {
-        match name.as_str() {
+
+    let mut create = doc! { "create": &name.coll };
+    for (option, value) in options {
+        match option.as_str() {
             // State of the source server, not options.
             "temp" | "uuid" => {}
             "autoIndexId" => {
                 if value == Bson::Boolean(false) {
-                    making.remarks.push(format!(
+                    plan.remarks.push(format!(
                         "{to} gets an index on _id, which it lacked: servers from 4.0 on require it"
                     ));
                 }
             }
-            "expireAfterSeconds" => making.expire = Some(doc! { "collMod": &at.coll, "expireAfterSeconds": value }),
+            "expireAfterSeconds" => plan.expire = Some(doc! { "collMod": &name.coll, "expireAfterSeconds": value }),
             _ => {
-                create.insert(name, value);
+                create.insert(option, value);
             }
         }
     }
     if item.kind == Kind::Collection && data.is_capped() {
-        making.bounds = widened(&mut create, data);
+        plan.bounds = widened(&mut create, data);
     }
+
     for index in data.indexes.iter() {
-        let name = index.get_str("name").unwrap_or_default();
-        if name == "_id_" {
+        if index.get_str("name").is_ok_and(|index_name| index_name == "_id_") {
             if is_of_version_1(index) {
                 create.insert("idIndex", compatible(index));
             }
         } else if !index.contains_key("clustered") {
-            match item.kind {
-                Kind::TimeSeries => match timeseries::seen_index(&data.options, index) {
-                    Some(index) => making.indexes.push(features.index(verbatim(index, &data.options))),
-                    None => making
-                        .left_out
-                        .push((index_of(index, to), "only the server itself can create it".to_owned())),
-                },
-                _ => making
+            let specification = match item.kind {
+                Kind::TimeSeries => timeseries::seen_index(&data.options, index),
+                _ => Some(compatible(index)),
+            };
+            match specification {
+                Some(specification) => plan
                     .indexes
-                    .push(features.index(verbatim(compatible(index), &data.options))),
+                    .push(features.index(verbatim(specification, &data.options))),
+                None => plan
+                    .left_out
+                    .push((index_of(index, to), "only the server itself can create it".to_owned())),
             }
         }
     }
-    making.create = Some(create);
-    making
+
+    plan.create = Some(create);
+    plan
 }
 
 /// The name of an index in the list of what was left out.
@@ -143,15 +147,17 @@ pub(crate) fn index_of(index: &Document, to: &Namespace) -> String {
 /// The command that creates the collection of an item's documents under the UUID that it had; `None` for an item without
 /// documents of its own. For a time-series collection this creates what stores the buckets: its own `create` finds that
 /// and adds the view, if the target has views for time series.
-pub(super) fn with_uuid(item: &Item, making: &CreatePlan, features: Features) -> Option<Document> {
-    let (data, made) = (item.data.as_ref()?, making.create.as_ref()?);
+pub(super) fn with_uuid(item: &Item, plan: &CreatePlan, features: Features) -> Option<Document> {
+    let data = item.data.as_ref()?;
+    let plain_create = plan.create.as_ref()?;
     let name = if features.stores_series_under_own_name() {
         item.to.clone()
     } else {
         item.to_data()
     };
+
     let mut create = match item.kind {
-        Kind::Collection => made.clone(),
+        Kind::Collection => plain_create.clone(),
         Kind::TimeSeries => {
             let (mut options, _) = features.options(&data.options, &item.to);
             if features.stores_series_under_own_name() {
@@ -166,14 +172,18 @@ pub(super) fn with_uuid(item: &Item, making: &CreatePlan, features: Features) ->
         }
         _ => return None,
     };
-    let on_id = data
+
+    let id_index = data
         .indexes
         .iter()
         .find(|index| index.get_str("name").is_ok_and(|name| name == "_id_"));
-    if let Some(on_id) = on_id.filter(|_| !data.is_clustered()) {
+    if let Some(id_index) = id_index
+        && !data.is_clustered()
+    {
         // `applyOps` does not create the index on `_id` by itself, except a clustered one.
-        create.insert("idIndex", compatible(on_id));
+        create.insert("idIndex", compatible(id_index));
     }
+
     let uuid = Uuid::from_bytes(data.uuid.0);
     let entry = doc! { "op": "c", "ns": format!("{}.$cmd", name.db), "ui": uuid, "o": create };
     Some(doc! { "applyOps": [entry] })
@@ -187,31 +197,33 @@ const CAPPED_SLACK: u64 = 1 << 20;
 /// Returns the command that sets the original bounds afterwards: servers from 6.0 on then delete nothing before the next insert.
 pub(crate) fn widened(create: &mut Document, data: &PointInTimeCollection) -> Option<Document> {
     let bound = |name| create.get(name).and_then(number).and_then(|n| u64::try_from(n).ok());
-    let (size, max) = (bound("size").unwrap_or(0), bound("max").unwrap_or(0));
+    let size = bound("size").unwrap_or(0);
+    let max = bound("max").unwrap_or(0);
     if data.bytes <= size && (max == 0 || data.documents <= max) {
         return None;
     }
-    let mut after = doc! { "collMod": create.get_str("create").unwrap_or_default() };
+
+    let mut restore_bounds = doc! { "collMod": create.get_str("create").unwrap_or_default() };
     if data.bytes > size {
         let needed = data.bytes.saturating_add(CAPPED_SLACK).max(size) as i64;
-        after.insert("cappedSize", create.insert("size", needed));
+        restore_bounds.insert("cappedSize", create.insert("size", needed));
     }
     if max > 0 && data.documents > max {
-        after.insert("cappedMax", create.remove("max"));
+        restore_bounds.insert("cappedMax", create.remove("max"));
     }
-    Some(after)
+    Some(restore_bounds)
 }
 
 /// An index as it must be sent to the target, so that servers neither add defaults of their own nor interpret a value
 /// differently.
 fn verbatim(mut index: Document, options: &Document) -> Document {
     // Without a collation the index would get that of the collection. Servers list none for an index that compares
-    // bytes. An index of version 1 always compares bytes, and is refused if it names a collation.
+    // bytes. An index of version 1 always compares bytes, and is rejected if it names a collation.
     if options.contains_key("collation") && !index.contains_key("collation") && !is_of_version_1(&index) {
         index.insert("collation", doc! { "locale": "simple" });
     }
     never_expiring(&mut index);
-    // The server refuses an expiry together with the two fields that it lists as the key of a text index.
+    // The server rejects an expiry together with the two fields that it lists as the key of a text index.
     if index.contains_key("expireAfterSeconds")
         && let Some(key) = text_key(&index)
     {
@@ -230,7 +242,8 @@ pub(crate) fn never_expiring(index: &mut Document) {
 
 /// The key of a text index as its user wrote it, which is the fields that have a weight.
 fn text_key(index: &Document) -> Option<Document> {
-    let (listed, weights) = (index.get_document("key").ok()?, index.get_document("weights").ok()?);
+    let listed = index.get_document("key").ok()?;
+    let weights = index.get_document("weights").ok()?;
     let mut key = Document::new();
     for (name, value) in listed {
         match name.as_str() {
@@ -261,20 +274,22 @@ pub(super) fn bare(command: &Document) -> Option<(Document, Vec<String>)> {
     if command.contains_key("viewOn") {
         return None;
     }
+
     if let Ok(entries) = command.get_array("applyOps") {
         let entry = entries.first()?.as_document()?;
-        let (created, without) = bare(entry.get_document("o").ok()?)?;
+        let (created, removed) = bare(entry.get_document("o").ok()?)?;
         let mut entry = entry.clone();
         entry.insert("o", created);
         let mut command = command.clone();
         command.insert("applyOps", vec![entry]);
-        return Some((command, without));
+        return Some((command, removed));
     }
+
     let is_kept = |name: &str| ESSENTIAL.contains(&name) || name == "writeConcern";
-    let without: Vec<String> = command.keys().filter(|name| !is_kept(name)).cloned().collect();
+    let removed: Vec<String> = command.keys().filter(|name| !is_kept(name)).cloned().collect();
     let mut command = command.clone();
-    without.iter().for_each(|name| _ = command.remove(name));
-    (!without.is_empty()).then_some((command, without))
+    removed.iter().for_each(|name| _ = command.remove(name));
+    (!removed.is_empty()).then_some((command, removed))
 }
 
 pub(crate) fn number(value: &Bson) -> Option<i64> {
@@ -286,7 +301,7 @@ pub(crate) fn number(value: &Bson) -> Option<i64> {
     }
 }
 
-/// An index without what one server lists and another refuses: the namespace, which servers before 4.4 wrote into every
+/// An index without what one server lists and another rejects: the namespace, which servers before 4.4 wrote into every
 /// index, and the collation `simple`, which servers from 9.0 on list for indexes of version 1.
 pub(crate) fn compatible(index: &Document) -> Document {
     let mut index = index.clone();
@@ -308,11 +323,13 @@ pub(super) fn without_collation_version(command: &Document) -> Option<Document> 
         let collation = document.get_document_mut("collation");
         collation.is_ok_and(|c| c.remove("version").is_some())
     }
+
     let mut command = command.clone();
     let mut changed = strip(&mut command);
     if let Ok(index) = command.get_document_mut("idIndex") {
         changed |= strip(index);
     }
+
     for entry in command.get_array_mut("applyOps").into_iter().flatten() {
         let created = entry
             .as_document_mut()
@@ -324,6 +341,7 @@ pub(super) fn without_collation_version(command: &Document) -> Option<Document> 
             changed = true;
         }
     }
+
     if let Ok(indexes) = command.get_array_mut("indexes") {
         for index in indexes.iter_mut().filter_map(Bson::as_document_mut) {
             changed |= strip(index);

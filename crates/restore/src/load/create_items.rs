@@ -23,34 +23,37 @@ const LATE_CREATES: u32 = 3;
 
 impl Load<'_> {
     /// Creates an item's collection, unless an earlier attempt did.
-    pub(super) async fn begin(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+    pub(super) async fn create_collection(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         let Some(data) = &item.data else { return Ok(()) };
-        let made = match self.ledger.stage(&item.to) {
+        let created_uuid = match self.progress.stage(&item.to) {
             Some(Stage::Counted { uuid, .. }) => Some(uuid),
             // Continuing in the middle of a capped collection could change its order. They are usually small, so start it again.
             Some(Stage::Documents { uuid, .. }) if !data.is_capped() => Some(uuid),
             _ => None,
         };
-        if let Some(made) = made
-            && self.continues(item, making, made).await?
+        if let Some(created_uuid) = created_uuid
+            && self.can_continue(item, plan, created_uuid).await?
         {
             return Ok(());
         }
-        let mut late = if self.resumed { LATE_CREATES } else { 0 };
+
+        let mut retries_left = if self.resumed { LATE_CREATES } else { 0 };
         loop {
-            self.drop_existing(item, making).await?;
-            match self.create_as(item, making).await {
+            self.drop_existing(item, plan).await?;
+            match self.create_as(item, plan).await {
                 // An earlier attempt that was killed may have left a command on its way.
-                Err(LoadError::Taken { .. }) if late > 0 => late -= 1,
+                Err(LoadError::Taken { .. }) if retries_left > 0 => retries_left -= 1,
                 Err(LoadError::Definition { detail, .. }) => return self.leave_out(item, detail).await,
                 created => break created?,
             }
         }
-        let uuid = self.made(item, making).await?;
-        if making.drops_automatic_index {
-            let command = doc! { "dropIndexes": &making.name.coll, "index": "*", "writeConcern": majority() };
-            self.target.run(&making.name.db, &command).await?;
+
+        let uuid = self.uuid_of_created(item, plan).await?;
+        if plan.drops_automatic_index {
+            let command = doc! { "dropIndexes": &plan.name.coll, "index": "*", "writeConcern": majority() };
+            self.target.run(&plan.name.db, &command).await?;
         }
+
         let stage = Stage::Documents {
             after: None,
             documents: 0,
@@ -58,103 +61,120 @@ impl Load<'_> {
             sum: None,
             uuid,
         };
-        self.ledger.advance(&item.to, stage).await
+        self.progress.advance(&item.to, stage).await
     }
 
     /// Whether the collection that an earlier attempt created still exists. A resumed load must not write into another one that
     /// took the name.
-    async fn continues(&self, item: &Item, making: &CreatePlan, made: Option<String>) -> Result<bool, LoadError> {
-        let there = self.there(item, &making.name).await?;
+    async fn can_continue(
+        &self,
+        item: &Item,
+        plan: &CreatePlan,
+        created_uuid: Option<String>,
+    ) -> Result<bool, LoadError> {
+        let existing = self.existing(item, &plan.name).await?;
         // The cursor has no UUID if an older version saved it, or if the server does not report UUIDs.
-        if made.is_none() || there.iter().any(|there| there.uuid == made) {
+        if created_uuid.is_none() || existing.iter().any(|existing| existing.uuid == created_uuid) {
             return Ok(true);
         }
-        if making.name != item.to && self.there(item, &item.to).await?.iter().any(|there| there.uuid == made) {
+
+        if plan.name != item.to
+            && self
+                .existing(item, &item.to)
+                .await?
+                .iter()
+                .any(|existing| existing.uuid == created_uuid)
+        {
             // That attempt renamed it, and ended before it could save the cursor.
-            return self.replace(item, making).await.map(|()| true);
+            return self.replace(item, plan).await.map(|()| true);
         }
-        if there.is_empty() || self.settings.drop {
+
+        if existing.is_empty() || self.settings.drop {
             Ok(false)
         } else {
-            Err(already_exists(&making.name))
+            Err(already_exists(&plan.name))
         }
     }
 
     /// What has this name at the target, or that of the buckets which the item would have under it.
-    pub(super) async fn there(&self, item: &Item, name: &Namespace) -> Result<Vec<ExistingItem>, LoadError> {
+    pub(super) async fn existing(&self, item: &Item, name: &Namespace) -> Result<Vec<ExistingItem>, LoadError> {
         self.target
             .there(&name.db, &[&name.coll, &item.data_of(name).coll])
             .await
     }
 
-    /// Records a collection or view that the target refuses, so that the load reports it at the end and restores everything else.
-    pub(super) async fn leave_out(&self, item: &Item, why: String) -> Result<(), LoadError> {
-        self.ledger.leave_out(item.to.to_string(), why);
-        self.ledger
+    /// Records a collection or view that the target rejects, so that the load reports it at the end and restores everything else.
+    pub(super) async fn leave_out(&self, item: &Item, reason: String) -> Result<(), LoadError> {
+        self.progress.leave_out(item.to.to_string(), reason);
+        self.progress
             .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
             .await
     }
 
     /// The UUID of a collection that was just created. A `create` also succeeds if a collection with the same options exists: if
     /// it has documents, it is not ours.
-    async fn made(&self, item: &Item, making: &CreatePlan) -> Result<Option<String>, LoadError> {
-        let (there, data) = (self.there(item, &making.name).await?, &making.data);
+    async fn uuid_of_created(&self, item: &Item, plan: &CreatePlan) -> Result<Option<String>, LoadError> {
+        let existing = self.existing(item, &plan.name).await?;
+        let data = &plan.data;
         if self.target.is_empty(data).await? {
-            Ok(there.into_iter().find_map(|there| there.uuid))
+            Ok(existing.into_iter().find_map(|existing| existing.uuid))
         } else {
             Err(already_exists(&data.name))
         }
     }
 
-    /// Drops what has the name of `making`, if that is allowed. In a first attempt `create` itself refuses a name that is taken. A
+    /// Drops what has the name of `plan`, if that is allowed. In a first attempt `create` itself rejects a name that is taken. A
     /// `create` with a UUID would instead rename the other collection, so the name is checked here.
-    pub(super) async fn drop_existing(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+    pub(super) async fn drop_existing(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         if self.settings.drop {
             // This process may have been paused while another one took over the restore and finished it. Check ownership before
             // dropping anything.
-            self.ledger.confirm_ownership().await?;
-            return self.drop(item, &making.name).await;
+            self.progress.confirm_ownership().await?;
+            return self.drop(item, &plan.name).await;
         }
         if !self.resumed && !self.settings.keep_uuids {
             return Ok(());
         }
-        let there = self.there(item, &making.name).await?;
-        for there in &there {
-            if !self.is_ours(item, making, there).await? {
-                return Err(already_exists(&Namespace::new(&item.to.db, &there.name)));
+
+        let existing = self.existing(item, &plan.name).await?;
+        for existing in &existing {
+            if !self.is_ours(item, plan, existing).await? {
+                return Err(already_exists(&Namespace::new(&item.to.db, &existing.name)));
             }
         }
-        if there.is_empty() {
+
+        if existing.is_empty() {
             Ok(())
         } else {
-            self.drop(item, &making.name).await
+            self.drop(item, &plan.name).await
         }
     }
 
     /// Whether an earlier attempt created this. In doubt, anything with documents is not ours.
-    async fn is_ours(&self, item: &Item, making: &CreatePlan, there: &ExistingItem) -> Result<bool, LoadError> {
+    async fn is_ours(&self, item: &Item, plan: &CreatePlan, existing: &ExistingItem) -> Result<bool, LoadError> {
         if !self.resumed {
             return Ok(false);
         }
-        let seen = there.options.as_ref();
-        match (&item.kind, there.kind.as_str()) {
+
+        let existing_options = existing.options.as_ref();
+        match (&item.kind, existing.kind.as_str()) {
             (Kind::View(view), "view") => {
                 let same = |options: &Document| {
                     options.get_str("viewOn").is_ok_and(|on| on == view.view_on)
                         && options.get_array("pipeline").is_ok_and(|p| *p == view.pipeline)
                 };
-                Ok(seen.is_some_and(same))
+                Ok(existing_options.is_some_and(same))
             }
-            // The buckets, which are in the list too, decide.
-            (Kind::TimeSeries, "timeseries") if there.uuid.is_none() => Ok(true),
-            (Kind::Collection | Kind::TimeSeries, _) if stores(item, there) => {
-                match self.ledger.stage(&item.to) {
+            // This is only the view of the series. Its buckets are listed too, and are checked on their own.
+            (Kind::TimeSeries, "timeseries") if existing.uuid.is_none() => Ok(true),
+            (Kind::Collection | Kind::TimeSeries, _) if stores(item, existing) => {
+                match self.progress.stage(&item.to) {
                     // An older version saved the cursor without the UUID.
                     Some(Stage::Documents { uuid: None, .. }) => Ok(true),
-                    Some(Stage::Documents { uuid, .. }) if there.uuid == uuid => Ok(true),
+                    Some(Stage::Documents { uuid, .. }) if existing.uuid == uuid => Ok(true),
                     // It was created again, and the load was interrupted before the cursor was saved: no document was written
                     // yet.
-                    _ => self.target.is_empty(&making.data).await,
+                    _ => self.target.is_empty(&plan.data).await,
                 }
             }
             _ => Ok(false),
@@ -169,8 +189,9 @@ impl Load<'_> {
         if *name == item.to {
             self.outcomes.record_absence(name);
         }
+
         // The server drops the buckets together with their view. Only those without a view are left.
-        if item.kind == Kind::TimeSeries && !self.there(item, name).await?.is_empty() {
+        if item.kind == Kind::TimeSeries && !self.existing(item, name).await?.is_empty() {
             self.target.drop_collection(&item.data_of(name)).await?;
         }
         Ok(())
@@ -184,46 +205,49 @@ impl Load<'_> {
         {
             return Ok(true);
         }
+
         let command =
             doc! { "collMod": &name.coll, "viewOn": NO_COLLECTION, "pipeline": [], "writeConcern": majority() };
         match self.target.try_run(&name.db, &command).await {
-            Err(e) if error_code(&e).is_none() => Err(self.target.error(&format!("collMod of {name}"), &e)),
+            Err(error) if error_code(&error).is_none() => Err(self.target.error(&format!("collMod of {name}"), &error)),
             changed => Ok(changed.is_ok()),
         }
     }
 
     /// Creates a collection, with its original UUID if the settings ask for that.
-    async fn create_as(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        let with_uuid = create::with_uuid(item, making, self.features).filter(|_| self.settings.keep_uuids);
-        if let Some(mut command) = with_uuid {
+    async fn create_as(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+        if self.settings.keep_uuids
+            && let Some(mut command) = create::with_uuid(item, plan, self.features)
+        {
             command.insert("writeConcern", majority());
-            self.create_with_what_it_takes(&item.to, &command).await?;
+            self.create_with_accepted_options(&item.to, &command).await?;
             if item.kind != Kind::TimeSeries {
                 return Ok(());
             }
         }
-        self.create(&item.to, making).await
+        self.create(&item.to, plan).await
     }
 
     /// Runs the `create` command of a plan. `name` is that of its item, for messages.
-    pub(super) async fn create(&self, name: &Namespace, making: &CreatePlan) -> Result<(), LoadError> {
-        let Some(create) = &making.create else { return Ok(()) };
+    pub(super) async fn create(&self, name: &Namespace, plan: &CreatePlan) -> Result<(), LoadError> {
+        let Some(create) = &plan.create else { return Ok(()) };
         let mut command = create.clone();
         command.insert("writeConcern", majority());
-        self.create_with_what_it_takes(name, &command).await
+        self.create_with_accepted_options(name, &command).await
     }
 
-    /// Creates a collection. If the target refuses options that the documents do not need, creates it without them.
-    async fn create_with_what_it_takes(&self, name: &Namespace, command: &Document) -> Result<(), LoadError> {
+    /// Creates a collection. If the target rejects options that the documents do not need, creates it without them.
+    async fn create_with_accepted_options(&self, name: &Namespace, command: &Document) -> Result<(), LoadError> {
         let (what, detail) = match self.run_ignoring_collation(name, command, "create").await {
             Err(LoadError::Definition { what, detail }) => (what, detail),
             created => return created.map(drop),
         };
+
         let Some((bare, without)) = create::bare(command) else {
             return Err(LoadError::Definition { what, detail });
         };
         self.run_ignoring_collation(name, &bare, "create").await?;
-        self.ledger
+        self.progress
             .leave_out(format!("{} of {name}", without.join(", ")), detail);
         Ok(())
     }
@@ -235,18 +259,17 @@ impl Load<'_> {
         command: &Document,
         what: &str,
     ) -> Result<Document, LoadError> {
-        let fault = |e: &mongodb::error::Error| self.definition_error(&format!("{what} of {name}"), e);
-        match (
-            self.target.try_run(&name.db, command).await,
-            without_collation_version(command),
-        ) {
-            (Err(e), Some(command)) if error_code(&e) == Some(code::COLLATION_VERSION) => {
-                self.ledger
-                    .add_warning(format!("{name} gets the target's version of its collation: {e}"));
-                self.target.try_run(&name.db, &command).await.map_err(|e| fault(&e))
-            }
-            (result, _) => result.map_err(|e| fault(&e)),
+        let mut result = self.target.try_run(&name.db, command).await;
+        if let Err(error) = &result
+            && error_code(error) == Some(code::COLLATION_VERSION)
+            && let Some(command) = without_collation_version(command)
+        {
+            self.progress
+                .add_warning(format!("{name} gets the target's version of its collation: {error}"));
+            result = self.target.try_run(&name.db, &command).await;
         }
+
+        result.map_err(|error| self.definition_error(&format!("{what} of {name}"), &error))
     }
 }
 
@@ -270,8 +293,8 @@ impl Target {
         }
 
         match dropped {
-            Err(e) if error_code(&e) != Some(code::NAMESPACE_NOT_FOUND) => {
-                Err(self.error(&format!("drop of {name}"), &e))
+            Err(error) if error_code(&error) != Some(code::NAMESPACE_NOT_FOUND) => {
+                Err(self.error(&format!("drop of {name}"), &error))
             }
             _ => Ok(()),
         }
@@ -280,10 +303,10 @@ impl Target {
 
 /// Whether a collection at the target is where an item's documents go. A time series is listed with a UUID if it is a
 /// single collection; else its buckets are listed apart.
-fn stores(item: &Item, there: &ExistingItem) -> bool {
-    match there.kind.as_str() {
-        "collection" => there.name == item.to_data().coll,
-        "timeseries" => item.kind == Kind::TimeSeries && there.uuid.is_some(),
+fn stores(item: &Item, existing: &ExistingItem) -> bool {
+    match existing.kind.as_str() {
+        "collection" => existing.name == item.to_data().coll,
+        "timeseries" => item.kind == Kind::TimeSeries && existing.uuid.is_some(),
         _ => false,
     }
 }

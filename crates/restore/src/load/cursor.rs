@@ -79,7 +79,7 @@ pub struct Cursor {
     /// The collections that are written under a temporary name until they are done. Since feature level 3.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     aside: BTreeSet<String>,
-    /// What the target refused, with the reason.
+    /// What the target rejected, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     left_out: BTreeMap<String, String>,
     /// The search indexes that the target had on the collections that are replaced.
@@ -102,7 +102,7 @@ impl Cursor {
         self.stages.get(&to.to_string())
     }
 
-    /// Records how far a collection is. A load does only what that leaves.
+    /// Records how far a collection is. A load skips the work before that stage.
     pub fn set(&mut self, to: &Namespace, stage: Stage) {
         self.stages.insert(to.to_string(), stage);
     }
@@ -116,7 +116,9 @@ impl Cursor {
     pub(super) fn claim(&mut self, to: &Namespace, is_aside: bool) {
         if self.stage(to).is_none() {
             self.set(to, Stage::Claimed);
-            self.aside.extend(is_aside.then(|| to.to_string()));
+            if is_aside {
+                self.aside.insert(to.to_string());
+            }
         }
     }
 
@@ -126,11 +128,11 @@ impl Cursor {
     }
 
     /// Records that the target has rejected a definition, so that no load tries it again.
-    pub fn leave_out(&mut self, what: String, why: String) {
-        self.left_out.insert(what, why);
+    pub fn leave_out(&mut self, what: String, reason: String) {
+        self.left_out.insert(what, reason);
     }
 
-    /// What the target refused, with the reason.
+    /// What the target rejected, with the reason.
     pub fn left_out(&self) -> &BTreeMap<String, String> {
         &self.left_out
     }
@@ -177,9 +179,9 @@ impl Cursor {
     pub fn amount(&self) -> (u64, u64) {
         let stages = self.stages.values().map(Stage::amount);
         let shards = self.shards.values().map(Cursor::amount);
-        stages
-            .chain(shards)
-            .fold((0, 0), |(d, b), (documents, bytes)| (d + documents, b + bytes))
+        stages.chain(shards).fold((0, 0), |total, (documents, bytes)| {
+            (total.0 + documents, total.1 + bytes)
+        })
     }
 }
 
@@ -197,7 +199,9 @@ pub(super) struct Arrived {
 /// missing.
 #[derive(Debug)]
 pub(super) struct Watermark {
+    /// The number of the first batch that is missing.
     next: u64,
+    /// The batches that have overtaken it.
     ahead: BTreeMap<u64, Arrived>,
     after: Option<Bytes>,
     documents: u64,

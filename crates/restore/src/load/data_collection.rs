@@ -34,7 +34,7 @@ impl DataCollection {
     pub(super) fn of(item: &Item, name: &Namespace, options: &Document, features: Features) -> DataCollection {
         let is_series = item.kind == Kind::TimeSeries;
         let raw_data = is_series && features.has_raw_data();
-        // Servers refuse to bypass the validator of buckets (late releases of 7.0, and 8.3) and of this level. Every
+        // Servers refuse to bypass the validator of buckets (late releases of 7.0, and 8.3) and of the level `constraint`. Every
         // document there fits its validator.
         let is_enforced = options
             .get_str("validationLevel")

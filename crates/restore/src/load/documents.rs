@@ -1,4 +1,6 @@
 //! Writes the documents of a collection that exists, and counts them or reads them back.
+//!
+//! A batch may be sent twice: by a retry after a lost reply, or by a resumed load. Only then is a duplicate key harmless.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,9 +22,10 @@ use super::{Load, LoadError, Stage, advice, takes_transactions};
 use crate::read_back::{self, Digest};
 
 impl Load<'_> {
-    pub(super) async fn documents(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+    /// Writes the remaining documents of an item, and verifies that the target has all of them.
+    pub(super) async fn load_documents(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         let Some(data) = &item.data else { return Ok(()) };
-        self.copy(item, data, making).await?;
+        self.copy(item, data, plan).await?;
 
         // All collections were created before, so one in any other stage is already counted.
         let Some(Stage::Documents {
@@ -31,17 +34,17 @@ impl Load<'_> {
             sum,
             uuid,
             ..
-        }) = self.ledger.stage(&item.to)
+        }) = self.progress.stage(&item.to)
         else {
             return Ok(());
         };
         match self.digest(data, documents, sum) {
-            Some(sent) => self.read_back(item, making, sent).await?,
-            None => self.count(&making.data, documents).await?,
+            Some(sent) => self.read_back(item, plan, sent).await?,
+            None => self.count(&plan.data, documents).await?,
         }
 
         let counted = Stage::Counted { documents, bytes, uuid };
-        self.ledger.advance(&item.to, counted).await
+        self.progress.advance(&item.to, counted).await
     }
 
     /// The digest of the documents that a stage covers; `None` if this load does not read them back.
@@ -56,16 +59,16 @@ impl Load<'_> {
     }
 
     /// Compares a collection with what was sent. Other collections are written meanwhile.
-    async fn read_back(&self, item: &Item, making: &CreatePlan, sent: Digest) -> Result<(), LoadError> {
+    async fn read_back(&self, item: &Item, plan: &CreatePlan, sent: Digest) -> Result<(), LoadError> {
         let began = Instant::now();
-        let difference = read_back::compare(self.target, &making.data, sent).await?;
+        let difference = read_back::compare(self.target, &plan.data, sent).await?;
 
         let found = ReadBack {
             documents: sent.content.documents,
             ms: began.elapsed().as_millis() as u64,
             difference: difference.clone(),
         };
-        self.ledger
+        self.progress
             .record_read_back(&item.to, found, &self.survey.about.version);
 
         match difference {
@@ -77,50 +80,56 @@ impl Load<'_> {
         }
     }
 
-    async fn copy(&self, item: &Item, data: &PointInTimeCollection, making: &CreatePlan) -> Result<(), LoadError> {
+    /// Sends the documents after the saved position, several batches at once, and advances that position.
+    async fn copy(&self, item: &Item, data: &PointInTimeCollection, plan: &CreatePlan) -> Result<(), LoadError> {
         let Some(Stage::Documents {
             after,
             documents,
             bytes,
             sum,
             uuid,
-        }) = self.ledger.stage(&item.to)
+        }) = self.progress.stage(&item.to)
         else {
             return Ok(());
         };
+
         let after = after.map(hex::decode).transpose();
-        let after = after.map_err(|e| LoadError::Keep(format!("the cursor is damaged: {e}")))?;
+        let after = after.map_err(|error| LoadError::Keep(format!("the cursor is damaged: {error}")))?;
         let after = after.map(Bytes::from);
         let mut watermark = Watermark::new(after.clone(), documents, bytes, sum, uuid);
         let batcher = Batcher::new(self.digest(data, documents, sum));
         let rows = self.source.rows(data.uuid, after).await?;
-        let lanes = if data.is_capped() {
+
+        // The order of a capped collection is part of its data.
+        let batches_at_once = if data.is_capped() {
             1
         } else {
             self.settings.writers.max(1)
         };
+
         // After a failure no new batch is sent, but those in progress are awaited: an abandoned write could arrive in the middle
         // of the next attempt.
         let failed = AtomicBool::new(false);
-        let mut sent = batches(rows, batcher)
+        let mut results = batches(rows, batcher)
             // Collections share the writers, so only one batch of each waits in memory. The semaphore is never closed.
             .then(|batch| async { (batch, self.writers.acquire().await) })
             .take_while(|_| future::ready(!failed.load(Ordering::Relaxed)))
-            .map(|(batch, writer)| async move {
-                let _writer = writer;
-                self.send(item, making, data.is_capped(), batch?).await
+            .map(|(batch, permit)| async move {
+                let _permit = permit;
+                self.send(item, plan, data.is_capped(), batch?).await
             })
-            .buffer_unordered(lanes)
+            .buffer_unordered(batches_at_once)
             // Without the box, the compiler cannot prove that these closures are `Send` for every lifetime.
             .boxed();
+
         let mut outcome = Ok(());
-        while let Some(arrived) = sent.next().await {
+        while let Some(arrived) = results.next().await {
             let recorded = match arrived {
                 Ok(batch) => {
                     watermark.arrive(batch);
-                    self.ledger.advance(&item.to, watermark.stage()).await
+                    self.progress.advance(&item.to, watermark.stage()).await
                 }
-                Err(fault) => Err(fault),
+                Err(error) => Err(error),
             };
             if recorded.is_err() {
                 failed.store(true, Ordering::Relaxed);
@@ -130,18 +139,11 @@ impl Load<'_> {
         outcome
     }
 
-    async fn send(
-        &self,
-        item: &Item,
-        making: &CreatePlan,
-        is_capped: bool,
-        batch: Batch,
-    ) -> Result<Arrived, LoadError> {
+    /// Writes one batch, through the guard if the target has one that can write this item.
+    async fn send(&self, item: &Item, plan: &CreatePlan, is_capped: bool, batch: Batch) -> Result<Arrived, LoadError> {
         match &self.target.guard {
-            Some(guard) if takes_transactions(item) => {
-                guard.insert(&making.data, &batch.documents, self.resumed).await?
-            }
-            _ => self.write(item, making, is_capped, &batch).await?,
+            Some(guard) if takes_transactions(item) => guard.insert(&plan.data, &batch.documents, self.resumed).await?,
+            _ => self.write(item, plan, is_capped, &batch).await?,
         }
 
         let documents = batch.documents.len() as u64;
@@ -154,57 +156,83 @@ impl Load<'_> {
         })
     }
 
-    async fn write(&self, item: &Item, making: &CreatePlan, is_capped: bool, batch: &Batch) -> Result<(), LoadError> {
-        let to = &making.data;
-        let name = &to.name;
-        let unusable = |e: bson::error::Error| SourceError::malformed(name, e);
-        let command = batch::insert(to, &batch.documents).map_err(unusable)?;
-        let ours = self.resumed && !is_capped;
-        let (mut reply, mut repeated) = self.insert(to, batch, &command, ours).await?;
+    /// Inserts a batch, and checks that each of its documents was inserted or is there from an earlier attempt.
+    async fn write(&self, item: &Item, plan: &CreatePlan, is_capped: bool, batch: &Batch) -> Result<(), LoadError> {
+        let to = &plan.data;
+        let command = batch::insert(to, &batch.documents).map_err(|error| SourceError::malformed(&to.name, error))?;
+        let may_exist = self.resumed && !is_capped;
+
+        let (mut reply, mut was_retried) = self.insert(to, batch, &command, may_exist).await?;
         if has_mixed_schema(&reply) {
-            self.allow_mixed_schema(&making.name).await?;
+            self.allow_mixed_schema(&plan.name).await?;
             // The first attempt inserted the other buckets of the batch.
             (reply, _) = self.insert(to, batch, &command, true).await?;
-            repeated = true;
+            was_retried = true;
         }
-        // A resumed load writes a capped collection from the beginning. So documents that exist already come from another daemon,
-        // which does not know yet that it lost this restore, and their order is wrong.
-        let duplicates = duplicates(&reply, repeated || ours).map_err(|detail| {
-            if self.resumed && is_capped && all_there_already(&reply) {
-                return self
-                    .target
-                    .interrupted(&format!("{name} is restored again from its beginning: {detail}"));
-            }
-            LoadError::Refused {
-                what: format!("documents of {name}"),
-                detail: match item.kind {
-                    Kind::TimeSeries if !self.target.withholds_messages => {
-                        with_bucket(detail, &reply, &batch.documents)
-                    }
-                    _ => detail,
-                },
-            }
-        })?;
+
+        let duplicates = duplicates(&reply, was_retried || may_exist)
+            .map_err(|detail| self.insert_error(item, &to.name, is_capped, batch, &reply, detail))?;
         let inserted = reply.get("n").and_then(number).unwrap_or_default();
-        // A load that reads back leaves the verdict to that, so that its report has the collection.
-        if !self.settings.reads_back && inserted + duplicates != batch.documents.len() as u64 {
+        let expected = batch.documents.len() as u64;
+        // A load that reads back finds missing documents then, and lists the collection in its report.
+        if !self.settings.reads_back && inserted + duplicates != expected {
             return Err(LoadError::Count {
-                to: name.clone(),
-                expected: batch.documents.len() as u64,
+                to: to.name.clone(),
+                expected,
                 found: inserted,
             });
         }
-        let is_changed = |document: &&Bytes| !to.keeps_empty_timestamps && batch::has_empty_timestamp(document);
-        for document in batch.documents.iter().filter(is_changed) {
-            if let Some(command) = batch::replace(to, document, false).map_err(unusable)? {
-                let run = self.target.run_raw(&name.db, &command).await;
-                let (reply, _) = run.map_err(|e| self.target.error(&format!("update of {name}"), &e))?;
-                if let Some(detail) = first_write_error(&reply) {
-                    return Err(LoadError::Refused {
-                        what: format!("update of {name}"),
-                        detail,
-                    });
-                }
+
+        if !to.keeps_empty_timestamps {
+            self.restore_empty_timestamps(to, batch).await?;
+        }
+        Ok(())
+    }
+
+    /// The error for a reply that rejects documents of a batch. `detail` is the message about the first of them.
+    fn insert_error(
+        &self,
+        item: &Item,
+        name: &Namespace,
+        is_capped: bool,
+        batch: &Batch,
+        reply: &Document,
+        detail: String,
+    ) -> LoadError {
+        // A resumed load writes a capped collection from the beginning. So documents that exist already come from another daemon,
+        // which does not know yet that it lost this restore, and their order is wrong.
+        if self.resumed && is_capped && has_only_duplicates(reply) {
+            return self
+                .target
+                .interrupted(&format!("{name} is restored again from its beginning: {detail}"));
+        }
+
+        let detail = if item.kind == Kind::TimeSeries && !self.target.withholds_messages {
+            with_bucket(detail, reply, &batch.documents)
+        } else {
+            detail
+        };
+        LoadError::Refused {
+            what: format!("documents of {name}"),
+            detail,
+        }
+    }
+
+    /// An older server replaces an empty timestamp with its own time when it inserts a document. An update puts it back.
+    async fn restore_empty_timestamps(&self, to: &DataCollection, batch: &Batch) -> Result<(), LoadError> {
+        let name = &to.name;
+        for document in &batch.documents {
+            if !batch::has_empty_timestamp(document) {
+                continue;
+            }
+            let command = batch::replace(to, document, false).map_err(|error| SourceError::malformed(name, error))?;
+            let Some(command) = command else { continue };
+
+            let what = format!("update of {name}");
+            let result = self.target.run_raw(&name.db, &command).await;
+            let (reply, _) = result.map_err(|error| self.target.error(&what, &error))?;
+            if let Some(detail) = first_write_error(&reply) {
+                return Err(LoadError::Refused { what, detail });
             }
         }
         Ok(())
@@ -216,15 +244,15 @@ impl Load<'_> {
         to: &DataCollection,
         batch: &Batch,
         command: &RawDocumentBuf,
-        ours: bool,
+        may_exist: bool,
     ) -> Result<(Document, bool), LoadError> {
         match self.target.run_raw(&to.name.db, command).await {
-            // The driver cannot read a message with truncated text of the user's. For inserts, only the message about a
-            // duplicate key contains such text.
-            Err(e) if is_unreadable(&e) && (ours || may_have_had_an_effect(&e)) => {
-                Ok((self.found(to, batch).await?, true))
+            // The server truncates the key that it quotes, perhaps within a character, and the driver cannot read such a reply.
+            // An insert quotes only duplicate keys, so a count shows whether the batch is complete.
+            Err(error) if is_unreadable(&error) && (may_exist || may_have_had_an_effect(&error)) => {
+                Ok((self.reply_by_counting(to, batch).await?, true))
             }
-            sent => sent.map_err(|e| self.target.error(&format!("documents of {}", to.name), &e)),
+            sent => sent.map_err(|error| self.target.error(&format!("documents of {}", to.name), &error)),
         }
     }
 
@@ -238,10 +266,11 @@ impl Load<'_> {
     }
 
     /// Counts the documents of a batch that are at the target, and returns the answer of an insert that had written them.
-    async fn found(&self, to: &DataCollection, batch: &Batch) -> Result<Document, LoadError> {
-        let command = batch::count_there(to, &batch.documents).map_err(|e| SourceError::malformed(&to.name, e))?;
+    async fn reply_by_counting(&self, to: &DataCollection, batch: &Batch) -> Result<Document, LoadError> {
+        let command =
+            batch::count_existing(to, &batch.documents).map_err(|error| SourceError::malformed(&to.name, error))?;
         let counted = self.target.run_raw(&to.name.db, &command).await;
-        let (reply, _) = counted.map_err(|e| self.target.error(&format!("aggregate of {}", to.name), &e))?;
+        let (reply, _) = counted.map_err(|error| self.target.error(&format!("aggregate of {}", to.name), &error))?;
         let first = first_batch(&reply).next().and_then(|counted| counted.get("n")).cloned();
         Ok(doc! { "n": first.unwrap_or(Bson::Int32(0)) })
     }
@@ -254,6 +283,7 @@ impl Load<'_> {
         if reply.get("n").and_then(number) == Some(expected) {
             return Ok(());
         }
+
         let pipeline = [doc! { "$group": { "_id": null, "n": { "$sum": 1_i64 } } }];
         // With `maxEstimatedScanBytes`, servers from 9.0 on scan a large collection only if a hint asks for that.
         let command = doc! {
@@ -262,6 +292,7 @@ impl Load<'_> {
         let reply = self.target.run(db, &to.reading(command)).await?;
         let found = first_batch(&reply).next().and_then(|counted| counted.get("n"));
         let found = found.and_then(number).unwrap_or_default();
+
         if found == expected {
             Ok(())
         } else {
@@ -285,6 +316,7 @@ fn batches<'a>(
             if waiting.peek().is_none() {
                 waiting = rows.next_batch().await?.into_iter().peekable();
             }
+            // No row comes if the batch is full, or the collection has ended. An empty batch ends the stream.
             match waiting.next_if(|row| !batcher.is_full(row.doc.len())) {
                 Some(row) => batcher.add(row),
                 None => return Ok(batcher.take().map(|batch| (batch, (rows, waiting, batcher)))),
@@ -302,11 +334,11 @@ pub(super) fn number(value: &Bson) -> Option<u64> {
     }
 }
 
-/// The number of documents that existed already. An error if this load cannot have written them, or if anything else went wrong.
-pub(crate) fn duplicates(reply: &Document, ours: bool) -> Result<u64, String> {
+/// The number of documents that existed already. `Err` has the first other write error, or any unless `may_exist`.
+pub(crate) fn duplicates(reply: &Document, may_exist: bool) -> Result<u64, String> {
     let mut duplicates = 0;
     for error in write_errors(reply) {
-        if ours && is_there_already(error) {
+        if may_exist && is_duplicate(error) {
             duplicates += 1;
         } else {
             let message = error.get_str("errmsg").unwrap_or("no details");
@@ -321,16 +353,16 @@ fn write_errors(reply: &Document) -> impl Iterator<Item = &Document> {
     errors.filter_map(Bson::as_document)
 }
 
-fn all_there_already(reply: &Document) -> bool {
-    write_errors(reply).all(is_there_already)
+fn has_only_duplicates(reply: &Document) -> bool {
+    write_errors(reply).all(is_duplicate)
 }
 
-/// Whether the target refused buckets because a field has values of several types.
+/// Whether the target rejected buckets because a field has values of several types.
 fn has_mixed_schema(reply: &Document) -> bool {
     write_errors(reply).any(|error| error.get_i32("code").is_ok_and(|c| c == code::MIXED_SCHEMA))
 }
 
-/// The message about a refused bucket with its `_id`, which some servers leave out.
+/// The message about a rejected bucket with its `_id`, which some servers leave out.
 fn with_bucket(detail: String, reply: &Document, documents: &[Bytes]) -> String {
     let refused = write_errors(reply).find(|error| error.get_str("errmsg").is_ok_and(|text| text == detail));
     let index = refused.and_then(|error| usize::try_from(error.get_i32("index").ok()?).ok());
@@ -341,14 +373,14 @@ fn with_bucket(detail: String, reply: &Document, documents: &[Bytes]) -> String 
     }
 }
 
-/// How a message begins that stands for a duplicate key; see [`is_there_already`].
+/// How a message begins that stands for a duplicate key; see [`is_duplicate`].
 pub(super) const UNDECODABLE_KEY: &str = "KeyString format error";
 
-/// Whether the server refused a document because one with the same `_id` exists.
+/// Whether the server rejected a document because one with the same `_id` exists.
 ///
 /// For a clustered collection MongoDB 6.0 cannot format some keys, fractions among them, in its message about the duplicate, and
 /// answers with that error instead. Nothing else in an insert decodes a key.
-fn is_there_already(error: &Document) -> bool {
+fn is_duplicate(error: &Document) -> bool {
     let undecodable = |text: &str| text.starts_with(UNDECODABLE_KEY);
     error.get_i32("code").is_ok_and(|c| c == code::DUPLICATE_KEY) || error.get_str("errmsg").is_ok_and(undecodable)
 }

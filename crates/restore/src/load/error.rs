@@ -39,7 +39,7 @@ pub enum LoadError {
         why: String,
     },
     /// Collections exist at the target already.
-    #[error("{} already at the target: {}; restore under other names with --ns-rename, or replace them with --drop", count(.names), cite(.names))]
+    #[error("{} already at the target: {}; restore under other names with --ns-rename, or replace them with --drop", count(.names), list_some(.names))]
     Exists {
         /// Their names.
         names: Vec<Namespace>,
@@ -53,7 +53,7 @@ pub enum LoadError {
         /// The command and the collection.
         what: String,
     },
-    /// The server refuses something permanently.
+    /// The server rejects something permanently.
     #[error("the target rejected {what}: {detail}")]
     Refused {
         /// The command or the collection.
@@ -61,7 +61,7 @@ pub enum LoadError {
         /// The message of the server.
         detail: String,
     },
-    /// The server refuses a definition. It can be left out, and the restore continues.
+    /// The server rejects a definition. It can be left out, and the restore continues.
     #[error("the target rejected {what}: {detail}")]
     Definition {
         /// The definition.
@@ -109,21 +109,21 @@ pub enum LoadError {
     /// A part failed, and the load has restored what it could without that part.
     #[error("{:.CAUSE_CHARACTERS$}. {states}", .first.to_string())]
     Partial {
-        /// The first fault.
+        /// The first error.
         first: Box<LoadError>,
         /// The state of each collection at the target, for people.
         states: String,
     },
 }
 
-/// So much of the first fault is shown. The control state keeps 2 KiB of an error, and the states need more than half of that.
+/// So much of the first error is shown. The control state keeps 2 KiB of an error, and the states need more than half of that.
 const CAUSE_CHARACTERS: usize = 700;
 
 impl LoadError {
     /// What [`LoadError::Unauthorized`] names in place of a command if the server rejects the credentials themselves.
     pub const LOGIN: &str = "the login";
 
-    /// The fault itself, or the first one of several.
+    /// The error itself, or the first one of several.
     pub fn cause(&self) -> &LoadError {
         match self {
             LoadError::Partial { first, .. } => first,
@@ -148,7 +148,8 @@ fn count(names: &[Namespace]) -> String {
     }
 }
 
-pub(super) fn cite(names: &[Namespace]) -> String {
+/// The first five names, for a message.
+pub(super) fn list_some(names: &[Namespace]) -> String {
     let cited: Vec<_> = names.iter().take(5).map(Namespace::to_string).collect();
     if names.len() > cited.len() {
         format!("{}, …", cited.join(", "))

@@ -58,7 +58,7 @@ impl Features {
         }
     }
 
-    /// Whether commands on a time series can ask for its buckets with `rawData`. Servers from 9.0 on refuse every
+    /// Whether commands on a time series can ask for its buckets with `rawData`. Servers from 9.0 on reject every
     /// command on `system.buckets.NAME`.
     pub fn has_raw_data(self) -> bool {
         self.program >= (8, 3)
@@ -105,10 +105,11 @@ impl Features {
         (self.program > NEWEST_TESTED).then_some(remark)
     }
 
-    /// The options of a collection as the target knows them, with remarks about replaced ones. A server refuses the
+    /// The options of a collection as the target knows them, with remarks about replaced ones. A server rejects the
     /// whole collection for one unknown option.
     pub fn options(self, options: &Document, to: &Namespace) -> (Document, Vec<String>) {
-        let (mut known, mut remarks) = (Document::new(), Vec::new());
+        let mut known = Document::new();
+        let mut remarks = Vec::new();
         for (name, value) in options {
             let value = match (name.as_str(), value) {
                 // Only the server itself may set the first, and the second is a step on the way to another level.
@@ -116,11 +117,11 @@ impl Features {
                 ("recordPreImages", _) if self.program >= (7, 0) => continue,
                 ("timeseries", Bson::Document(series)) => Bson::Document(self.bucketing(series)),
                 _ => match self.replacement(name, value) {
-                    Some(instead) => {
+                    Some(substitute) => {
                         remarks.push(format!(
-                            "{to} gets {name} {instead}: the target does not support {value}"
+                            "{to} gets {name} {substitute}: the target does not support {value}"
                         ));
-                        Bson::from(instead)
+                        Bson::from(substitute)
                     }
                     None => value.clone(),
                 },
@@ -132,12 +133,12 @@ impl Features {
 
     /// The value that an option gets if the target does not know its own.
     fn replacement(self, option: &str, value: &Bson) -> Option<&'static str> {
-        let (since, instead) = match (option, value.as_str()?) {
+        let (since, substitute) = match (option, value.as_str()?) {
             ("validationAction", "errorAndLog") => ((8, 1), "error"),
             ("validationLevel", "constraint") => ((9, 0), "strict"),
             _ => return None,
         };
-        (self.compatibility < since).then_some(instead)
+        (self.compatibility < since).then_some(substitute)
     }
 
     /// The option `timeseries`. From 9.0 on, `fixedBucketing` promises queries that no bucket was made with other

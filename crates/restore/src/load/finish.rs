@@ -15,17 +15,22 @@ use super::{Load, LoadError};
 
 /// Creates indexes. `reject` gets the name of each one that the target rejects, and the reason.
 pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
-    of: &Namespace,
+    collection: &Namespace,
     indexes: Vec<Document>,
     create: impl Fn(Vec<Document>) -> F,
     mut reject: impl FnMut(String, String),
 ) -> Result<(), LoadError> {
     let mut waiting = vec![&indexes[..]];
-    while let Some(some @ [first, others @ ..]) = waiting.pop() {
-        match create(some.to_vec()).await {
-            Err(LoadError::Definition { detail, .. }) if others.is_empty() => reject(index_of(first, of), detail),
+    while let Some(group @ [first, others @ ..]) = waiting.pop() {
+        match create(group.to_vec()).await {
+            Err(LoadError::Definition { detail, .. }) if others.is_empty() => {
+                reject(index_of(first, collection), detail)
+            }
             // A search by halves needs few scans of the documents.
-            Err(LoadError::Definition { .. }) => waiting.extend([&some[some.len() / 2..], &some[..some.len() / 2]]),
+            Err(LoadError::Definition { .. }) => {
+                let (first_half, second_half) = group.split_at(group.len() / 2);
+                waiting.extend([second_half, first_half]);
+            }
             other => other?,
         }
     }
@@ -33,12 +38,15 @@ pub(super) async fn all_but_rejected<F: Future<Output = Result<(), LoadError>>>(
 }
 
 impl Load<'_> {
-    /// Builds all indexes of a collection in one scan of its documents, without those that the target refuses.
-    pub(super) async fn indexes(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        let is_wanted = |index: &&Document| !self.ledger.is_left_out(&index_of(index, &item.to));
-        let indexes = making.indexes.iter().filter(is_wanted).cloned().collect();
-        let create = |some| self.create_indexes(&item.to, &making.name.coll, some);
-        all_but_rejected(&item.to, indexes, create, |what, why| self.ledger.leave_out(what, why)).await
+    /// Builds all indexes of a collection in one scan of its documents, without those that the target rejects.
+    pub(super) async fn build_indexes(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+        let is_wanted = |index: &&Document| !self.progress.is_left_out(&index_of(index, &item.to));
+        let indexes = plan.indexes.iter().filter(is_wanted).cloned().collect();
+        let create = |group| self.create_indexes(&item.to, &plan.name.coll, group);
+        all_but_rejected(&item.to, indexes, create, |what, reason| {
+            self.progress.leave_out(what, reason)
+        })
+        .await
     }
 
     async fn create_indexes(&self, to: &Namespace, coll: &str, indexes: Vec<Document>) -> Result<(), LoadError> {
@@ -47,32 +55,35 @@ impl Load<'_> {
             // The default waits for every voting member with data, so one that is down would block the build.
             command.insert("commitQuorum", "majority");
         }
+
         match self.target.try_run(&to.db, &command).await {
             Ok(_) => return Ok(()),
-            Err(e) if error_code(&e) == Some(code::COLLATION_VERSION) => {}
+            Err(error) if error_code(&error) == Some(code::COLLATION_VERSION) => {}
             // The verification names the options that are lost this way.
-            Err(e) if error_code(&e) == Some(code::INDEX_OPTION) => {
+            Err(error) if error_code(&error) == Some(code::INDEX_OPTION) => {
                 _ = command.insert("ignoreUnknownIndexOptions", true)
             }
-            Err(e) => return Err(self.definition_error(&format!("createIndexes of {to}"), &e)),
+            Err(error) => return Err(self.definition_error(&format!("createIndexes of {to}"), &error)),
         }
+
+        // The first attempt failed on a collation version or an unknown option.
         self.run_ignoring_collation(to, &command, "createIndexes")
             .await
             .map(drop)
     }
 
     /// Sets the bounds and the expiry of a collection, which must not apply while documents are written.
-    pub(super) async fn limits(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        for command in making.bounds.iter().chain(&making.expire) {
+    pub(super) async fn apply_limits(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+        for command in plan.bounds.iter().chain(&plan.expire) {
             let names = command.keys().skip(1).cloned().collect::<Vec<_>>().join(", ");
             let mut command = command.clone();
             command.insert("writeConcern", majority());
-            let Err(e) = self.target.try_run(&item.to.db, &command).await else {
+            let Err(error) = self.target.try_run(&item.to.db, &command).await else {
                 continue;
             };
-            match self.definition_error(&format!("collMod of {}", item.to), &e) {
+            match self.definition_error(&format!("collMod of {}", item.to), &error) {
                 LoadError::Definition { detail, .. } => {
-                    self.ledger.leave_out(format!("{names} of {}", item.to), detail)
+                    self.progress.leave_out(format!("{names} of {}", item.to), detail)
                 }
                 other => return Err(other),
             }
@@ -81,7 +92,7 @@ impl Load<'_> {
     }
 
     /// The accounts of an item that are restored.
-    pub(super) async fn given(&self, item: &Item) -> Result<Vec<Bytes>, LoadError> {
+    pub(super) async fn accounts_to_restore(&self, item: &Item) -> Result<Vec<Bytes>, LoadError> {
         let Some(uuid) = item.uuid() else { return Ok(Vec::new()) };
         let mut all = all_documents(self.source, uuid).await?;
         all.retain(|document| should_restore(item, document));
@@ -89,49 +100,54 @@ impl Load<'_> {
     }
 
     /// Compares options and indexes at the target with the stored ones. The documents were counted before any could expire.
-    pub(super) async fn verify(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        let (Some(data), to) = (&item.data, &item.to) else {
-            return Ok(());
-        };
-        let mut found = self.target.indexes(&making.data).await?;
+    pub(super) async fn verify(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+        let Some(data) = &item.data else { return Ok(()) };
+        let to = &item.to;
+
+        let mut found = self.target.indexes(&plan.data).await?;
         let mut missing = Vec::new();
         // The options of a clustered collection define that index.
         for stored in data.indexes.iter().filter(|index| !index.contains_key("clustered")) {
             let name = index_of(stored, to);
             match found.iter().position(|index| index.get("name") == stored.get("name")) {
-                Some(at) => {
+                Some(position) => {
                     let mut wanted = self.features.index(compatible(stored));
                     never_expiring(&mut wanted);
                     // An index with further options is another index.
-                    let Differences { changed, added } = differences(&wanted, &found.remove(at));
-                    self.report(&name, &[changed, added].concat());
+                    let Differences { changed, added } = differences(&wanted, &found.remove(position));
+                    self.report_changes(&name, &[changed, added].concat());
                 }
-                None if self.ledger.is_left_out(&name) => {}
+                None if self.progress.is_left_out(&name) => {}
                 None => missing.extend(stored.get("name").map(headwater_point::definitions::shown)),
             }
         }
+
         if !missing.is_empty() {
-            let (to, missing) = (to.clone(), missing.join(", "));
+            let to = to.clone();
+            let missing = missing.join(", ");
             return Err(LoadError::Indexes { to, missing });
         }
+
         let is_given_by_server = |index: &Document| {
             index.contains_key("clustered") || index.get_str("name").is_ok_and(|name| name == "_id_")
         };
         for index in found.iter().filter(|index| !is_given_by_server(index)) {
-            self.ledger.add_warning(format!(
+            self.progress.add_warning(format!(
                 "{} is not from the backup: another client created it",
                 index_of(index, to)
             ));
         }
-        if !self.ledger.lacks_options(to) {
-            self.verify_options(item, making, &data.options).await?;
+
+        if !self.progress.lacks_options(to) {
+            self.verify_options(item, plan, &data.options).await?;
         }
         Ok(())
     }
 
-    async fn verify_options(&self, item: &Item, making: &CreatePlan, stored: &Document) -> Result<(), LoadError> {
-        let listed = self.target.there(&making.name.db, &[&making.name.coll]).await?.pop();
+    async fn verify_options(&self, item: &Item, plan: &CreatePlan, stored: &Document) -> Result<(), LoadError> {
+        let listed = self.target.there(&plan.name.db, &[&plan.name.coll]).await?.pop();
         let found = listed.and_then(|listed| listed.options).unwrap_or_default();
+
         let [wanted, found] = [self.features.options(stored, &item.to).0, found].map(|options| match item.kind {
             Kind::TimeSeries => {
                 let mut seen = timeseries::seen_options(&options);
@@ -141,10 +157,11 @@ impl Load<'_> {
             }
             _ => options,
         });
+
         let Differences { changed, added } = differences(&wanted, &found);
-        self.report(&item.to.to_string(), &changed);
+        self.report_changes(&item.to.to_string(), &changed);
         if !added.is_empty() {
-            self.ledger.add_warning(format!(
+            self.progress.add_warning(format!(
                 "{} has options that the backup lacks: {}",
                 item.to,
                 added.join(", ")
@@ -153,10 +170,11 @@ impl Load<'_> {
         Ok(())
     }
 
-    fn report(&self, of: &str, changed: &[String]) {
+    fn report_changes(&self, owner: &str, changed: &[String]) {
         if !changed.is_empty() {
-            let why = "the target's definition differs from the backup's".to_owned();
-            self.ledger.leave_out(format!("{} of {of}", changed.join(", ")), why);
+            let reason = "the target's definition differs from the backup's".to_owned();
+            self.progress
+                .leave_out(format!("{} of {owner}", changed.join(", ")), reason);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Keeps a process that has lost a target from writing to it.
 //!
-//! A late batch of an ordinary restore repeats what the target has anyway. The target of a follower has moved on by then.
+//! An ordinary restore needs no guard, since a late batch only repeats what the target has. A follower goes on to apply the
+//! oplog, so there a late batch could bring back a document that was deleted since.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use mongodb::error::Error;
 use super::data_collection::DataCollection;
 use super::{LoadError, Target};
 
-/// Stands before the writes to a target.
+/// Checks each write before it is sent to a target.
 #[async_trait]
 pub trait Guard: std::fmt::Debug + Send + Sync {
     /// Is asked before each attempt of a command with a write concern, and may add arguments. `Err` says why it must not be sent.

@@ -30,26 +30,27 @@ impl State {
     }
 }
 
-/// The faults of single collections, and the changes that the cursor does not show.
+/// The errors of single collections, and the changes that the cursor does not show.
 #[derive(Default)]
-pub(super) struct Outcomes(Mutex<Known>);
+pub(super) struct Outcomes(Mutex<Records>);
 
 #[derive(Default)]
-struct Known {
-    first: Option<(Step, LoadError)>,
+struct Records {
+    first_error: Option<(Step, LoadError)>,
     failed: BTreeSet<Namespace>,
     changed: BTreeMap<Namespace, State>,
 }
 
 impl Outcomes {
-    pub fn record_error(&self, name: Option<&Namespace>, step: Step, fault: LoadError) {
+    pub fn record_error(&self, name: Option<&Namespace>, step: Step, error: LoadError) {
         tracing::warn!(
             collection = name.map(ToString::to_string),
-            "a part of a restore failed: {fault}"
+            "a part of a restore failed: {error}"
         );
-        let mut known = self.0.lock();
-        known.failed.extend(name.cloned());
-        known.first.get_or_insert((step, fault));
+
+        let mut records = self.0.lock();
+        records.failed.extend(name.cloned());
+        records.first_error.get_or_insert((step, error));
     }
 
     /// Records that nothing has this name: it was free, or this attempt or an earlier one has dropped what had it.
@@ -65,25 +66,26 @@ impl Outcomes {
         self.0.lock().failed.contains(name)
     }
 
-    /// The first fault, and the step at which it came.
-    pub fn first(&self) -> Option<(Step, LoadError)> {
-        self.0.lock().first.clone()
+    /// The first error, and the step at which it came.
+    pub fn first_error(&self) -> Option<(Step, LoadError)> {
+        self.0.lock().first_error.clone()
     }
 
     /// The names by their state, for people; the daemon's log gets each of them. A stage is `None` if it says nothing about
     /// that name: the collection is still under its temporary one, or was left out.
     pub fn states<'a>(&self, stages: impl Iterator<Item = (&'a Namespace, Option<Stage>)>) -> String {
-        let known = self.0.lock();
+        let records = self.0.lock();
         let mut by_state: BTreeMap<State, Vec<&Namespace>> = BTreeMap::new();
         for (name, stage) in stages {
             let state = match stage {
                 Some(Stage::Done { .. }) => State::Restored,
                 Some(Stage::Documents { .. } | Stage::Counted { .. }) => State::Incomplete,
-                Some(Stage::Claimed) | None => known.changed.get(name).copied().unwrap_or(State::Untouched),
+                Some(Stage::Claimed) | None => records.changed.get(name).copied().unwrap_or(State::Untouched),
             };
             tracing::info!(collection = %name, "after the failure of a restore: {}", state.text());
             by_state.entry(state).or_default().push(name);
         }
+
         let lists = by_state
             .iter()
             .map(|(state, names)| format!("{}: {}", state.text(), listed(names)));

@@ -10,38 +10,43 @@ use super::features::Features;
 use super::target::majority;
 use super::{LoadError, Target};
 
-/// Builds the indexes of these collections, which must exist with the UUIDs of the backup. `begins` hears the name of each
+/// Builds the indexes of these collections, which must exist with the UUIDs of the backup. `on_start` gets the name of each
 /// collection. Returns what the server has rejected. The server waits for a build that is running, and repeats one that has failed.
 /// A second call changes nothing. `set` is the replica set of the directory, if its server runs as a standalone.
 pub async fn build_indexes(
     chosen: &Chosen,
     target: &Target,
     set: &str,
-    begins: impl Fn(&str),
+    on_start: impl Fn(&str),
 ) -> Result<Vec<String>, LoadError> {
     let about = target.about().await?;
     let features = Features::of(&about);
+
     // On the wrong server, `createIndexes` would create the collections.
     for item in &chosen.items {
         let name = item.to_data();
         let found = target.there(&name.db, &[&name.coll]).await?;
-        if found.first().and_then(|one| one.uuid.clone()) != item.uuid().map(|uuid| uuid.to_string()) {
+        if found.first().and_then(|existing| existing.uuid.clone()) != item.uuid().map(|uuid| uuid.to_string()) {
             return Err(target.unfit(format!(
                 "it lacks the restored {}; specify the server that runs on the directory",
                 item.to
             )));
         }
     }
+
     if !runs_on_written_directory(target, about.sharded, set).await? {
         return Err(
             target.unfit("it does not run on a restored directory, and may be the source; specify the new server")
         );
     }
+
     let mut left_out = Vec::new();
     for item in &chosen.items {
-        let (to, plan) = (&item.to, making(item, &item.to, features));
-        left_out.extend(plan.left_out.iter().map(|(what, why)| format!("{what}: {why}")));
-        begins(&to.to_string());
+        let to = &item.to;
+        let plan = making(item, &item.to, features);
+        left_out.extend(plan.left_out.iter().map(|(what, reason)| format!("{what}: {reason}")));
+        on_start(&to.to_string());
+
         let about = &about;
         let create = |indexes: Vec<bson::Document>| async move {
             let mut command = doc! { "createIndexes": &to.coll, "indexes": indexes, "writeConcern": majority() };
@@ -52,15 +57,16 @@ pub async fn build_indexes(
             let reply = target.try_run(&to.db, &command).await;
             reply
                 .map(drop)
-                .map_err(|e| target.definition_error(&format!("createIndexes of {to}"), &e))
+                .map_err(|error| target.definition_error(&format!("createIndexes of {to}"), &error))
         };
-        let reject = |what, why| left_out.push(format!("{what}: {why}"));
+        let reject = |what, reason| left_out.push(format!("{what}: {reason}"));
         super::finish::all_but_rejected(to, plan.indexes, create, reject).await?;
     }
     Ok(left_out)
 }
 
-/// The source has the same UUIDs, except for the collections that were made for the directory.
+/// Tells the new server from the source by the UUID of `admin.system.version`, which a written directory derives from the name of
+/// its replica set. The restored collections have the same UUIDs on both.
 async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &str) -> Result<bool, LoadError> {
     let set = if is_mongos {
         // A mongos shows the database `admin` of its config servers.
@@ -76,17 +82,12 @@ async fn runs_on_written_directory(target: &Target, is_mongos: bool, own_set: &s
         let hello = target.run("admin", &doc! { "hello": 1 }).await?;
         hello.get_str("setName").unwrap_or_default().to_owned()
     };
+
     let sets = ["", own_set, &set];
-    let made = sets.map(|set| {
-        Some(
-            Definition::generated("admin", "system.version", set.as_bytes())
-                .uuid
-                .to_string(),
-        )
+    let generated_uuids = sets.map(|set| {
+        let definition = Definition::generated("admin", "system.version", set.as_bytes());
+        Some(definition.uuid.to_string())
     });
-    Ok(target
-        .there("admin", &["system.version"])
-        .await?
-        .iter()
-        .all(|found| made.contains(&found.uuid)))
+    let existing = target.there("admin", &["system.version"]).await?;
+    Ok(existing.iter().all(|found| generated_uuids.contains(&found.uuid)))
 }

@@ -39,9 +39,10 @@ pub async fn predict_errors(
     let survey = Survey::of(source, chosen, target, settings, &cursor).await?;
     let schedule = schedule(chosen, &survey, settings, &cursor);
     let databases = databases(chosen);
+
     let named = schedule.items.iter().filter(|(item, _)| needs_a_name(item));
     let mut needed: Vec<_> = named
-        .flat_map(|(item, making)| rights::needed(item, making, settings.drop))
+        .flat_map(|(item, plan)| rights::needed(item, plan, settings.drop))
         .collect();
     if chosen.items.iter().any(Item::is_account) {
         needed.extend(databases.iter().flat_map(|db| rights::for_accounts(db)));
@@ -49,61 +50,64 @@ pub async fn predict_errors(
     needed.extend(server_settings::needed_rights(source, chosen).await?);
     survey.rights.require(needed, survey.about.provider)?;
 
-    let own = Endangered::at(target, &survey, chosen, settings).await?;
-    let (search_indexes, of_search) = wanted(&own.indexes, chosen);
-    let mut foreseen = PredictedError {
+    let endangered = Endangered::at(target, &survey, chosen, settings).await?;
+    let (search_indexes, search_remarks) = wanted(&endangered.indexes, chosen);
+    let mut prediction = PredictedError {
         dropped: survey.taken(chosen),
-        remarks: [schedule.warnings, of_search].concat(),
-        unchecked: Vec::from_iter(own.doubt()),
+        remarks: [schedule.warnings, search_remarks].concat(),
+        unchecked: Vec::from_iter(endangered.doubt()),
         search_indexes,
         ..PredictedError::default()
     };
-    foreseen
-        .remarks
-        .extend(survey.staying(chosen).into_iter().chain(survey.features.untested()));
-    for (_, making) in schedule.items {
-        foreseen.remarks.extend(making.remarks);
-        foreseen
+    prediction.remarks.extend(
+        survey
+            .leftovers_remark(chosen)
+            .into_iter()
+            .chain(survey.features.untested()),
+    );
+    for (_, plan) in schedule.items {
+        prediction.remarks.extend(plan.remarks);
+        prediction
             .left_out
-            .extend(making.left_out.iter().map(|(what, why)| format!("{what}: {why}")));
+            .extend(plan.left_out.iter().map(|(what, reason)| format!("{what}: {reason}")));
     }
-    spelt_otherwise(target, &databases, &mut foreseen).await?;
-    let unchecked = [
-        ("whether the target accepts every index and validator", true),
-        ("whether its disk has enough space", survey.free_bytes.is_none()),
-        (
-            "its feature compatibility version: its user lacks permission to read it",
-            survey.about.fcv.is_empty(),
-        ),
-    ];
-    let unchecked = unchecked.into_iter().filter(|(_, is_unchecked)| *is_unchecked);
-    foreseen.unchecked.extend(unchecked.map(|(what, _)| what.to_owned()));
-    Ok(foreseen)
+    check_database_case(target, &databases, &mut prediction).await?;
+
+    let unchecked = &mut prediction.unchecked;
+    unchecked.push("whether the target accepts every index and validator".to_owned());
+    if survey.free_bytes.is_none() {
+        unchecked.push("whether its disk has enough space".to_owned());
+    }
+    if survey.about.fcv.is_empty() {
+        unchecked.push("its feature compatibility version: its user lacks permission to read it".to_owned());
+    }
+    Ok(prediction)
 }
 
-/// Refuses a database whose name differs only by case from one at the target: no server accepts both.
-async fn spelt_otherwise(
+/// Rejects a database whose name differs only by case from one at the target: no server accepts both.
+async fn check_database_case(
     target: &Target,
     wanted: &BTreeSet<&str>,
-    foreseen: &mut PredictedError,
+    prediction: &mut PredictedError,
 ) -> Result<(), LoadError> {
     let list = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
     let Some(reply) = target.ask("admin", &list).await? else {
         let remark =
             "whether the target has databases whose names differ by case only: its user lacks permission to list them";
-        foreseen.unchecked.push(remark.to_owned());
+        prediction.unchecked.push(remark.to_owned());
         return Ok(());
     };
+
     let listed = reply.get_array("databases").into_iter().flatten();
     let names = listed.filter_map(|database| database.as_document().map(|found: &Document| found.get_str("name")));
-    for there in names.flatten() {
+    for existing in names.flatten() {
         let clash = wanted
             .iter()
-            .find(|db| **db != there && db.to_lowercase() == there.to_lowercase());
+            .find(|db| **db != existing && db.to_lowercase() == existing.to_lowercase());
         if let Some(db) = clash {
             return Err(target.unfit(format!(
-                "it has a database {there}, and MongoDB does not allow {db} beside it; restore with --ns-rename \
-                 '{db}.*={there}.*', or under another name"
+                "it has a database {existing}, and MongoDB does not allow {db} beside it; restore with --ns-rename \
+                 '{db}.*={existing}.*', or under another name"
             )));
         }
     }

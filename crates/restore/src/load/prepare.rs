@@ -12,7 +12,7 @@ use super::features::{Features, Release, release};
 use super::rights::Rights;
 use super::target::TargetInfo;
 use super::{Cursor, LoadError, Settings, Target};
-use crate::load::error::cite;
+use crate::load::error::list_some;
 
 /// What a target has and allows.
 pub(super) struct Survey {
@@ -20,7 +20,8 @@ pub(super) struct Survey {
     pub features: Features,
     /// The collections and views of the databases that are written to.
     pub names: BTreeSet<Namespace>,
-    /// Its state collections that belong to a restored collection, and that the point in time lacks. They go with the old one.
+    /// State collections of Queryable Encryption that belong to a restored collection, and that the point in time lacks. They are
+    /// dropped with the collection that is replaced.
     pub stale_state: BTreeSet<Namespace>,
     pub rights: Rights,
     /// The free space of its disk; `None` if it does not tell.
@@ -55,9 +56,10 @@ impl Survey {
         let about = target.about().await?;
         let fcv = source_fcv(source).await?;
         let needed = fcv.as_deref().unwrap_or(&settings.source_version);
-        if let Some(why) = check_target(&about, needed, chosen, settings) {
-            return Err(target.unfit(why));
+        if let Some(reason) = check_target(&about, needed, chosen, settings) {
+            return Err(target.unfit(reason));
         }
+
         let databases = databases(chosen);
         let names = names_in(target, &databases).await?;
         let status = target
@@ -71,11 +73,12 @@ impl Survey {
             rights: status.as_ref().map(Rights::of).unwrap_or_default(),
             free_bytes: free_bytes(target, databases.first().copied()).await?,
         };
+
         if settings.drop
             && !settings.keep_uuids
-            && let Some(why) = survey.parted_state(chosen)
+            && let Some(reason) = survey.check_ownerless_state(chosen)
         {
-            return Err(target.unfit(why));
+            return Err(target.unfit(reason));
         }
 
         let mut names = survey.taken(chosen);
@@ -89,7 +92,7 @@ impl Survey {
 
     /// Why the load would replace the state of a collection that stays. A drop without a driver leaves state collections behind,
     /// so a point in time may have them without their owner.
-    fn parted_state(&self, chosen: &Chosen) -> Option<String> {
+    fn check_ownerless_state(&self, chosen: &Chosen) -> Option<String> {
         let mut ownerless = chosen
             .items
             .iter()
@@ -97,14 +100,15 @@ impl Survey {
         ownerless.find_map(|item| {
             let owner = item.to.encrypted_owner()?;
             let stays = self.names.contains(&owner) && chosen.items.iter().all(|other| other.to != owner);
-            stays.then(|| {
-                format!(
-                    "its {owner} would stay while {} is replaced, so that queries would miss documents; drop {owner} first, or \
-                     add --ns-exclude '{}'",
-                    item.to,
-                    item.from.as_users_see()
-                )
-            })
+            if !stays {
+                return None;
+            }
+            Some(format!(
+                "its {owner} would stay while {} is replaced, so that queries would miss documents; drop {owner} first, or \
+                 add --ns-exclude '{}'",
+                item.to,
+                item.from.as_users_see()
+            ))
         })
     }
 
@@ -119,8 +123,8 @@ impl Survey {
         taken.map(|item| &item.to).chain(&self.stale_state).cloned().collect()
     }
 
-    /// A remark about what the patterns match at the target, and the restored instant does not have.
-    pub fn staying(&self, chosen: &Chosen) -> Option<String> {
+    /// A remark about what the patterns match at the target, and the point in time does not have.
+    pub fn leftovers_remark(&self, chosen: &Chosen) -> Option<String> {
         let restored: BTreeSet<&Namespace> = chosen.items.iter().map(|item| &item.to).collect();
         let stays = |name: &&Namespace| {
             let is_internal = name.db == "admin" || name.coll.starts_with("system.") || name.coll.starts_with(ASIDE);
@@ -130,14 +134,16 @@ impl Survey {
                 && chosen.selection.leads_to(&name.as_users_see())
         };
         let names: Vec<Namespace> = self.names.iter().filter(stays).cloned().collect();
+        if names.is_empty() {
+            return None;
+        }
+
         let advice = "drop what is newer, or the database mixes two points in time";
-        (!names.is_empty()).then(|| {
-            format!(
-                "the target keeps what the restore lacks ({}): {}; {advice}",
-                names.len(),
-                cite(&names)
-            )
-        })
+        Some(format!(
+            "the target keeps what the restore lacks ({}): {}; {advice}",
+            names.len(),
+            list_some(&names)
+        ))
     }
 }
 
@@ -150,7 +156,7 @@ fn stale_state(chosen: &Chosen, at_target: &BTreeSet<Namespace>) -> BTreeSet<Nam
     stale
 }
 
-/// A database that does not exist yet reports no disk, so `admin` is asked then.
+/// The free space of the target's disk. A database that does not exist yet reports no disk, so `admin` is asked then.
 pub(super) async fn free_bytes(target: &Target, written: Option<&str>) -> Result<Option<u64>, LoadError> {
     for db in written.into_iter().chain(["admin"]) {
         let stats = target.ask(db, &doc! { "dbStats": 1 }).await?.unwrap_or_default();
@@ -171,14 +177,17 @@ fn check_target(about: &TargetInfo, needed: &str, chosen: &Chosen, settings: &Se
     if about.sharded {
         return Some(format!("it is a mongos; {THROUGH_A_MONGOS}"));
     }
+
     // With `keep_uuids` the target will become a member of a new cluster, and after an interruption it may be one already.
-    let member = cluster_member(about).filter(|_| !settings.keep_uuids);
-    if let Some(member) = member {
+    if !settings.keep_uuids
+        && let Some(member) = cluster_member(about)
+    {
         return Some(format!(
             "it is {member}, which only a mongos may write to; specify a separate replica set, create a new cluster \
              with --to-cluster, or {THROUGH_A_MONGOS}"
         ));
     }
+
     if !about.writable {
         return Some("it is not a writable primary; specify all members of the replica set, or the primary".to_owned());
     }
@@ -196,39 +205,42 @@ const SERIES_CITED: usize = 10;
 /// Why a target cannot take a backup because it is older than the source.
 fn check_version(about: &TargetInfo, needed: Release, chosen: &Chosen, settings: &Settings) -> Option<String> {
     let (major, minor) = needed;
-    let (is, why) = if let Some(why) = too_old(&about.version, needed) {
-        (format!("it runs MongoDB {}", about.version), why)
+    let (finding, reason) = if let Some(reason) = too_old(&about.version, needed) {
+        (format!("it runs MongoDB {}", about.version), reason)
     } else if release(&about.fcv).is_some_and(|fcv| fcv < needed) {
-        let is = format!("its feature compatibility version is {}", about.fcv);
-        let why = format!(
-            "{is}, the backup's {major}.{minor}; run on it: \
+        let finding = format!("its feature compatibility version is {}", about.fcv);
+        let reason = format!(
+            "{finding}, the backup's {major}.{minor}; run on it: \
              db.adminCommand({{setFeatureCompatibilityVersion: \"{major}.{minor}\"}})"
         );
-        (is, why)
+        (finding, reason)
     } else {
         return None;
     };
+
     if settings.keep_uuids {
         // The shards of a cluster and its config servers must agree about the format of its metadata.
-        return Some(why);
+        return Some(reason);
     }
     if !settings.allow_older_target {
         return Some(format!(
-            "{why}, or restore what an older server can store with --allow-older-target"
+            "{reason}, or restore what an older server can store with --allow-older-target"
         ));
     }
+
     let series = chosen.items.iter().filter(|item| item.kind == Kind::TimeSeries);
     let mut exclude: Vec<_> = series.map(|item| format!("--ns-exclude '{}'", item.from)).collect();
     if exclude.len() > SERIES_CITED {
         exclude.truncate(SERIES_CITED);
         exclude.push("…".to_owned());
     }
-    (!exclude.is_empty()).then(|| {
-        format!(
-            "{is}, and cannot read the compressed buckets of time series of {major}.{minor}; leave these out: {}",
-            exclude.join(" ")
-        )
-    })
+    if exclude.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{finding}, and cannot read the compressed buckets of time series of {major}.{minor}; leave these out: {}",
+        exclude.join(" ")
+    ))
 }
 
 /// Why a program is too old for a backup whose source had the feature compatibility version `needed`.
@@ -253,12 +265,13 @@ fn cluster_member(about: &TargetInfo) -> Option<String> {
     }
 }
 
-/// The feature compatibility version that the source had at the restored instant.
+/// The feature compatibility version that the source had at the point in time.
 pub async fn source_fcv(source: &dyn Source) -> Result<Option<String>, SourceError> {
     let name = Namespace::new("admin", "system.version");
     let Some(mut rows) = rows_by_name(source, &name).await? else {
         return Ok(None);
     };
+
     while let batch @ [_, ..] = &rows.next_batch().await?[..] {
         for row in batch {
             let Ok(document) = RawDocument::from_bytes(&row.doc) else {

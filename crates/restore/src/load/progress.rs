@@ -54,10 +54,10 @@ impl<'a> ProgressStore<'a> {
         self.state.lock().remarks.clone()
     }
 
-    /// Records that the target refused something. A resumed load does not try it again.
-    pub fn leave_out(&self, what: String, why: String) {
-        tracing::warn!(what, why, "left out of a restore");
-        self.state.lock().cursor.leave_out(what, why);
+    /// Records that the target rejected something. A resumed load does not try it again.
+    pub fn leave_out(&self, what: String, reason: String) {
+        tracing::warn!(what, why = reason, "left out of a restore");
+        self.state.lock().cursor.leave_out(what, reason);
     }
 
     pub fn record_read_back(&self, to: &Namespace, found: ReadBack, target_version: &str) {
@@ -68,11 +68,12 @@ impl<'a> ProgressStore<'a> {
         self.state.lock().cursor.left_out().contains_key(what)
     }
 
-    /// Whether the target refused options of a collection.
+    /// Whether the target rejected options of a collection.
     pub fn lacks_options(&self, to: &Namespace) -> bool {
-        let (state, end) = (self.state.lock(), format!(" of {to}"));
-        let mut all = state.cursor.left_out().keys();
-        all.any(|what| what.ends_with(&end) && !what.contains("index "))
+        let state = self.state.lock();
+        let suffix = format!(" of {to}");
+        let mut omissions = state.cursor.left_out().keys();
+        omissions.any(|what| what.ends_with(&suffix) && !what.contains("index "))
     }
 
     pub fn left_out(&self) -> Vec<String> {
@@ -82,7 +83,7 @@ impl<'a> ProgressStore<'a> {
         left_out.sort_by_key(|(what, _)| !state.cursor.has(what));
         left_out
             .into_iter()
-            .map(|(what, why)| format!("{what}: {why}"))
+            .map(|(what, reason)| format!("{what}: {reason}"))
             .collect()
     }
 
@@ -99,10 +100,10 @@ impl<'a> ProgressStore<'a> {
     }
 
     pub async fn persist(&self) -> Result<(), LoadError> {
-        let mut kept = self.last_saved.lock().await;
+        let mut last_saved = self.last_saved.lock().await;
         let cursor = self.state.lock().cursor.clone();
         self.observer.persist(&cursor).await.map_err(LoadError::Keep)?;
-        *kept = Instant::now();
+        *last_saved = Instant::now();
         Ok(())
     }
 

@@ -15,60 +15,75 @@ use super::{Load, LoadError, Stage, Step, rights};
 
 impl Load<'_> {
     /// Gives a complete collection its own name, if it has a temporary one.
-    pub(super) async fn replace(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
-        let Some(Stage::Counted { documents, bytes, uuid }) = self.ledger.stage(&item.to) else {
+    pub(super) async fn replace(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
+        let Some(Stage::Counted { documents, bytes, uuid }) = self.progress.stage(&item.to) else {
             return Ok(());
         };
-        if making.name != item.to {
-            let is_ours = |there: &[ExistingItem]| there.iter().any(|there| there.uuid == uuid);
-            let (new, old) = (self.there(item, &making.name).await?, self.there(item, &item.to).await?);
-            if !is_ours(&old) {
-                if !is_ours(&new) {
-                    return Err(already_exists(&making.name));
-                }
-                // This process may have been paused while another one took over the restore and finished it.
-                self.ledger.confirm_ownership().await?;
-                self.make_room(item, &old, &new).await?;
-                let mut renamed = self.rename(item, making, &new).await;
-                // What takes the name without being listed is a view on buckets.
-                if matches!(renamed, Err(LoadError::Taken { .. })) && self.there(item, &item.to).await?.is_empty() {
-                    self.drop(item, &item.to).await?;
-                    renamed = self.rename(item, making, &new).await;
-                }
-                // If the answer was lost, the repeated command has found nothing to rename.
-                if renamed.is_err() && !is_ours(&self.there(item, &item.to).await?) {
-                    return renamed;
-                }
-            }
+
+        if plan.name != item.to {
+            self.rename_over_old(item, plan, &uuid).await?;
             self.outcomes.record_replacement(&item.to);
             if item.kind == Kind::TimeSeries {
-                self.drop(item, &making.name).await?;
+                self.drop(item, &plan.name).await?;
             }
         }
+
         self.drop_stale_state(item).await?;
-        self.ledger.advance(&item.to, Stage::Done { documents, bytes }).await
+        self.progress.advance(&item.to, Stage::Done { documents, bytes }).await
     }
 
-    /// The next compaction would take the state of the replaced collection for its own unfinished work.
+    /// Renames the collection with this UUID from its temporary name to its own, unless an earlier attempt did.
+    async fn rename_over_old(&self, item: &Item, plan: &CreatePlan, uuid: &Option<String>) -> Result<(), LoadError> {
+        let is_ours = |listed: &[ExistingItem]| listed.iter().any(|existing| existing.uuid == *uuid);
+        let new = self.existing(item, &plan.name).await?;
+        let old = self.existing(item, &item.to).await?;
+        if is_ours(&old) {
+            return Ok(());
+        }
+        if !is_ours(&new) {
+            return Err(already_exists(&plan.name));
+        }
+
+        // This process may have been paused while another one took over the restore and finished it.
+        self.progress.confirm_ownership().await?;
+        self.make_room(item, &old, &new).await?;
+
+        let mut result = self.rename(item, plan, &new).await;
+        // A name that is taken but not listed belongs to a user's view on buckets.
+        if matches!(result, Err(LoadError::Taken { .. })) && self.existing(item, &item.to).await?.is_empty() {
+            self.drop(item, &item.to).await?;
+            result = self.rename(item, plan, &new).await;
+        }
+
+        // If the reply to a successful rename was lost, its retry has failed, and yet the collection is in place.
+        if result.is_err() && !is_ours(&self.existing(item, &item.to).await?) {
+            return result;
+        }
+        Ok(())
+    }
+
+    /// Drops the leftover state collections of a replaced encrypted collection. The next compaction would take them for its own
+    /// unfinished work.
     async fn drop_stale_state(&self, item: &Item) -> Result<(), LoadError> {
         for state in item.state_collections() {
             if self.settings.drop && self.survey.stale_state.contains(&state) {
-                self.ledger.confirm_ownership().await?;
+                self.progress.confirm_ownership().await?;
                 self.target.drop_collection(&state).await?;
             }
         }
         Ok(())
     }
 
-    /// A rename replaces only a collection, and the buckets of a series need a view that fits them.
+    /// Drops what a rename cannot replace: anything but a collection, and a time series whose view does not fit the new buckets.
     async fn make_room(&self, item: &Item, old: &[ExistingItem], new: &[ExistingItem]) -> Result<(), LoadError> {
         let fits = match item.kind {
             Kind::TimeSeries => series_view(old).is_some_and(|view| Some(view) == series_view(new)),
-            _ => old.iter().all(|there| there.kind == "collection"),
+            _ => old.iter().all(|existing| existing.kind == "collection"),
         };
         if fits {
             return Ok(());
         }
+
         self.drop(item, &item.to).await?;
         match item.kind {
             Kind::TimeSeries => {
@@ -80,51 +95,52 @@ impl Load<'_> {
     }
 
     /// Renames the collection that holds the documents. A server may store a series under its own name, without a view.
-    async fn rename(&self, item: &Item, making: &CreatePlan, new: &[ExistingItem]) -> Result<(), LoadError> {
-        let has_buckets = new.iter().any(|there| there.name != making.name.coll);
-        let [from, to] = [&making.name, &item.to].map(|name| {
+    async fn rename(&self, item: &Item, plan: &CreatePlan, new: &[ExistingItem]) -> Result<(), LoadError> {
+        let has_buckets = new.iter().any(|existing| existing.name != plan.name.coll);
+        let [from, to] = [&plan.name, &item.to].map(|name| {
             if has_buckets {
                 item.data_of(name).to_string()
             } else {
                 name.to_string()
             }
         });
+
         let command = doc! { "renameCollection": from, "to": to, "dropTarget": true, "writeConcern": majority() };
         let renamed = self.target.try_run("admin", &command).await;
         renamed
             .map(drop)
-            .map_err(|e| self.target.error(&format!("the rename to {}", item.to), &e))
+            .map_err(|error| self.target.error(&format!("the rename to {}", item.to), &error))
     }
 
     /// Like [`Load::replace`], for a collection that is replaced together with the others of `group`, or not at all.
     pub(super) async fn replace_with(
         &self,
         item: &Item,
-        making: &CreatePlan,
+        plan: &CreatePlan,
         group: &[&Namespace],
     ) -> Result<(), LoadError> {
-        if making.name != item.to {
+        if plan.name != item.to {
             if group.iter().any(|other| self.outcomes.has_failed(other)) {
                 return Ok(());
             }
-            if let Some(other) = group.iter().find(|other| self.ledger.is_left_out(&other.to_string())) {
-                self.drop(item, &making.name).await?;
+            if let Some(other) = group.iter().find(|other| self.progress.is_left_out(&other.to_string())) {
+                self.drop(item, &plan.name).await?;
                 return self.leave_out(item, format!("it belongs to {other}")).await;
             }
         }
-        self.replace(item, making).await
+        self.replace(item, plan).await
     }
 
     /// Rehearses collections that belong together. Returns whether all of them can be delivered, so that the old ones may go.
     pub(super) async fn rehearse_all(&self, group: &[usize]) -> Result<bool, LoadError> {
-        self.each(group, Step::Documents, |item, making| self.rehearse(item, making))
+        self.for_each_item(group, Step::Documents, |item, plan| self.rehearse(item, plan))
             .await?;
 
-        let mut names = group.iter().map(|at| &self.items[*at].0.to);
-        let Some(rejected) = names.find(|name| self.ledger.is_left_out(&name.to_string())) else {
-            return Ok(self.outcomes.first().is_none());
+        let mut names = group.iter().map(|index| &self.items[*index].0.to);
+        let Some(rejected) = names.find(|name| self.progress.is_left_out(&name.to_string())) else {
+            return Ok(self.outcomes.first_error().is_none());
         };
-        self.each(group, Step::Documents, |item, _| {
+        self.for_each_item(group, Step::Documents, |item, _| {
             self.leave_out(item, format!("it belongs to {rejected}"))
         })
         .await?;
@@ -133,16 +149,20 @@ impl Load<'_> {
 
     /// Checks that an item can be delivered, before the old one is dropped: the user has the rights, the backup has all its
     /// documents, and the target takes its definition.
-    async fn rehearse(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+    async fn rehearse(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         self.survey
             .rights
-            .require(rights::needed(item, making, true), self.survey.about.provider)?;
+            .require(rights::needed(item, plan, true), self.survey.about.provider)?;
+
         if let Some(uuid) = item.uuid() {
             let mut rows = self.source.rows(uuid, None).await?;
             while !rows.next_batch().await?.is_empty() {}
         }
+
         let mut trial = create::making(item, &aside(&item.to), self.features);
-        if let Some(create) = trial.create.as_mut().filter(|_| item.is_view_on_buckets()) {
+        if item.is_view_on_buckets()
+            && let Some(create) = &mut trial.create
+        {
             // A trial on the buckets would stay behind, unlisted, wherever the server rejects the `collMod` that detaches it.
             create.insert("viewOn", NO_COLLECTION);
         }
@@ -156,39 +176,41 @@ impl Load<'_> {
     }
 
     /// Creates a view. The collections that it reads need not exist.
-    pub(super) async fn view(&self, item: &Item, making: &CreatePlan) -> Result<(), LoadError> {
+    pub(super) async fn create_view(&self, item: &Item, plan: &CreatePlan) -> Result<(), LoadError> {
         let old = if self.settings.drop {
-            self.there(item, &item.to).await?.pop()
+            self.existing(item, &item.to).await?.pop()
         } else {
             None
         };
-        // The collection that has failed may be the one to which these documents have moved.
-        if old.as_ref().is_some_and(|old| old.kind != "view") && self.outcomes.first().is_some() {
+        // After a failure no collection gives way to a view: the backup may have its documents in the collection that failed.
+        if old.as_ref().is_some_and(|old| old.kind != "view") && self.outcomes.first_error().is_some() {
             return Ok(());
         }
+
         let is_changed = match &old {
             Some(old) => self.change_view(item, old).await?,
             None => false,
         };
         if !is_changed {
             if old.is_some() {
-                self.rehearse(item, making).await?;
+                self.rehearse(item, plan).await?;
             }
-            if self.ledger.is_left_out(&item.to.to_string()) {
+            if self.progress.is_left_out(&item.to.to_string()) {
                 return Ok(());
             }
-            self.drop_existing(item, making).await?;
-            match self.create(&item.to, making).await {
+            self.drop_existing(item, plan).await?;
+            match self.create(&item.to, plan).await {
                 Err(LoadError::Definition { detail, .. }) => return self.leave_out(item, detail).await,
                 created => created?,
             }
         }
-        self.ledger
+
+        self.progress
             .advance(&item.to, Stage::Done { documents: 0, bytes: 0 })
             .await
     }
 
-    /// Changes a view in place; `false` if `old` is none, has another collation, or the user may not.
+    /// Changes a view in place; `false` if `old` is no view, has another collation, or the user may not.
     async fn change_view(&self, item: &Item, old: &ExistingItem) -> Result<bool, LoadError> {
         let Kind::View(view) = &item.kind else { return Ok(false) };
         let collation = old
@@ -198,13 +220,14 @@ impl Load<'_> {
         if old.kind != "view" || collation != view.collation.as_ref() {
             return Ok(false);
         }
-        self.ledger.confirm_ownership().await?;
+
+        self.progress.confirm_ownership().await?;
         let command = doc! {
             "collMod": &item.to.coll, "viewOn": &view.view_on, "pipeline": view.pipeline.clone(), "writeConcern": majority(),
         };
         match self.target.try_run(&item.to.db, &command).await {
             Ok(_) => Ok(true),
-            Err(e) => match self.definition_error(&format!("collMod of {}", item.to), &e) {
+            Err(error) => match self.definition_error(&format!("collMod of {}", item.to), &error) {
                 LoadError::Unauthorized { .. } | LoadError::Definition { .. } => Ok(false),
                 other => Err(other),
             },
@@ -213,10 +236,10 @@ impl Load<'_> {
 }
 
 /// The options from which the server derives the view of a series.
-fn series_view(there: &[ExistingItem]) -> Option<[Option<&Document>; 2]> {
-    let options = there
+fn series_view(existing: &[ExistingItem]) -> Option<[Option<&Document>; 2]> {
+    let options = existing
         .iter()
-        .find(|there| there.kind == "timeseries")?
+        .find(|existing| existing.kind == "timeseries")?
         .options
         .as_ref()?;
     Some(["timeseries", "collation"].map(|name| options.get_document(name).ok()))

@@ -33,7 +33,11 @@ impl Rights {
     pub fn of(status: &Document) -> Rights {
         let list = |name| status.get_document("authInfo").ok()?.get_array(name).ok();
         let has_user = list("authenticatedUsers").is_some_and(|users| !users.is_empty());
-        let privileges = list("authenticatedUserPrivileges").filter(|_| has_user);
+        if !has_user {
+            return Rights(None);
+        }
+
+        let privileges = list("authenticatedUserPrivileges");
         Rights(privileges.map(|all| all.iter().filter_map(Bson::as_document).cloned().collect()))
     }
 
@@ -51,6 +55,7 @@ impl Rights {
                 .get_document("resource")
                 .is_ok_and(|given| covers(given, resource))
         };
+
         self.0
             .as_ref()
             .is_none_or(|all| all.iter().any(|privilege| fits(privilege) && grants(privilege)))
@@ -63,7 +68,7 @@ impl Rights {
             .iter()
             .flat_map(|name| TO_RENAME.map(|action| (action, Resource::Collection(name.clone()))));
         let all = needed(item, aside, true).into_iter().chain(to_rename);
-        all.filter(|(action, on)| !self.allows(action, on))
+        all.filter(|(action, resource)| !self.allows(action, resource))
             .map(|(action, _)| action)
             .collect()
     }
@@ -80,8 +85,11 @@ impl Rights {
         provider: Option<Provider>,
     ) -> Result<(), LoadError> {
         let mut lacking: BTreeMap<(String, String), BTreeSet<&str>> = BTreeMap::new();
-        for (action, on) in needed.into_iter().filter(|(action, on)| !self.allows(action, on)) {
-            let place = match on {
+        for (action, resource) in needed
+            .into_iter()
+            .filter(|(action, resource)| !self.allows(action, resource))
+        {
+            let scope_and_advice = match resource {
                 Resource::Collection(Namespace { db, coll }) if coll.starts_with(BUCKETS) => {
                     (format!("the time series of {db}"), advice::buckets(&db, provider))
                 }
@@ -89,16 +97,17 @@ impl Rights {
                 Resource::Accounts(db) => (format!("the accounts of {db}"), advice::accounts(provider)),
                 Resource::Server => ("the server".to_owned(), advice::settings(provider)),
             };
-            lacking.entry(place).or_default().insert(action);
+            lacking.entry(scope_and_advice).or_default().insert(action);
         }
+
         let Some(((_, advice), _)) = lacking.first_key_value() else {
             return Ok(());
         };
-        let places = lacking
+        let descriptions = lacking
             .iter()
-            .map(|((place, _), actions)| format!("{} in {place}", Vec::from_iter(actions.clone()).join(", ")));
+            .map(|((scope, _), actions)| format!("{} in {scope}", Vec::from_iter(actions.clone()).join(", ")));
         Err(LoadError::Unauthorized {
-            what: places.collect::<Vec<_>>().join("; "),
+            what: descriptions.collect::<Vec<_>>().join("; "),
             detail: "the user of the connection string lacks this permission".to_owned(),
             advice: advice.clone(),
         })
@@ -106,27 +115,29 @@ impl Rights {
 }
 
 /// The rights that a load needs to create a collection or view, and to drop what has its name if `drops`.
-pub(super) fn needed(item: &Item, making: &CreatePlan, drops: bool) -> Vec<(&'static str, Resource)> {
+pub(super) fn needed(item: &Item, plan: &CreatePlan, drops: bool) -> Vec<(&'static str, Resource)> {
     let has_documents = !matches!(item.kind, Kind::View(_));
-    let (own, data) = (&making.name, &making.data.name);
+    let name = &plan.name;
+    let data = &plan.data.name;
     let all = [
-        ("createCollection", own, true),
-        ("dropCollection", own, drops),
+        ("createCollection", name, true),
+        ("dropCollection", name, drops),
         ("insert", data, has_documents),
         ("find", data, has_documents),
         ("listIndexes", data, has_documents),
         (
             "bypassDocumentValidation",
             data,
-            has_documents && making.data.bypasses_validation,
+            has_documents && plan.data.bypasses_validation,
         ),
-        ("createIndex", own, !making.indexes.is_empty()),
-        ("dropIndex", own, making.drops_automatic_index),
-        ("collMod", own, making.expire.is_some() || making.bounds.is_some()),
+        ("createIndex", name, !plan.indexes.is_empty()),
+        ("dropIndex", name, plan.drops_automatic_index),
+        ("collMod", name, plan.expire.is_some() || plan.bounds.is_some()),
     ];
+
     let needed = all.into_iter().filter(|(.., is_needed)| *is_needed);
     needed
-        .map(|(action, on, _)| (action, Resource::Collection(on.clone())))
+        .map(|(action, resource, _)| (action, Resource::Collection(resource.clone())))
         .collect()
 }
 
@@ -139,26 +150,29 @@ pub(super) fn for_accounts(db: &str) -> impl Iterator<Item = (&'static str, Reso
 
 /// Whether the resource of a privilege includes another one. An empty name stands for all but the collections of the system.
 fn covers(given: &Document, resource: &Resource) -> bool {
-    let is = |flag: &str| given.get_bool(flag).unwrap_or(false);
+    let has_flag = |flag: &str| given.get_bool(flag).unwrap_or(false);
     let matches = |field: &str, name: &str| {
         given
             .get_str(field)
             .is_ok_and(|given| given.is_empty() || given == name)
     };
     let in_db = |db: &str| !given.contains_key("db") || matches("db", db);
-    is("anyResource")
-        || match resource {
-            Resource::Server => is("cluster"),
-            Resource::Accounts(db) => in_db(db) && matches("collection", ""),
-            Resource::Collection(Namespace { db, coll }) => {
-                let is_named = given.get_str("collection").is_ok_and(|given| given == coll);
-                let is_among = match coll.strip_prefix(BUCKETS) {
-                    Some(series) => matches("system_buckets", series),
-                    None => !coll.starts_with("system.") && matches("collection", coll),
-                };
-                in_db(db) && (is_named || is_among)
-            }
+
+    if has_flag("anyResource") {
+        return true;
+    }
+    match resource {
+        Resource::Server => has_flag("cluster"),
+        Resource::Accounts(db) => in_db(db) && matches("collection", ""),
+        Resource::Collection(Namespace { db, coll }) => {
+            let is_named = given.get_str("collection").is_ok_and(|given| given == coll);
+            let is_among = match coll.strip_prefix(BUCKETS) {
+                Some(series) => matches("system_buckets", series),
+                None => !coll.starts_with("system.") && matches("collection", coll),
+            };
+            in_db(db) && (is_named || is_among)
         }
+    }
 }
 
 #[cfg(test)]

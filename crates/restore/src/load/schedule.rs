@@ -12,13 +12,13 @@ use headwater_point::naming::{ASIDE, Chosen, Item, Kind, parts};
 
 use super::create::{CreatePlan, making};
 use super::prepare::Survey;
-use super::{Cursor, Settings, Stage, advice, is_own};
-use crate::load::error::cite;
+use super::{Cursor, Settings, Stage, advice, is_user_collection};
+use crate::load::error::list_some;
 
 /// The longest `db.collection` that a temporary name contains. Servers allow 255 bytes, with both prefixes of buckets.
 const READABLE_BYTES: usize = 200;
 
-/// Collections that are loaded together, by their places in [`Schedule::items`].
+/// Collections that are loaded together, by their indexes into [`Schedule::items`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Round {
     /// Nothing is dropped before its replacement is complete.
@@ -53,57 +53,73 @@ pub(super) fn aside(to: &Namespace) -> Namespace {
 
 /// Plans a load that continues at `cursor`.
 pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Settings, cursor: &Cursor) -> Schedule<'a> {
-    let (mut items, mut safe, mut risky) = (Vec::new(), Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut safe = Vec::new();
+    let mut risky = Vec::new();
     let mut dropped_first: BTreeMap<String, Vec<Namespace>> = BTreeMap::new();
     // The servers of a new cluster have nothing to keep, and its collections must have their UUIDs from the start.
     let replaces = settings.drop && !settings.keep_uuids;
-    for (at, item) in chosen.items.iter().enumerate() {
-        let obstacle = (replaces && is_own(item)).then(|| obstacle(item, survey, settings));
-        let is_aside = cursor.is_aside(&item.to).unwrap_or(obstacle == Some(None));
+    for (index, item) in chosen.items.iter().enumerate() {
+        let is_replacement = replaces && is_user_collection(item);
+        let obstacle = if is_replacement {
+            obstacle(item, survey, settings)
+        } else {
+            None
+        };
+        // A resumed load keeps the name that its first attempt chose.
+        let is_aside = cursor
+            .is_aside(&item.to)
+            .unwrap_or(is_replacement && obstacle.is_none());
         let name = if is_aside { aside(&item.to) } else { item.to.clone() };
         items.push((item, making(item, &name, survey.features)));
+
         let is_untouched = cursor.stage(&item.to).is_none_or(|stage| *stage == Stage::Claimed);
-        match obstacle {
-            Some(why) if !is_aside && is_untouched && survey.has(item) => {
-                dropped_first
-                    .entry(why.unwrap_or_default())
-                    .or_default()
-                    .push(item.to.clone());
-                risky.push(at);
-            }
-            _ if is_own(item) => safe.push(at),
-            _ => {}
+        if is_replacement && !is_aside && is_untouched && survey.has(item) {
+            let reason = obstacle.unwrap_or_default();
+            dropped_first.entry(reason).or_default().push(item.to.clone());
+            risky.push(index);
+        } else if is_user_collection(item) {
+            safe.push(index);
         }
-    }
-    let groups = groups(chosen);
-    let group_of = |at: usize| groups.get(&chosen.items[at].to).unwrap_or(&chosen.items[at].to);
-    let mut risky_groups: BTreeMap<&Namespace, Vec<usize>> = BTreeMap::new();
-    for at in risky {
-        risky_groups.entry(group_of(at)).or_default().push(at);
     }
 
-    let mut together: BTreeMap<&Namespace, (u64, Vec<usize>)> = BTreeMap::new();
-    for at in safe {
-        if let Some(group) = risky_groups.get_mut(group_of(at)) {
-            group.push(at);
+    let groups = groups(chosen);
+    let group_of = |index: usize| groups.get(&chosen.items[index].to).unwrap_or(&chosen.items[index].to);
+    let mut risky_groups: BTreeMap<&Namespace, Vec<usize>> = BTreeMap::new();
+    for index in risky {
+        risky_groups.entry(group_of(index)).or_default().push(index);
+    }
+
+    // Each of the other groups, with the bytes that the disk holds twice until the old collections are gone.
+    let mut safe_groups: BTreeMap<&Namespace, (u64, Vec<usize>)> = BTreeMap::new();
+    for index in safe {
+        if let Some(group) = risky_groups.get_mut(group_of(index)) {
+            group.push(index);
             continue;
         }
-        let item = &chosen.items[at];
-        let (twice, members) = together.entry(group_of(at)).or_default();
-        *twice += item
-            .data
-            .as_ref()
-            .filter(|_| replaces && survey.has(item))
-            .map_or(0, |data| data.bytes);
-        members.push(at);
+        let item = &chosen.items[index];
+        let (doubled_bytes, members) = safe_groups.entry(group_of(index)).or_default();
+        if replaces
+            && survey.has(item)
+            && let Some(data) = &item.data
+        {
+            *doubled_bytes += data.bytes;
+        }
+        members.push(index);
     }
-    let largest = together.iter().map(|(name, (twice, _))| (*twice, *name)).max();
-    let mut warnings = Vec::from_iter(space(chosen.bytes(), largest, survey.free_bytes));
-    warnings.extend(
-        dropped_first
-            .iter()
-            .map(|(why, names)| format!("dropped before its replacement is complete: {}; {why}", cite(names))),
-    );
+
+    let largest = safe_groups
+        .iter()
+        .map(|(name, (doubled_bytes, _))| (*doubled_bytes, *name))
+        .max();
+    let mut warnings = Vec::from_iter(space_warning(chosen.bytes(), largest, survey.free_bytes));
+    warnings.extend(dropped_first.iter().map(|(reason, names)| {
+        format!(
+            "dropped before its replacement is complete: {}; {reason}",
+            list_some(names)
+        )
+    }));
+
     let new = chosen
         .items
         .iter()
@@ -113,8 +129,9 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
     let spare = survey
         .free_bytes
         .map_or(u64::MAX, |free| free.saturating_sub(new_bytes));
-    let mut rounds = within(together.into_values(), spare);
+    let mut rounds = pack_rounds(safe_groups.into_values(), spare);
     rounds.extend(risky_groups.into_values().map(Round::DropFirst));
+
     Schedule {
         items,
         rounds,
@@ -125,34 +142,36 @@ pub(super) fn schedule<'a>(chosen: &'a Chosen, survey: &Survey, settings: &Setti
 
 /// Why a collection cannot be built under a temporary name.
 fn obstacle(item: &Item, survey: &Survey, settings: &Settings) -> Option<String> {
-    let (features, to) = (survey.features, &item.to);
+    let features = survey.features;
+    let to = &item.to;
     let is_series = item.kind == Kind::TimeSeries;
     // The old collection counts too, and shows by its state collection that it is encrypted.
     let state = Role::State("esc").of(to);
     let is_guarded =
         is_series || item.is_encrypted() || to.encrypted_owner().is_some() || survey.names.contains(&state);
     let is_fixed = is_guarded && !features.renames_guarded() || is_series && features.stores_series_under_own_name();
-    let cure = if !settings.sets_aside {
+
+    let fix = if !settings.sets_aside {
         "finish the upgrade of the daemons".to_owned()
     } else if is_fixed || to.coll.starts_with("system.") {
         return Some("the target cannot rename such a collection".to_owned());
     } else if is_guarded && !survey.rights.may_rename_guarded() {
         return Some(advice::guarded_rename(survey.about.provider));
     } else {
-        let lacking = Vec::from_iter(
-            survey
-                .rights
-                .lacks_to_replace(item, &making(item, &aside(to), features)),
-        );
-        (!lacking.is_empty()).then(|| format!("grant the user {} on {}", lacking.join(", "), to.db))?
+        let plan = making(item, &aside(to), features);
+        let lacking = Vec::from_iter(survey.rights.lacks_to_replace(item, &plan));
+        if lacking.is_empty() {
+            return None;
+        }
+        format!("grant the user {} on {}", lacking.join(", "), to.db)
     };
-    Some(format!("to prevent that, {cure}"))
+    Some(format!("to prevent that, {fix}"))
 }
 
 fn groups(chosen: &Chosen) -> BTreeMap<Namespace, Namespace> {
     let names: BTreeSet<&Namespace> = chosen.items.iter().map(|item| &item.to).collect();
     let mut groups = BTreeMap::new();
-    for item in chosen.items.iter().filter(|item| is_own(item)) {
+    for item in chosen.items.iter().filter(|item| is_user_collection(item)) {
         let parts: Vec<_> = parts(item).into_iter().filter(|part| names.contains(part)).collect();
         if let Some(first) = parts.iter().min().map(|first| first.min(&item.to).clone()) {
             groups.extend(
@@ -167,7 +186,7 @@ fn groups(chosen: &Chosen) -> BTreeMap<Namespace, Namespace> {
 }
 
 /// Packs groups into rounds. Each group comes with the bytes that exist twice until its round ends.
-fn within(groups: impl Iterator<Item = (u64, Vec<usize>)>, free_bytes: u64) -> Vec<Round> {
+fn pack_rounds(groups: impl Iterator<Item = (u64, Vec<usize>)>, free_bytes: u64) -> Vec<Round> {
     let mut rounds: Vec<(u64, Vec<usize>)> = Vec::new();
     for (bytes, members) in groups {
         match rounds
@@ -185,13 +204,13 @@ fn within(groups: impl Iterator<Item = (u64, Vec<usize>)>, free_bytes: u64) -> V
 }
 
 /// A warning if the disk may be too small. Nobody knows how well the data compress, so this stops no load.
-fn space(bytes: u64, largest: Option<(u64, &Namespace)>, free_bytes: Option<u64>) -> Option<String> {
+fn space_warning(bytes: u64, largest: Option<(u64, &Namespace)>, free_bytes: Option<u64>) -> Option<String> {
     let free = free_bytes.filter(|free| bytes > *free)?;
     let has = format!("the target's disk has {} free", readable::bytes(free));
-    Some(match largest.filter(|(twice, _)| *twice > 0) {
-        Some((twice, name)) if twice > free => format!(
+    Some(match largest.filter(|(doubled_bytes, _)| *doubled_bytes > 0) {
+        Some((doubled_bytes, name)) if doubled_bytes > free => format!(
             "{has}, and {name} takes {} before compression beside the old one: add space, or drop it first",
-            readable::bytes(twice)
+            readable::bytes(doubled_bytes)
         ),
         Some(_) => format!("{has}, so the collections are replaced a few at a time: add space to replace all at once"),
         None => format!(

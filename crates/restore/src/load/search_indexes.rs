@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::prepare::Survey;
 use super::target::{code, error_code};
-use super::{Load, LoadError, Settings, Stage, Target, is_own};
-use crate::load::error::cite;
+use super::{Load, LoadError, Settings, Stage, Target, is_user_collection};
+use crate::load::error::list_some;
 
 /// The states of a listed index from which it does not become queryable.
 const DEAD: [&str; 3] = ["DOES_NOT_EXIST", "DELETING", "FAILED"];
@@ -34,21 +34,24 @@ pub(super) struct Endangered {
 impl Endangered {
     /// Asks the target.
     pub async fn at(target: &Target, survey: &Survey, chosen: &Chosen, settings: &Settings) -> Result<Self, LoadError> {
-        let (mut found, mut seen) = (Endangered::default(), BTreeSet::new());
+        let mut found = Endangered::default();
+        let mut seen_ids = BTreeSet::new();
         if !settings.drop || settings.keep_uuids {
             return Ok(found);
         }
+
         let replaced = BTreeSet::from_iter(survey.taken(chosen));
         for db in replaced.iter().map(|name| &name.db).collect::<BTreeSet<_>>() {
             // Any view may read a replaced collection, which lists the view's indexes as its own. So views come first.
             for kind in ["view", "collection"] {
                 let list = doc! { "listCollections": 1, "nameOnly": true, "filter": { "type": kind } };
                 let listed = target.listed(db, &list).await;
-                let listed = listed.map_err(|e| target.error("listCollections", &e))?;
+                let listed = listed.map_err(|error| target.error("listCollections", &error))?;
                 let names = listed
                     .iter()
-                    .filter_map(|one| Some(Namespace::new(db, one.get_str("name").ok()?)));
+                    .filter_map(|row| Some(Namespace::new(db, row.get_str("name").ok()?)));
                 let is_affected = |name: &Namespace| kind == "view" || replaced.contains(name);
+
                 for name in names.filter(|name| is_affected(name) && !name.coll.starts_with("system.")) {
                     let rows = match list_of(target, &name).await? {
                         Listing::Rows(rows) => rows,
@@ -66,7 +69,8 @@ impl Endangered {
                             continue;
                         }
                     };
-                    let is_new = |row: &&Document| row.get("id").is_none_or(|id| seen.insert(id.to_string()));
+
+                    let is_new = |row: &&Document| row.get("id").is_none_or(|id| seen_ids.insert(id.to_string()));
                     let indexes = rows
                         .iter()
                         .filter(is_new)
@@ -80,12 +84,13 @@ impl Endangered {
 
     /// What could not be checked, for people.
     pub fn doubt(&self) -> Option<String> {
-        (!self.unknown.is_empty()).then(|| {
-            format!(
-                "whether the replacement deletes search indexes of {}: the user needs the action listSearchIndexes",
-                cite(&self.unknown)
-            )
-        })
+        if self.unknown.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "whether the replacement deletes search indexes of {}: the user needs the action listSearchIndexes",
+            list_some(&self.unknown)
+        ))
     }
 }
 
@@ -132,11 +137,12 @@ async fn list_of(target: &Target, name: &Namespace) -> Result<Listing, LoadError
         Ok(rows) => return Ok(Listing::Rows(rows)),
         Err(error) => error,
     };
+
     match (error_code(&error), target.error("$listSearchIndexes", &error)) {
         (Some(code), _) if code::NO_MONGOT.contains(&code) => Ok(Listing::NoMongot),
         (Some(code::COMMAND_FAILED), _) => Ok(Listing::Silent),
         (_, LoadError::Refused { .. } | LoadError::Unauthorized { .. }) => Ok(Listing::Rejected),
-        (_, fault) => Err(fault),
+        (_, error) => Err(error),
     }
 }
 
@@ -153,6 +159,7 @@ pub(super) fn wanted(own: &[SearchIndex], chosen: &Chosen) -> (Vec<SearchIndex>,
             None => remarks.push(format!("the target keeps its {index}")),
         }
     }
+
     let is_new = |stored: &&SearchIndex| !own.iter().any(|index| index.has_name_of(stored));
     let all = own.iter().chain(chosen.search_indexes.iter().filter(is_new));
     (all.cloned().collect(), remarks)
@@ -202,17 +209,18 @@ async fn is_taken(target: &Target, index: &SearchIndex) -> Result<bool, LoadErro
 async fn create(target: &Target, index: &SearchIndex) -> Result<Option<String>, LoadError> {
     let command = match index.command() {
         Ok(command) => command,
-        Err(why) => return Ok(Some(why)),
+        Err(reason) => return Ok(Some(reason)),
     };
     let Err(error) = target.try_run(&index.on.db, &command).await else {
         return Ok(None);
     };
+
     match (error_code(&error), target.error("createSearchIndexes", &error)) {
         (Some(code::INDEX_EXISTS), _) => Ok(None),
         (Some(code), _) if code::NO_MONGOT.contains(&code) => Ok(Some("the target has no mongot".to_owned())),
         (_, LoadError::Refused { detail, .. }) => Ok(Some(detail)),
         (_, LoadError::Unauthorized { .. }) => Ok(Some("the user needs the action createSearchIndexes".to_owned())),
-        (_, fault) => Err(fault),
+        (_, error) => Err(error),
     }
 }
 
@@ -234,35 +242,35 @@ impl SearchIndexes {
         }
     }
 
-    fn leave_out(&mut self, index: &SearchIndex, why: String) {
+    fn leave_out(&mut self, index: &SearchIndex, reason: String) {
         tracing::warn!(
             command = index.planned().command,
-            why,
+            why = reason,
             "a search index is left out of a restore"
         );
-        self.tried.insert(index.to_string(), Some(why));
+        self.tried.insert(index.to_string(), Some(reason));
     }
 }
 
 impl Load<'_> {
     /// Creates the search indexes of the collections that are in place. Those of other names wait for `is_last`.
-    pub(super) async fn search_indexes(&self, all: &mut SearchIndexes, is_last: bool) -> Result<(), LoadError> {
+    pub(super) async fn search_indexes(&self, indexes: &mut SearchIndexes, is_last: bool) -> Result<(), LoadError> {
         let is_due =
-            |index: &mut SearchIndex| is_last || matches!(self.ledger.stage(&index.on), Some(Stage::Done { .. }));
-        for index in Vec::from_iter(all.waiting.extract_if(.., is_due)) {
+            |index: &mut SearchIndex| is_last || matches!(self.progress.stage(&index.on), Some(Stage::Done { .. }));
+        for index in Vec::from_iter(indexes.waiting.extract_if(.., is_due)) {
             let rejection = if self.is_new_collection(&index.on) {
                 recreate(self.target, &index).await?
             } else {
                 create_search_index(self.target, &index).await?
             };
             match rejection {
-                Some(why) => all.leave_out(&index, why),
-                None => all.accepted.push(index),
+                Some(reason) => indexes.leave_out(&index, reason),
+                None => indexes.accepted.push(index),
             }
         }
 
         if is_last {
-            self.look_up_search_indexes(all).await?;
+            self.look_up_search_indexes(indexes).await?;
         }
         Ok(())
     }
@@ -271,22 +279,27 @@ impl Load<'_> {
     /// also if its status does not show that yet.
     fn is_new_collection(&self, name: &Namespace) -> bool {
         !self.resumed
-            && matches!(self.ledger.stage(name), Some(Stage::Done { .. }))
-            && !self.ledger.is_left_out(&name.to_string())
-            && self.items.iter().any(|(item, _)| item.to == *name && is_own(item))
+            && matches!(self.progress.stage(name), Some(Stage::Done { .. }))
+            && !self.progress.is_left_out(&name.to_string())
+            && self
+                .items
+                .iter()
+                .any(|(item, _)| item.to == *name && is_user_collection(item))
     }
 
     /// An index counts as restored only if the target lists it in the end.
-    async fn look_up_search_indexes(&self, all: &mut SearchIndexes) -> Result<(), LoadError> {
-        for index in std::mem::take(&mut all.accepted) {
-            all.tried.insert(index.to_string(), None);
+    async fn look_up_search_indexes(&self, indexes: &mut SearchIndexes) -> Result<(), LoadError> {
+        for index in std::mem::take(&mut indexes.accepted) {
+            indexes.tried.insert(index.to_string(), None);
             match Presence::of(&index, self.target).await? {
                 Presence::Alive => {}
                 Presence::Dead(status) => {
-                    all.leave_out(&index, format!("the target lists it as {status}; drop it there first"))
+                    indexes.leave_out(&index, format!("the target lists it as {status}; drop it there first"))
                 }
-                Presence::Absent => all.leave_out(&index, "the target accepted it, but does not list it".to_owned()),
-                Presence::Unknown => self.ledger.add_warning(format!(
+                Presence::Absent => {
+                    indexes.leave_out(&index, "the target accepted it, but does not list it".to_owned())
+                }
+                Presence::Unknown => self.progress.add_warning(format!(
                     "{index} is unchecked: that needs the action listSearchIndexes, and a mongot that answers"
                 )),
             }

@@ -63,9 +63,14 @@ impl Target {
             let connection = self.connection.get().await;
             connection.map_err(|error| self.error("hello", &error))?.pinned.as_ref()
         };
+
         let is_whole_set = pinned.is_none() && !self.connection.is_direct();
-        let announced = hello.get_str("me").ok().filter(|_| is_whole_set).map(str::to_owned);
-        let address = pinned.map(|pinned| pinned.address.to_string()).or(announced);
+        let address = match pinned {
+            Some(pinned) => Some(pinned.address.to_string()),
+            None if is_whole_set => hello.get_str("me").ok().map(str::to_owned),
+            None => None,
+        };
+
         let members = ["hosts", "passives"].into_iter().flat_map(|list| hello.get_array(list));
         Ok(Server {
             address: address.unwrap_or_else(|| redact::hosts(self.shown())),
@@ -90,7 +95,9 @@ impl Target {
     /// five minutes, and writes nothing now. A mongos passes the session on to the primary of every shard.
     pub async fn use_session(&self, member: Option<&str>) -> Option<String> {
         let client = self.client().await.ok()?;
-        let (admin, mut session) = (client.database("admin"), client.start_session().await.ok()?);
+        let admin = client.database("admin");
+        let mut session = client.start_session().await.ok()?;
+
         let mut listing = admin.run_command(doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": true });
         if let Some(member) = member {
             let wanted = ServerAddress::parse(member).ok()?;
@@ -98,6 +105,7 @@ impl Target {
             listing = listing.selection_criteria(is_wanted);
         }
         listing.session(&mut session).await.ok()?;
+
         match session.id().get("id")? {
             Bson::Binary(id) => Some(hex::encode(&id.bytes)),
             _ => None,

@@ -32,7 +32,7 @@ struct Setting {
 /// The settings in a document of a collection of `config`. `queries` are the rows of [`QUERY_SHAPES`]. Pure.
 fn settings(collection: &str, mut row: Document, queries: &[Document]) -> Vec<Setting> {
     let id = row.get("_id").map(definitions::shown).unwrap_or_default();
-    let one = |what, action, command| vec![Setting { what, command, action }];
+    let single = |what, action, command| vec![Setting { what, command, action }];
     match (collection, id.as_str()) {
         (PARAMETERS, id) if INTERNAL.contains(&id) => Vec::new(),
         (PARAMETERS, "querySettings") => {
@@ -46,25 +46,25 @@ fn settings(collection: &str, mut row: Document, queries: &[Document]) -> Vec<Se
             row.remove("_id");
             row.remove("clusterParameterTime");
             let command = doc! { "setClusterParameter": { &id: row } };
-            one(format!("cluster parameter {id}"), Some("setClusterParameter"), command)
+            single(format!("cluster parameter {id}"), Some("setClusterParameter"), command)
         }
         (_, "ReadWriteConcernDefaults") => {
             let mut command = doc! { "setDefaultRWConcern": 1 };
             command.extend(row.into_iter().filter(|(name, _)| name.starts_with("default")));
             match command.len() {
                 1 => Vec::new(),
-                _ => one(DEFAULT_CONCERN.to_owned(), Some("setDefaultRWConcern"), command),
+                _ => single(DEFAULT_CONCERN.to_owned(), Some("setDefaultRWConcern"), command),
             }
         }
-        _ => one(format!("setting {id}"), None, upsert(collection, row)),
+        _ => single(format!("setting {id}"), None, upsert(collection, row)),
     }
 }
 
 fn of_query_shape(shape: &Document, queries: &[Document]) -> Option<Setting> {
     let hash = shape.get("queryShapeHash")?;
     // Another version may compute another hash of the same query.
-    let apart = queries.iter().find(|row| row.get("_id") == Some(hash));
-    let query = apart.unwrap_or(shape).get("representativeQuery").unwrap_or(hash);
+    let query_row = queries.iter().find(|row| row.get("_id") == Some(hash));
+    let query = query_row.unwrap_or(shape).get("representativeQuery").unwrap_or(hash);
     Some(Setting {
         what: format!("query settings {}", definitions::shown(hash)),
         command: doc! { "setQuerySettings": query, "settings": shape.get("settings")? },
@@ -96,7 +96,7 @@ impl Acknowledgers {
     /// Why a setting would stop the writes of this set.
     pub fn unsatisfiable(&self, setting: &Document) -> Option<String> {
         let wanted = setting.get_document("defaultWriteConcern").ok()?.get("w")?;
-        let why = match (wanted.as_str(), &self.modes) {
+        let reason = match (wanted.as_str(), &self.modes) {
             (Some(mode), Some(modes)) if mode != "majority" && !modes.contains(mode) => {
                 format!("the new members have no tags for w: {mode}")
             }
@@ -105,15 +105,20 @@ impl Acknowledgers {
                 format!("the target has too few members for w: {count}")
             }
         };
-        Some(format!("{why}; add them, and run setDefaultRWConcern"))
+        Some(format!("{reason}; add them, and run setDefaultRWConcern"))
     }
 }
 
 /// The documents of a small collection; none if it does not exist.
 pub(crate) async fn rows(source: &dyn Source, name: &Namespace) -> Result<Vec<Document>, SourceError> {
-    let Some(found) = source.collections().into_iter().find(|one| one.namespace == *name) else {
+    let Some(found) = source
+        .collections()
+        .into_iter()
+        .find(|collection| collection.namespace == *name)
+    else {
         return Ok(Vec::new());
     };
+
     let damaged = |detail: String| SourceError::malformed(name, detail);
     let all = all_documents(source, found.uuid).await?;
     all.iter()
@@ -161,14 +166,18 @@ pub(crate) async fn copy_parameters(old: &dyn Source, members: &[&Target]) -> Re
     let mut left_out = Vec::new();
     for row in rows(old, &Namespace::new("config", PARAMETERS)).await? {
         let id = row.get_str("_id").unwrap_or_default().to_owned();
+        if INTERNAL.contains(&id.as_str()) {
+            continue;
+        }
+
         let command = upsert(PARAMETERS, row);
-        for member in members.iter().filter(|_| !INTERNAL.contains(&id.as_str())) {
-            let why = match rejection(member, "config", &command).await {
+        for member in members {
+            let reason = match rejection(member, "config", &command).await {
                 Err(LoadError::Unauthorized { .. }) => Some("the user lacks permission to write it".to_owned()),
                 other => other?,
             };
-            if let Some(why) = why {
-                left_out.push(format!("cluster parameter {id}: {why}; set it through a mongos"));
+            if let Some(reason) = reason {
+                left_out.push(format!("cluster parameter {id}: {reason}; set it through a mongos"));
                 break;
             }
         }
@@ -183,20 +192,22 @@ impl Load<'_> {
             members: self.survey.about.hosts.len(),
             modes: None,
         };
+
         for (item, _) in self.items.iter().filter(|(item, _)| item.kind == Kind::Settings) {
             let mut documents = 0;
             for Setting { what, command, action } in of_item(self.source, item).await? {
                 let db = if action.is_some() { "admin" } else { "config" };
-                let why = match set.unsatisfiable(&command) {
+                let reason = match set.unsatisfiable(&command) {
                     None => rejection(self.target, db, &command).await?,
-                    why => why,
+                    reason => reason,
                 };
-                match why {
-                    Some(why) => self.ledger.leave_out(what, why),
+                match reason {
+                    Some(reason) => self.progress.leave_out(what, reason),
                     None => documents += 1,
                 }
             }
-            self.ledger
+
+            self.progress
                 .advance(&item.to, Stage::Done { documents, bytes: 0 })
                 .await?;
         }

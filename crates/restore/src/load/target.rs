@@ -22,7 +22,7 @@ use crate::load::error::LoadError;
 
 /// Pauses between the attempts to reach a target, about 30 seconds in all. Then the load ends; it can be resumed.
 /// A list and not a `Backoff` of `host/`, because that one never ends.
-const PATIENCE: [Duration; 7] = [
+const RETRY_PAUSES: [Duration; 7] = [
     Duration::from_millis(250),
     Duration::from_millis(500),
     Duration::from_secs(1),
@@ -32,9 +32,9 @@ const PATIENCE: [Duration; 7] = [
     Duration::from_secs(15),
 ];
 /// How long one attempt looks for a primary.
-const SELECTION: Duration = Duration::from_secs(10);
+const SELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a look at the target while a user waits for the plan.
-const SELECTION_TO_LOOK: Duration = Duration::from_secs(5);
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write waits for a majority of the target's members before a load ends. It can be resumed.
 pub const MAJORITY_WITHIN: Duration = Duration::from_secs(60);
 
@@ -70,7 +70,7 @@ pub mod code {
     pub const DUPLICATE_KEY: i32 = 11000;
     pub const COLLATION_VERSION: i32 = 161;
     pub const INDEX_OPTION: i32 = 197;
-    /// The server refuses a definition: a bad value, an unknown option, an index of a kind that it lacks, two documents with one
+    /// The server rejects a definition: a bad value, an unknown option, an index of a kind that it lacks, two documents with one
     /// key. Codes from 10000 on are the server's own assertions, most of which are about the request.
     pub const OF_DEFINITIONS: [i32; 17] = [2, 9, 14, 40, 52, 56, 67, 72, 73, 85, 86, 115, 166, 167, 168, 197, 224];
     pub const ASSERTIONS_FROM: i32 = 10_000;
@@ -90,7 +90,7 @@ pub struct Target {
     pub(super) guard: Option<Arc<dyn Guard>>,
     shown: String,
     listener: Listener,
-    is_waited_for: bool,
+    is_retried: bool,
     has_login: bool,
     /// Set once its hosts or its answers have shown a provider.
     provider: Arc<OnceLock<Provider>>,
@@ -110,9 +110,9 @@ impl std::fmt::Debug for Listener {
 }
 
 impl Listener {
-    fn notify(&self, why: Option<&str>) {
-        if let Some(hear) = &self.0 {
-            hear(why);
+    fn notify(&self, reason: Option<&str>) {
+        if let Some(on_blocked) = &self.0 {
+            on_blocked(reason);
         }
     }
 }
@@ -156,12 +156,12 @@ pub struct ExistingItem {
 impl Target {
     /// Reads the connection string; nothing is sent yet. `connections` is how many commands may run at once.
     pub async fn new(uri: &str, connections: u32) -> Result<Target, LoadError> {
-        Target::reached_within("", uri, connections, SELECTION, None).await
+        Target::with_options("", uri, connections, SELECTION_TIMEOUT, None).await
     }
 
     /// The same in a daemon, where each deployment has a share of the threads that read certificate files.
     pub async fn of(deployment: &DeploymentName, uri: &str, connections: u32) -> Result<Target, LoadError> {
-        Target::reached_within(deployment.as_str(), uri, connections, SELECTION, None).await
+        Target::with_options(deployment.as_str(), uri, connections, SELECTION_TIMEOUT, None).await
     }
 
     /// The same under an application name, by which its sessions can be found at the server.
@@ -171,19 +171,19 @@ impl Target {
         connections: u32,
         app_name: String,
     ) -> Result<Target, LoadError> {
-        Target::reached_within(deployment.as_str(), uri, connections, SELECTION, Some(app_name)).await
+        Target::with_options(deployment.as_str(), uri, connections, SELECTION_TIMEOUT, Some(app_name)).await
     }
 
     /// A target that is only read, for a plan: failures are reported soon, and nothing is retried.
     pub async fn connect_to_inspect(deployment: &DeploymentName, uri: &str) -> Result<Target, LoadError> {
-        let target = Target::reached_within(deployment.as_str(), uri, 1, SELECTION_TO_LOOK, None).await?;
+        let target = Target::with_options(deployment.as_str(), uri, 1, INSPECTION_TIMEOUT, None).await?;
         Ok(Target {
-            is_waited_for: false,
+            is_retried: false,
             ..target
         })
     }
 
-    async fn reached_within(
+    async fn with_options(
         deployment: &str,
         uri: &str,
         connections: u32,
@@ -196,11 +196,13 @@ impl Target {
         options.app_name.get_or_insert_with(|| "headwater restore".to_owned());
         options.server_selection_timeout.get_or_insert(selection);
         options.max_pool_size = Some(options.max_pool_size.unwrap_or(0).max(connections + 2));
+
         let has_login = options.credential.is_some();
         let provider = Provider::of_hosts(options.hosts.iter().map(ToString::to_string));
         let connection = LazyConnection::new(deployment, options)
             .await
             .map_err(|detail| LoadError::Uri { detail })?;
+
         let listener = Listener::default();
         Ok(Target {
             connection: Arc::new(connection),
@@ -208,16 +210,16 @@ impl Target {
             guard: None,
             shown,
             listener,
-            is_waited_for: true,
+            is_retried: true,
             has_login,
             provider: Arc::new(provider.map(OnceLock::from).unwrap_or_default()),
             withholds_messages: false,
         })
     }
 
-    /// Calls `hear` after every failed attempt, and once the target answers again.
-    pub fn with_listener(mut self, hear: OnBlocked) -> Target {
-        self.listener = Listener(Some(hear));
+    /// Calls `on_blocked` after every failed attempt, and once the target answers again.
+    pub fn with_listener(mut self, on_blocked: OnBlocked) -> Target {
+        self.listener = Listener(Some(on_blocked));
         self
     }
 
@@ -251,6 +253,7 @@ impl Target {
         let build = self.run("admin", &doc! { "buildInfo": 1 }).await?;
         let sharded = hello.get_str("msg").is_ok_and(|msg| msg == "isdbgrid");
         let writable = hello.get_bool("isWritablePrimary").unwrap_or(false);
+
         let fcv = self
             .ask("admin", &doc! { "getParameter": 1, "featureCompatibilityVersion": 1 })
             .await?;
@@ -265,6 +268,7 @@ impl Target {
             .into_iter()
             .flat_map(|list| hello.get_array(list))
             .flatten();
+
         Ok(TargetInfo {
             version: build.get_str("version").unwrap_or_default().to_owned(),
             fcv,
@@ -286,8 +290,8 @@ impl Target {
     pub async fn ask(&self, db: &str, command: &Document) -> Result<Option<Document>, LoadError> {
         match self.try_run(db, command).await {
             Ok(reply) => Ok(Some(reply)),
-            Err(e) if error_code(&e).is_some() && !is_passing(&e) => Ok(None),
-            Err(e) => Err(self.error(command.keys().next().map_or("", String::as_str), &e)),
+            Err(error) if error_code(&error).is_some() && !is_transient(&error) => Ok(None),
+            Err(error) => Err(self.error(command.keys().next().map_or("", String::as_str), &error)),
         }
     }
 
@@ -299,14 +303,14 @@ impl Target {
         })
     }
 
-    pub(crate) fn unfit(&self, why: impl Into<String>) -> LoadError {
+    pub(crate) fn unfit(&self, reason: impl Into<String>) -> LoadError {
         LoadError::Unfit {
             target: self.shown.clone(),
-            why: why.into(),
+            why: reason.into(),
         }
     }
 
-    /// A fault that resuming the load can cure.
+    /// An error that resuming the load can fix.
     pub(super) fn interrupted(&self, detail: &str) -> LoadError {
         LoadError::Unreachable {
             target: self.shown.clone(),
@@ -321,11 +325,11 @@ impl Target {
         let listed = self
             .listed(db, &command)
             .await
-            .map_err(|e| self.error("listCollections", &e))?;
+            .map_err(|error| self.error("listCollections", &error))?;
         Ok(listed.iter().map(ExistingItem::read).collect())
     }
 
-    /// The documents that a command lists. The driver would refuse definitions with text that is not UTF-8, so they are decoded
+    /// The documents that a command lists. The driver would reject definitions with text that is not UTF-8, so they are decoded
     /// here.
     pub async fn listed(&self, db: &str, command: &Document) -> Result<Vec<Document>, Error> {
         self.retrying(|| self.listed_once(db, command)).await
@@ -336,11 +340,11 @@ impl Target {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut patience = self.patience();
+        let mut retries = self.retries();
         loop {
             match read().await {
-                Ok(found) => return Ok(patience.rewarded(found).0),
-                Err(failure) => patience.pause(failure).await?,
+                Ok(found) => return Ok(retries.succeed(found).0),
+                Err(failure) => retries.pause(failure).await?,
             }
         }
     }
@@ -376,20 +380,22 @@ impl Target {
         let listed = self.list_names(db).await;
         listed
             .map(|names| names.into_iter().collect())
-            .map_err(|e| self.error("listCollections", &e))
+            .map_err(|error| self.error("listCollections", &error))
     }
 
     /// The indexes of a collection, as they are stored.
     pub(super) async fn indexes(&self, data: &DataCollection) -> Result<Vec<Document>, LoadError> {
         let command = data.reading(doc! { "listIndexes": &data.name.coll });
         let listed = self.listed(&data.name.db, &command).await;
-        listed.map_err(|e| self.error(&format!("listIndexes of {}", data.name), &e))
+        listed.map_err(|error| self.error(&format!("listIndexes of {}", data.name), &error))
     }
 
-    /// Runs a command, and retries it after temporary errors. Any other error of the server is a fault.
+    /// Runs a command, and retries it after temporary errors. Any other error of the server is returned.
     pub async fn run(&self, db: &str, command: &Document) -> Result<Document, LoadError> {
         let what = command.keys().next().cloned().unwrap_or_default();
-        self.try_run(db, command).await.map_err(|e| self.error(&what, &e))
+        self.try_run(db, command)
+            .await
+            .map_err(|error| self.error(&what, &error))
     }
 
     /// As [`Target::run`], but returns the error for the caller to judge.
@@ -400,7 +406,7 @@ impl Target {
 
     /// Runs a raw command. Also returns whether an earlier attempt may have had an effect.
     pub async fn run_raw(&self, db: &str, command: &RawDocumentBuf) -> Result<(Document, bool), Error> {
-        let mut patience = self.patience();
+        let mut retries = self.retries();
         loop {
             let admitted = self.admitted(db, without_time_limit(command.clone())).await?;
             let mut outcome = self.send(db, admitted).await;
@@ -411,16 +417,16 @@ impl Target {
             }
 
             let failure = match outcome {
-                Ok(reply) => match passing_write_error(&reply) {
-                    None => return Ok(patience.rewarded(reply)),
+                Ok(reply) => match transient_write_error(&reply) {
+                    None => return Ok(retries.succeed(reply)),
                     // The primary has written it, and a retry would only wait for the majority again. A resumed load sends it
                     // again.
                     Some(detail) if lacks_majority(&reply) => return Err(Error::custom(no_majority(&detail))),
                     Some(detail) => Error::custom(TransientError(detail)),
                 },
-                Err(e) => e,
+                Err(error) => error,
             };
-            patience.pause(failure).await?;
+            retries.pause(failure).await?;
         }
     }
 
@@ -429,23 +435,27 @@ impl Target {
         Ok(&self.connection.get().await?.client)
     }
 
-    fn patience(&self) -> RetriedCommand<'_> {
+    fn retries(&self) -> RetriedCommand<'_> {
         RetriedCommand {
             target: self,
-            pauses: if self.is_waited_for { PATIENCE.iter() } else { [].iter() },
+            pauses: if self.is_retried {
+                RETRY_PAUSES.iter()
+            } else {
+                [].iter()
+            },
             repeated: false,
         }
     }
 
     /// As [`Target::error`], for a command that defines something.
     pub(super) fn definition_error(&self, what: &str, error: &Error) -> LoadError {
-        let is_about_it = match error_code(error) {
+        let is_about_definition = match error_code(error) {
             Some(code) if code >= code::ASSERTIONS_FROM => !code::OF_THE_PLACE.contains(&code),
             Some(code) => code::OF_DEFINITIONS.contains(&code),
             None => is_unreadable(error),
         };
         match self.error(what, error) {
-            LoadError::Refused { what, detail } if is_about_it => LoadError::Definition { what, detail },
+            LoadError::Refused { what, detail } if is_about_definition => LoadError::Definition { what, detail },
             other => other,
         }
     }
@@ -507,7 +517,7 @@ struct RetriedCommand<'a> {
 
 impl RetriedCommand<'_> {
     /// Reports that the target answers again, if an attempt had failed.
-    fn rewarded<T>(&self, done: T) -> (T, bool) {
+    fn succeed<T>(&self, done: T) -> (T, bool) {
         if self.repeated {
             self.target.listener.notify(None);
         }
@@ -525,18 +535,21 @@ impl RetriedCommand<'_> {
                     "the connection was lost during the creation: {failure}"
                 )));
             }
-            None if is_passing(&failure) => failure,
+            None if is_transient(&failure) => failure,
             None if self.repeated && is_unreadable(&failure) => return Err(Error::custom(UnreadableReply)),
             None => return Err(failure),
         };
+
         let Some(pause) = self.pauses.next() else {
             return Err(failure);
         };
+
         let target = self.target;
         let failure = target.message(&failure);
         tracing::warn!(target = %target.shown, error = %failure, "restore target does not answer; retrying");
-        let why = format!("the target {} does not answer: {failure}", target.shown);
-        target.listener.notify(Some(&why));
+        let reason = format!("the target {} does not answer: {failure}", target.shown);
+        target.listener.notify(Some(&reason));
+
         tokio::time::sleep(*pause).await;
         self.repeated = true;
         Ok(())
@@ -567,14 +580,14 @@ fn is_authentication(error: &Error) -> bool {
 /// The server's code of an error.
 pub fn error_code(error: &Error) -> Option<i32> {
     match &*error.kind {
-        ErrorKind::Command(e) => Some(e.code),
+        ErrorKind::Command(error) => Some(error.code),
         _ => None,
     }
 }
 
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     match &*error.kind {
-        ErrorKind::Command(e) => code::PASSING.contains(&e.code),
+        ErrorKind::Command(error) => code::PASSING.contains(&error.code),
         ErrorKind::Io(_) | ErrorKind::ConnectionPoolCleared { .. } | ErrorKind::ServerSelection { .. } => true,
         _ => false,
     }
@@ -608,7 +621,7 @@ pub(crate) fn first_batch(reply: &Document) -> impl Iterator<Item = &Document> {
 /// Whether the primary wrote something, but too few members confirmed it in time.
 fn lacks_majority(reply: &Document) -> bool {
     let error = reply.get_document("writeConcernError");
-    error.is_ok_and(|e| e.get_i32("code").is_ok_and(|c| c == code::WRITE_CONCERN_FAILED))
+    error.is_ok_and(|error| error.get_i32("code").is_ok_and(|c| c == code::WRITE_CONCERN_FAILED))
 }
 
 fn no_majority(detail: &str) -> String {
@@ -620,13 +633,13 @@ fn no_majority(detail: &str) -> String {
 }
 
 /// A temporary error inside an answer that reports success.
-fn passing_write_error(reply: &Document) -> Option<String> {
-    let text = |e: &Document| e.get_str("errmsg").unwrap_or("no details").to_owned();
+fn transient_write_error(reply: &Document) -> Option<String> {
+    let text = |error: &Document| error.get_str("errmsg").unwrap_or("no details").to_owned();
     if let Ok(error) = reply.get_document("writeConcernError") {
         return Some(text(error));
     }
     let errors = reply.get_array("writeErrors").ok()?;
-    let passing = |e: &&Document| e.get_i32("code").is_ok_and(|c| code::PASSING.contains(&c));
+    let passing = |error: &&Document| error.get_i32("code").is_ok_and(|c| code::PASSING.contains(&c));
     errors.iter().filter_map(Bson::as_document).find(passing).map(text)
 }
 
@@ -637,12 +650,12 @@ mod tests {
     #[test]
     fn errors_within_an_answer_are_distinguished() {
         let step_down = doc! { "ok": 1, "writeErrors": [{ "index": 0, "code": 11602, "errmsg": "stepped down" }] };
-        assert_eq!(passing_write_error(&step_down).as_deref(), Some("stepped down"));
+        assert_eq!(transient_write_error(&step_down).as_deref(), Some("stepped down"));
         let slow = doc! { "ok": 1, "n": 1, "writeConcernError": { "code": 64, "errmsg": "waiting" } };
-        assert_eq!(passing_write_error(&slow).as_deref(), Some("waiting"));
+        assert_eq!(transient_write_error(&slow).as_deref(), Some("waiting"));
         assert!(lacks_majority(&slow) && !lacks_majority(&step_down));
         let duplicate = doc! { "ok": 1, "writeErrors": [{ "index": 0, "code": 11000, "errmsg": "dup" }] };
-        assert_eq!(passing_write_error(&duplicate), None);
+        assert_eq!(transient_write_error(&duplicate), None);
     }
 
     #[tokio::test]

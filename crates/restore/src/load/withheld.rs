@@ -1,4 +1,4 @@
-//! Stands in for the messages of a target in a restore with rules. A server quotes keys, and even whole documents. Pure.
+//! Replaces the error messages of a target in a restore with rules, since a server quotes keys and even whole documents. Pure.
 
 use bson::{Bson, Document};
 use mongodb::error::{Error, ErrorKind};

@@ -11,12 +11,13 @@ use crate::load::{Cursor, LoadError, Observer, Step};
 pub(super) struct ClusterLoad<'a> {
     state: Mutex<State>,
     /// Locked while saving, so that an older cursor never overwrites a newer one.
-    keeps: tokio::sync::Mutex<()>,
+    save_lock: tokio::sync::Mutex<()>,
     observer: &'a dyn Observer,
 }
 
 struct State {
     cursor: Cursor,
+    /// The documents and bytes that each shard has so far.
     amounts: BTreeMap<String, (u64, u64)>,
 }
 
@@ -31,7 +32,7 @@ impl<'a> ClusterLoad<'a> {
         let amounts = BTreeMap::new();
         ClusterLoad {
             state: Mutex::new(State { cursor, amounts }),
-            keeps: tokio::sync::Mutex::new(()),
+            save_lock: tokio::sync::Mutex::new(()),
             observer,
         }
     }
@@ -53,11 +54,11 @@ impl<'a> ClusterLoad<'a> {
     }
 
     pub async fn persist(&self) -> Result<(), LoadError> {
-        self.report().await.map_err(LoadError::Keep)
+        self.save_cursor().await.map_err(LoadError::Keep)
     }
 
-    async fn report(&self) -> Result<(), String> {
-        let _one_after_the_other = self.keeps.lock().await;
+    async fn save_cursor(&self) -> Result<(), String> {
+        let _guard = self.save_lock.lock().await;
         let cursor = self.state.lock().cursor.clone();
         self.observer.persist(&cursor).await
     }
@@ -65,7 +66,9 @@ impl<'a> ClusterLoad<'a> {
     fn amount(&self) -> (u64, u64) {
         let state = self.state.lock();
         let amounts = state.amounts.values();
-        amounts.fold((0, 0), |(documents, bytes), (d, b)| (documents + d, bytes + b))
+        amounts.fold((0, 0), |total, (documents, bytes)| {
+            (total.0 + documents, total.1 + bytes)
+        })
     }
 }
 
@@ -73,13 +76,14 @@ impl<'a> ClusterLoad<'a> {
 impl Observer for ShardObserver<'_> {
     async fn persist(&self, cursor: &Cursor) -> Result<(), String> {
         self.cluster.state.lock().cursor.set_shard(&self.shard, cursor.clone());
-        self.cluster.report().await
+        self.cluster.save_cursor().await
     }
 
     fn progress(&self, step: Step, documents: u64, bytes: u64) {
         let mut state = self.cluster.state.lock();
         state.amounts.insert(self.shard.clone(), (documents, bytes));
         drop(state);
+
         // Other shards are still being loaded when one is verified.
         let step = match step {
             Step::Verifying => Step::Indexes,

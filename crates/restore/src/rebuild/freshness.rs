@@ -39,15 +39,17 @@ const AUTHORITATIVE_SINCE: Release = (9, 0);
 
 /// Why no new cluster is created for a backup with this feature compatibility version.
 pub fn unsupported(compatibility: &str) -> Option<String> {
-    (release(compatibility)? >= AUTHORITATIVE_SINCE).then(|| {
-        format!(
-            "the shards of MongoDB {compatibility} store routing metadata themselves, which a restore cannot write; create \
+    if release(compatibility)? < AUTHORITATIVE_SINCE {
+        return None;
+    }
+    Some(format!(
+        "the shards of MongoDB {compatibility} store routing metadata themselves, which a restore cannot write; create \
              the cluster, shard its collections, and {THROUGH_A_MONGOS}"
-        )
-    })
+    ))
 }
 
-/// The feature flags by which shards of 8.3 do so too. They are off by default, and later releases have other names for them.
+/// The feature flags by which shards of 8.3 store routing metadata too. They are off by default, and later releases have
+/// other names for them.
 const AUTHORITATIVE_SHARDS: [&str; 2] = [
     "featureFlagShardAuthoritativeDbMetadataDDL",
     "featureFlagShardAuthoritativeCollMetadata",
@@ -73,6 +75,7 @@ impl Member {
                 ..Member::default()
             });
         }
+
         let options = target.run("admin", &doc! { "getCmdLineOpts": 1 }).await?;
         let parsed = options
             .get_document("parsed")
@@ -80,6 +83,7 @@ impl Member {
         let role = parsed
             .and_then(|sharding| sharding.get_str("clusterRole"))
             .unwrap_or_default();
+
         let shard = shard_identity::name(&target.run("admin", &shard_identity::command()).await?);
         let shards = target
             .run("config", &doc! { "find": "shards", "batchSize": 1000 })
@@ -87,22 +91,19 @@ impl Member {
         let shards = first_batch(&shards)
             .filter_map(|shard| shard.get_str("_id").map(str::to_owned).ok())
             .collect();
-        // A server refuses the command if it knows none of the parameters, so one is named that every server has.
+
+        // A server rejects the command if it knows none of the parameters, so one is named that every server has.
         let mut parameters = doc! { "getParameter": 1, "featureCompatibilityVersion": 1 };
         parameters.extend(AUTHORITATIVE_SHARDS.map(|flag| (flag.to_owned(), Bson::Int32(1))));
         let parameters = target.run("admin", &parameters).await?;
+
         let configuration = target.ask("admin", &doc! { "replSetGetConfig": 1 }).await?;
         let modes = configuration.and_then(|reply| {
             let settings = reply.get_document("config").ok()?.get_document("settings").ok()?;
-            Some(
-                settings
-                    .get_document("getLastErrorModes")
-                    .ok()?
-                    .keys()
-                    .cloned()
-                    .collect(),
-            )
+            let modes = settings.get_document("getLastErrorModes").ok()?;
+            Some(modes.keys().cloned().collect())
         });
+
         Ok(Member {
             acknowledgers: Acknowledgers {
                 members: about.hosts.len(),
@@ -144,6 +145,7 @@ fn check_target_member(member: &Member, role: &str, option: &str) -> Option<Stri
     if member.role != role {
         return Some(format!("it was not started with {option}"));
     }
+
     if release(&member.version) >= Some(AUTHORITATIVE_SINCE) {
         return Some(format!(
             "it runs MongoDB {}, whose shards store routing metadata themselves, which a restore cannot write; restore to \
@@ -151,12 +153,13 @@ fn check_target_member(member: &Member, role: &str, option: &str) -> Option<Stri
             member.version
         ));
     }
-    member.has_authoritative_shards.then(|| {
-        format!(
-            "its shards store routing metadata themselves, which a restore cannot write; start it without the feature flags {}",
-            AUTHORITATIVE_SHARDS.join(" and ")
-        )
-    })
+    if !member.has_authoritative_shards {
+        return None;
+    }
+    Some(format!(
+        "its shards store routing metadata themselves, which a restore cannot write; start it without the feature flags {}",
+        AUTHORITATIVE_SHARDS.join(" and ")
+    ))
 }
 
 /// Why a target cannot become the config servers.
@@ -165,24 +168,26 @@ pub(super) fn check_target_config_servers<'a>(
     mut wanted: impl Iterator<Item = &'a String>,
     resumed: bool,
 ) -> Option<String> {
-    let fault = check_target_member(member, "configsvr", "--configsvr");
-    if fault.is_some() {
-        return fault;
+    let error = check_target_member(member, "configsvr", "--configsvr");
+    if error.is_some() {
+        return error;
     }
-    let stranger = if !resumed {
+
+    let foreign_shard = if !resumed {
         member.shards.first()
     } else {
         let wanted: BTreeSet<&String> = wanted.by_ref().collect();
         member.shards.iter().find(|known| !wanted.contains(known))
     };
-    stranger.map(|shard| format!("it already belongs to a cluster, with shard {shard}; specify fresh config servers"))
+    foreign_shard
+        .map(|shard| format!("it already belongs to a cluster, with shard {shard}; specify fresh config servers"))
 }
 
 /// Why a target cannot become a shard.
 pub(super) fn check_target_shard(member: &Member, name: &str, resumed: bool) -> Option<String> {
-    let fault = check_target_member(member, "shardsvr", "--shardsvr");
-    let taken = member.shard.as_ref().filter(|is| !resumed || *is != name);
-    fault
+    let error = check_target_member(member, "shardsvr", "--shardsvr");
+    let taken = member.shard.as_ref().filter(|shard| !resumed || *shard != name);
+    error
         .or_else(|| taken.map(|shard| format!("it is already shard {shard} of a cluster; specify a fresh replica set")))
 }
 
@@ -193,20 +198,23 @@ pub(super) fn too_new(member: &Member, (major, minor): Release) -> Option<String
         (own, 0) => (own.saturating_sub(1), 0),
         (own, _) => (own, 0),
     };
-    ((major, minor) < oldest).then(|| {
-        format!(
-            "MongoDB {} cannot have the feature compatibility version {major}.{minor} of the source; restore to servers of \
+    if (major, minor) >= oldest {
+        return None;
+    }
+    Some(format!(
+        "MongoDB {} cannot have the feature compatibility version {major}.{minor} of the source; restore to servers of \
              {major}.{minor} or of the next major release, and upgrade those",
-            member.version
-        )
-    })
+        member.version
+    ))
 }
 
 /// Gives a target the feature compatibility version of the source.
 pub(super) async fn set_compatibility(target: &Target, member: &Member, fcv: Option<Release>) -> Result<(), LoadError> {
-    let Some((major, minor)) = fcv.filter(|_| release(&member.fcv) != fcv || member.is_changing_fcv) else {
+    let Some((major, minor)) = fcv else { return Ok(()) };
+    if release(&member.fcv) == fcv && !member.is_changing_fcv {
         return Ok(());
-    };
+    }
+
     let mut command = doc! { "setFeatureCompatibilityVersion": format!("{major}.{minor}") };
     if release(&member.version) >= Some((7, 0)) {
         command.insert("confirm", true);

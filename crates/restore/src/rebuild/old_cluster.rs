@@ -22,12 +22,13 @@ impl OldCluster {
     /// Each [`Chosen`] is what the request chooses of that source alone.
     pub fn new(catalog: Catalog<dyn Source>, planned: Chosen, of_config: Chosen, shards: Vec<(Owned, Chosen)>) -> Self {
         let is_account = |item: &Item| item.is_account() || item.kind == Kind::AuthSchema;
-        // Config servers that are a shard too get the other collections of `admin` as that.
+        // Config servers that are a shard too get the other collections of `admin` with the data of that shard.
         let is_shard = catalog.shards.contains_key(CONFIG_SHARD);
         let of_shard = |(owned, chosen): (Owned, Chosen)| {
             let share = share(chosen, |item| owned.shard() != CONFIG_SHARD || !is_account(item));
             (owned, share)
         };
+
         OldCluster {
             config_chosen: share(of_config, |item| is_account(item) || item.to.db == "admin" && !is_shard),
             shards: shards.into_iter().map(of_shard).collect(),

@@ -24,9 +24,10 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadEr
     let now = match new.config.try_run("admin", &ask).await {
         Ok(reply) => reply.get("operationTime").cloned(),
         // Early releases of 7.0 lack the parameter, and an older feature compatibility version switches it off.
-        Err(e) if matches!(error_code(&e), Some(code::NO_SUCH_KEY | code::BAD_VALUE)) => return Ok(()),
-        Err(e) => return Err(new.config.error("getClusterParameter", &e)),
+        Err(error) if matches!(error_code(&error), Some(code::NO_SUCH_KEY | code::BAD_VALUE)) => return Ok(()),
+        Err(error) => return Err(new.config.error("getClusterParameter", &error)),
     };
+
     let row = doc! { "clusterParameterTime": now, "hasTwoOrMoreShards": true };
     let update = doc! { "q": { "_id": CARDINALITY }, "u": row, "upsert": true };
     let command = doc! { "update": "clusterParameters", "updates": [update], "writeConcern": majority() };
@@ -46,22 +47,24 @@ pub(super) async fn record_several_shards(new: &NewCluster) -> Result<(), LoadEr
 pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Result<(), LoadError> {
     let find = doc! { "find": "collections", "projection": { "lastmodEpoch": 1, "timestamp": 1 }, "maxTimeMS": 0 };
     let rows = config.listed("config", &find).await;
-    for row in rows.map_err(|e| config.error("find in config.collections", &e))? {
+    for row in rows.map_err(|error| config.error("find in config.collections", &error))? {
         let name = row.get_str("_id").ok().and_then(Namespace::parse);
         let Some(name) = name.filter(|name| name.db != "config") else {
             continue;
         };
+
         let without_chunks = Timestamp { time: 0, increment: 0 };
         let version =
             doc! { "e": row.get("lastmodEpoch").cloned(), "t": row.get("timestamp").cloned(), "v": without_chunks };
         let read = doc! { "find": &name.coll, "filter": { "_id": { "$in": [] } }, "shardVersion": version };
+
         let replies = join_all(shards.iter().map(|shard| shard.try_run(&name.db, &read))).await;
         for (shard, reply) in shards.iter().zip(replies) {
-            // A shard that has chunks refuses this version, after it has read its own.
-            if let Err(e) = reply
-                && error_code(&e) != Some(code::STALE_CONFIG)
+            // A shard that has chunks rejects this version, after it has read its own.
+            if let Err(error) = reply
+                && error_code(&error) != Some(code::STALE_CONFIG)
             {
-                return Err(shard.error(&format!("find in {name}"), &e));
+                return Err(shard.error(&format!("find in {name}"), &error));
             }
         }
     }
@@ -73,8 +76,11 @@ pub(super) async fn refresh_routing(config: &Target, shards: &[&Target]) -> Resu
 /// a remark if the user must do it.
 pub(super) async fn fill_placement_history(config: &Target) -> Option<String> {
     let command = doc! { "_configsvrResetPlacementHistory": 1, "writeConcern": majority() };
-    let refusal = config.try_run("admin", &command).await.err()?;
-    // Servers before 7.0 have no such table. 8.3 refuses the command to everyone.
+    let error = config.try_run("admin", &command).await.err()?;
+    // Servers before 7.0 have no such table. 8.3 rejects the command to everyone.
     let is_unneeded = |code| [code::COMMAND_NOT_FOUND, code::COMMAND_NOT_SUPPORTED].contains(&code);
-    (!error_code(&refusal).is_some_and(is_unneeded)).then(|| NO_PLACEMENT_HISTORY.to_owned())
+    if error_code(&error).is_some_and(is_unneeded) {
+        return None;
+    }
+    Some(NO_PLACEMENT_HISTORY.to_owned())
 }

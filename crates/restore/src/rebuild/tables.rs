@@ -36,7 +36,7 @@ pub(super) async fn write(
         .shards
         .iter()
         .map(|(shard, member)| (shard.clone(), member.connection_string()));
-    let change = Change::new(
+    let adapter = TableAdapter::new(
         catalog,
         hosts.collect(),
         release(&members.config.version).unwrap_or_default(),
@@ -46,16 +46,18 @@ pub(super) async fn write(
             .map(|member| member.acknowledgers.clone())
             .collect(),
     );
+
     for table in TABLES {
-        let mut rows = change.table(catalog, table).await?;
+        let mut rows = adapter.table(catalog, table).await?;
         while let batch @ [_, ..] = &rows.next_batch().await?[..] {
             let documents: Vec<Bytes> = batch.iter().map(|row| row.doc.clone()).collect();
             insert(to, &rows.namespace, &documents).await?;
         }
         loaded.written.add(&rows.namespace);
     }
-    loaded.remarks.extend(change.warnings());
-    loaded.left_out.extend(change.left_out());
+
+    loaded.remarks.extend(adapter.warnings());
+    loaded.left_out.extend(adapter.left_out());
     Ok(())
 }
 
@@ -63,8 +65,9 @@ pub(super) async fn write(
 pub(crate) struct TableRows<'a> {
     namespace: Namespace,
     catalog: &'a Catalog<dyn Source>,
-    change: &'a Change,
-    /// The table of the instant, and for each held row that before its deletion.
+    adapter: &'a TableAdapter,
+    /// The sources of rows, which are read from last to first. The one without a name is the table at the point in time. One with
+    /// a name is an earlier state of the table, and supplies only the rows of that collection; see `Catalog::held`.
     parts: Vec<(Option<&'a Namespace>, Box<dyn Rows + 'a>)>,
 }
 
@@ -72,16 +75,23 @@ pub(crate) struct TableRows<'a> {
 impl Rows for TableRows<'_> {
     async fn next_batch(&mut self) -> Result<Vec<Row>, SourceError> {
         let mut changed = Vec::new();
-        while let (true, Some((held, rows))) = (changed.is_empty(), self.parts.last_mut()) {
-            let (held, batch) = (*held, rows.next_batch().await?);
+        while changed.is_empty()
+            && let Some((held, rows)) = self.parts.last_mut()
+        {
+            let held = *held;
+            let batch = rows.next_batch().await?;
             if batch.is_empty() {
                 self.parts.pop();
             }
-            let takes = |name: &Namespace| held.map_or(!self.catalog.held.contains_key(name), |held| name == held);
+
+            let takes = |name: &Namespace| match held {
+                Some(held) => name == held,
+                None => !self.catalog.held.contains_key(name),
+            };
             let damaged = |detail: String| SourceError::malformed(&self.namespace, detail);
             for row in batch {
                 let document = definitions::decode(&row.doc).map_err(damaged)?;
-                if let Some(document) = self.change.changed(&self.namespace.coll, document, &takes) {
+                if let Some(document) = self.adapter.changed(&self.namespace.coll, document, &takes) {
                     let doc = definitions::encode(&document).map_err(damaged)?.into_bytes().into();
                     changed.push(Row { doc, ..row });
                 }
@@ -96,10 +106,10 @@ async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Resu
         what: format!("documents of {namespace}"),
         detail,
     };
-    let command =
-        batch::insert(&DataCollection::ordinary(namespace.clone()), documents).map_err(|e| refused(e.to_string()))?;
+    let command = batch::insert(&DataCollection::ordinary(namespace.clone()), documents)
+        .map_err(|error| refused(error.to_string()))?;
     let sent = to.run_raw(&namespace.db, &command).await;
-    let (reply, _) = sent.map_err(|e| to.error(&format!("documents of {namespace}"), &e))?;
+    let (reply, _) = sent.map_err(|error| to.error(&format!("documents of {namespace}"), &error))?;
     duplicates(&reply, true).map(drop).map_err(refused)
 }
 
@@ -107,12 +117,12 @@ async fn insert(to: &Target, namespace: &Namespace, documents: &[Bytes]) -> Resu
 type Takes<'a> = &'a dyn Fn(&Namespace) -> bool;
 
 /// Adapts the documents to the new cluster.
-pub(crate) struct Change {
+pub(crate) struct TableAdapter {
     /// `SET/HOST,…` of each new shard.
     hosts: BTreeMap<String, String>,
     /// The release of the new config servers.
     release: Release,
-    /// The rows in force. Sessions and the collections that an operation is filling have none.
+    /// The collections that get a row in `config.collections`. Sessions and those that an operation is filling get none.
     rows: BTreeMap<CollectionUuid, Namespace>,
     /// The replica sets of the new shards.
     shards: Vec<Acknowledgers>,
@@ -120,18 +130,18 @@ pub(crate) struct Change {
     left_out: Mutex<Vec<String>>,
 }
 
-impl Change {
+impl TableAdapter {
     pub fn new(
         catalog: &Catalog<dyn Source>,
         hosts: BTreeMap<String, String>,
         release: Release,
         shards: Vec<Acknowledgers>,
-    ) -> Change {
+    ) -> TableAdapter {
         let rows = catalog
             .routing
             .rows()
             .filter(|(name, _)| catalog.collections.contains_key(name));
-        Change {
+        TableAdapter {
             hosts,
             release,
             rows: rows.map(|(name, uuid)| (uuid, name.clone())).collect(),
@@ -147,25 +157,23 @@ impl Change {
         catalog: &'a Catalog<dyn Source>,
         table: &str,
     ) -> Result<TableRows<'a>, SourceError> {
-        let (namespace, mut parts) = (Namespace::new("config", table), Vec::new());
+        let namespace = Namespace::new("config", table);
+        let mut parts = Vec::new();
         if OF_COLLECTIONS.contains(&table) {
             for (held, earlier) in &catalog.held {
-                parts.extend(
-                    rows_by_name(&**earlier, &namespace)
-                        .await?
-                        .map(|rows| (Some(held), rows)),
-                );
+                if let Some(rows) = rows_by_name(&**earlier, &namespace).await? {
+                    parts.push((Some(held), rows));
+                }
             }
         }
-        parts.extend(
-            rows_by_name(&*catalog.config, &namespace)
-                .await?
-                .map(|rows| (None, rows)),
-        );
+        if let Some(rows) = rows_by_name(&*catalog.config, &namespace).await? {
+            parts.push((None, rows));
+        }
+
         Ok(TableRows {
             namespace,
             catalog,
-            change: self,
+            adapter: self,
             parts,
         })
     }
@@ -189,11 +197,11 @@ impl Change {
                 Some(document)
             }
             "collections" => self.collection(document, takes),
-            // Servers from 7.0 on split chunks only when they move them, and their validator refuses the old setting.
+            // Servers from 7.0 on split chunks only when they move them, and their validator rejects the old setting.
             "settings" if self.release >= (7, 0) && document.get_str("_id").is_ok_and(|id| id == "autosplit") => None,
             "settings" => match self.shards.iter().find_map(|set| set.unsatisfiable(&document)) {
-                Some(why) => {
-                    self.left_out.lock().push(format!("{DEFAULT_CONCERN}: {why}"));
+                Some(reason) => {
+                    self.left_out.lock().push(format!("{DEFAULT_CONCERN}: {reason}"));
                     None
                 }
                 None => Some(document),
@@ -214,6 +222,7 @@ impl Change {
         if document.get_str("_id").ok()? != name.to_string() {
             return None;
         }
+
         if document.remove("reshardingFields").is_some() {
             let key = document.get_document("key").ok()?;
             self.remarks.lock().push(format!(
@@ -238,7 +247,7 @@ mod tests {
     #[test]
     fn tables_get_new_hosts_and_lose_what_servers_recreate() {
         let takes = |name: &Namespace| name.coll != "held";
-        let mut change = Change {
+        let mut adapter = TableAdapter {
             hosts: [("sh0".to_owned(), "rs/new:1".to_owned())].into(),
             release: (6, 0),
             rows: [(1, "c"), (4, "r"), (5, "held")]
@@ -300,9 +309,9 @@ mod tests {
                 Some(doc! { "_id": "balancer", "mode": "off" }),
             ),
         ] {
-            assert_eq!(change.changed(table, from.clone(), &takes), to, "{table} {from}");
+            assert_eq!(adapter.changed(table, from.clone(), &takes), to, "{table} {from}");
         }
-        assert_eq!(change.warnings().len(), 1, "{:?}", change.remarks);
+        assert_eq!(adapter.warnings().len(), 1, "{:?}", adapter.remarks);
         for (w, is_kept) in [
             (2.into(), true),
             ("majority".into(), true),
@@ -311,17 +320,17 @@ mod tests {
         ] {
             let w: bson::Bson = w;
             let row = doc! { "_id": "ReadWriteConcernDefaults", "defaultWriteConcern": { "w": w } };
-            assert_eq!(change.changed("settings", row, &takes).is_some(), is_kept);
+            assert_eq!(adapter.changed("settings", row, &takes).is_some(), is_kept);
         }
-        assert_eq!(change.left_out().len(), 2);
+        assert_eq!(adapter.left_out().len(), 2);
         let autosplit = doc! { "_id": "autosplit", "enabled": false };
         assert_eq!(
-            change.changed("settings", autosplit.clone(), &takes),
+            adapter.changed("settings", autosplit.clone(), &takes),
             Some(autosplit.clone())
         );
-        change.release = (7, 0);
-        assert_eq!(change.changed("settings", autosplit, &takes), None);
+        adapter.release = (7, 0);
+        assert_eq!(adapter.changed("settings", autosplit, &takes), None);
         let balancer = doc! { "_id": "balancer", "mode": "off" };
-        assert_eq!(change.changed("settings", balancer.clone(), &takes), Some(balancer));
+        assert_eq!(adapter.changed("settings", balancer.clone(), &takes), Some(balancer));
     }
 }
