@@ -1,24 +1,34 @@
 //! Finds incidents: unusual changes that belong together. Pure.
 //!
-//! 1. `bursts` cuts the changes of each kind apart, `sieve` takes the traffic out, and `precedent` compares them with their past.
-//! 2. `suspects` stand out by themselves. That is a guess, and only decides what is offered first.
+//! 1. `bursts` splits the changes of each kind, `sieve` takes the traffic out, and `precedent` compares the rest with the past.
+//! 2. `suspects` and `definitions` pick what stands out, and `harm` grades it. That is a guess, and decides what is offered first.
 //! 3. `groups` makes incidents of them, by four rules that need no guess:
 //!    * A session alone never adds a kind of change that is usual; a shared transaction does.
 //!    * No transaction is split.
 //!    * Later changes of other kinds do not matter.
-//!    * Each other rare change of the incident's seconds is included if it shares a session, and else named as `left`.
-//! 4. `steps` and `references` add what more than a session ties to them: the rest of a loop, and of a cascade.
+//!    * Each other rare change in the incident's window is included if it shares a session, and else named as `left`.
+//! 4. `steps` adds the other writes of the same loop, and `references` the changes of related documents.
+//!
+//! Begin at [`Judgement::of`]. All steps are methods of `Precedents`, the indexed history. Shared numbers are in `thresholds`.
 //!
 //! These modules share some terms:
 //!
-//! * A *series* has all changes of one kind, as *marks*; see `activity`.
+//! * A *kind* is a collection, an operation, the changed fields, and whether the change had a session.
+//! * A *series* has all changes of one kind, as *marks*; see `activity`. A `series_id` is an index into `Activity::series`.
+//! * The *history* is the oplog that was read. It begins before the time that the user searches, to show what is usual.
+//! * A *statement* is one command that changes many documents, such as `updateMany`. A *loop* sends one command after another.
+//! * A *script* has a session of its own, while the requests of an application share a *pool*. A *job* is a script that recurs.
+//! * A *run* is an undo or a rewind.
 //! * *Traffic* is the ordinary work of applications.
 //! * A *burst* is a part of a series whose changes came faster than its traffic.
 //! * A *suspect* is a burst, or a change of a definition, that is unusual enough to start an incident.
+//! * The *window* of an incident is its time, with a margin on both sides.
 //! * A *left* row has changes that may belong to an incident. They are shown to the user, but not selected.
 
 mod bursts;
+mod definitions;
 mod groups;
+mod harm;
 mod left;
 mod precedent;
 mod references;
@@ -26,6 +36,7 @@ mod sets;
 mod sieve;
 mod steps;
 mod suspects;
+mod thresholds;
 mod words;
 
 use std::cmp::Reverse;
@@ -37,12 +48,14 @@ use headwater_protocol::past::Operation;
 use headwater_protocol::undo::Selection;
 
 use self::bursts::Burst;
-use self::groups::{Group, MARGIN};
-use self::precedent::{DAY, Frequency, LATE, Precedents};
+use self::groups::Group;
+pub(crate) use self::harm::is_queue;
+use self::precedent::{DAY, Frequency, NIGHTLY_SLACK, Precedents};
 use self::suspects::Suspect;
-pub(crate) use self::suspects::{STATEMENT_GAP, is_queue};
+use self::thresholds::{BATCH_PAUSE, MARGIN};
+pub(crate) use self::thresholds::{MASS_CHANGE, STATEMENT_GAP};
 use self::words::parts;
-pub(crate) use self::words::{described, summary};
+pub(crate) use self::words::{describe_part, summary};
 use crate::activity::{Activity, MarkId, MarkIds, PAUSE, millis};
 use crate::change_set::ChangeSet;
 use crate::kind::WHOLE;
@@ -50,8 +63,6 @@ use crate::runs::RunId;
 
 /// The history begins this long before the search, so that it shows an hourly job twice.
 pub(crate) const HISTORY_SECONDS: u32 = 3900;
-/// A mass change has at least this many documents.
-pub(crate) const MASS: u64 = 10;
 /// A change of a definition ranks like one of so many documents.
 const DEFINITION_WEIGHT: u64 = 100;
 
@@ -61,28 +72,44 @@ const SEPARATE_LEFT_ROWS: usize = 4;
 /// An incident, with its changes.
 pub(crate) struct Case {
     pub incident: Incident,
+    /// The changes that an undo of the incident takes back.
     pub selected: MarkIds,
+    /// The changes of each left row.
     pub left: Vec<MarkIds>,
 }
 
 impl Case {
     /// Whether reading documents can refine the incident: its time has replacements, or changes that it does not select.
     fn needs_documents(&self, activity: &Activity<'_>) -> bool {
-        let seconds = activity.span(&self.selected).widened(MARGIN);
+        if !self.selected.iter().any(|mark_id| activity.kind(*mark_id).is_of_data()) {
+            return false;
+        }
+
+        let window = activity.span(&self.selected).widened(MARGIN);
         let mut data_series = activity
             .series
             .iter()
             .enumerate()
-            .filter(|(_, all)| all.kind.is_of_data());
-
-        self.selected.iter().any(|mark_id| activity.kind(*mark_id).is_of_data())
-            && data_series.any(|(series, all)| {
-                let mark_ids = activity.of_clients(series, all.during(&seconds));
-                mark_ids
-                    .iter()
-                    .any(|mark_id| all.kind.fields == WHOLE || !self.selected.contains(mark_id))
-            })
+            .filter(|(_, series)| series.kind.is_of_data());
+        data_series.any(|(series_id, series)| {
+            let mark_ids = activity.of_clients(series_id, series.during(&window));
+            mark_ids
+                .iter()
+                .any(|mark_id| series.kind.fields == WHOLE || !self.selected.contains(mark_id))
+        })
     }
+}
+
+/// The importance of an incident. The fields are compared in this order, and the greatest rank is shown first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    offers_undo: bool,
+    /// `Harm` sorts the gravest first.
+    harm: Reverse<Harm>,
+    is_open: bool,
+    /// The weight of its suspects in thousandths of a document, reduced by age.
+    weight: u64,
+    first_change: Ts,
 }
 
 /// What stands out in a history.
@@ -94,7 +121,7 @@ pub(crate) struct Judgement {
 }
 
 impl Judgement {
-    /// Judges a settled activity. The selections of the incidents keep the filters of the search.
+    /// Finds the incidents in an activity that has been read to its end. Their selections keep the filters of the search.
     pub fn of(activity: &Activity<'_>, search: &Selection) -> Judgement {
         let precedents = Precedents::new(activity);
         let bursts = precedents.all_bursts();
@@ -110,15 +137,13 @@ impl Judgement {
 
             // People search soon after a mistake, and have lived with what is older.
             let age = (millis(activity.end) - millis(incident.last.into())).max(0);
-            let weight = weight * 1000 / (1 + age / suspects::REST) as u64;
-            let is_open = incident.state == IncidentState::Open;
-            let rank = (
-                incident.selection.is_some(),
-                Reverse(group.harm),
-                is_open,
-                weight,
-                incident.first,
-            );
+            let rank = Rank {
+                offers_undo: incident.selection.is_some(),
+                harm: Reverse(group.harm),
+                is_open: incident.state == IncidentState::Open,
+                weight: weight * 1000 / (1 + age / BATCH_PAUSE) as u64,
+                first_change: incident.first.into(),
+            };
             let case = Case {
                 incident,
                 selected: group.selected,
@@ -130,7 +155,7 @@ impl Judgement {
 
         Judgement {
             cases: ranked.into_iter().map(|(_, case)| case).collect(),
-            bursts: distinct(bursts),
+            bursts: distinct_bursts(bursts),
         }
     }
 
@@ -138,7 +163,7 @@ impl Judgement {
     pub fn without_incidents(activity: &Activity<'_>) -> Judgement {
         Judgement {
             cases: Vec::new(),
-            bursts: distinct(Precedents::new(activity).all_bursts()),
+            bursts: distinct_bursts(Precedents::new(activity).all_bursts()),
         }
     }
 
@@ -180,23 +205,23 @@ impl Judgement {
         times
     }
 
-    /// The time on the day before that shows whether the incidents are nightly jobs, as far as the history lacks it.
+    /// The range of the previous day that shows whether the incidents are nightly jobs; `None` if the history includes it.
     pub fn day_before(&self, activity: &Activity<'_>) -> Option<[Ts; 2]> {
-        let offered = || {
+        let candidates = || {
             self.incidents()
                 .filter(|incident| incident.selection.is_some() || incident.state == IncidentState::Unclear)
         };
-        let first = offered().map(|incident| millis(incident.first.into())).min()?;
-        let last = offered().map(|incident| millis(incident.last.into())).max()?;
+        let first = candidates().map(|incident| millis(incident.first.into())).min()?;
+        let last = candidates().map(|incident| millis(incident.last.into())).max()?;
 
         let position = |time: i64| Some(Ts::new(u32::try_from(time / 1000).ok()?, 0));
-        let since = position(first - DAY - LATE)?;
-        let until = position(last - DAY + LATE)?.min(activity.begin);
+        let since = position(first - DAY - NIGHTLY_SLACK)?;
+        let until = position(last - DAY + NIGHTLY_SLACK)?.min(activity.begin);
         (since < until).then_some([since, until])
     }
 }
 
-fn distinct(bursts: Vec<Vec<Burst>>) -> Vec<Vec<MarkId>> {
+fn distinct_bursts(bursts: Vec<Vec<Burst>>) -> Vec<Vec<MarkId>> {
     let distinct = bursts.into_iter().flatten().filter(|burst| burst.is_distinct);
     distinct.map(|burst| burst.mark_ids).collect()
 }
@@ -205,9 +230,9 @@ impl Precedents<'_> {
     /// The bursts of each series.
     fn all_bursts(&self) -> Vec<Vec<Burst>> {
         let all = self.activity.series.iter().enumerate();
-        all.map(|(number, series)| {
+        all.map(|(series_id, series)| {
             if series.kind.is_of_data() {
-                self.bursts(number)
+                self.bursts(series_id)
             } else {
                 Vec::new()
             }
@@ -218,15 +243,16 @@ impl Precedents<'_> {
     /// How much a suspect counts in the ranking, in documents.
     fn weight(&self, suspect: &Suspect<'_>) -> u64 {
         match suspect.kind.operation {
-            // These are often intended.
+            // Changes of a collection's options are often intended.
             Operation::Modify => 1,
-            Operation::Drop if self.is_brief(suspect) => 1,
+            Operation::Drop if self.drops_new_collection(suspect) => 1,
             Operation::Drop => DEFINITION_WEIGHT + self.activity.size(&suspect.kind.namespace, suspect.span.first),
             _ if suspect.kind.is_of_data() => suspect.span.count,
             _ => DEFINITION_WEIGHT,
         }
     }
 
+    /// Describes a group for the user. An undo is offered for a destruction, and for any harm if the search has filters.
     fn incident(&self, group: &Group<'_>, search: &Selection) -> Incident {
         let activity = self.activity;
         let span = activity.span(&group.selected);
@@ -247,7 +273,7 @@ impl Precedents<'_> {
         {
             left.extend(group.left.iter().filter_map(|mark_ids| {
                 Some(LeftRow {
-                    row: self.row(mark_ids)?.to_string(),
+                    row: self.row_id(mark_ids)?.to_string(),
                     summary: summary(&parts(activity, mark_ids)),
                 })
             }));
@@ -277,36 +303,42 @@ impl Precedents<'_> {
         }
     }
 
-    /// `None` if the changes are so mixed with others that no id selects just them.
+    /// The id by which a user selects a group; `None` if its changes are so mixed with others that no id selects just them.
     fn id(&self, group: &Group<'_>) -> Option<ChangeSet> {
         let activity = self.activity;
         if group.is_blurred || group.left.len() > limits::SELECTED_ROWS_MAX {
             return None;
         }
 
-        // What came just before the search may be the begin of the incident, and is no sign of an application.
-        let begin = activity.span(&group.members.named).begin;
-        let is_cut = begin - millis(activity.since) <= PAUSE;
-        let before = if is_cut { begin - 2 * suspects::REST } else { begin };
-        let mut mixed = BTreeSet::from_iter(group.members.named.iter().map(|mark_id| mark_id.series));
-        mixed.retain(|series| self.frequency_of_kind(*series, before) != Frequency::New);
+        // A series is *mixed* if applications write to it too. If the search starts amid the incident, the changes just before
+        // it may be the incident's own, and are no sign of an application.
+        let begin = activity.span(&group.members.certain).begin;
+        let may_predate_search = begin - millis(activity.since) <= PAUSE;
+        let before = if may_predate_search {
+            begin - 2 * BATCH_PAUSE
+        } else {
+            begin
+        };
+        let mut mixed = BTreeSet::from_iter(group.members.certain.iter().map(|mark_id| mark_id.series));
+        mixed.retain(|series_id| self.frequency_of_kind(*series_id, before) != Frequency::New);
 
-        let mut left: Vec<ChangeSet> = group.left.iter().map(|row| self.row(row)).collect::<Option<_>>()?;
+        let mut left: Vec<ChangeSet> = group.left.iter().map(|row| self.row_id(row)).collect::<Option<_>>()?;
         if left.len() > SEPARATE_LEFT_ROWS + 1
-            && let Some(rest) = self.row(&group.left[SEPARATE_LEFT_ROWS..].iter().flatten().copied().collect())
+            && let Some(rest) = self.row_id(&group.left[SEPARATE_LEFT_ROWS..].iter().flatten().copied().collect())
         {
             left.truncate(SEPARATE_LEFT_ROWS);
             left.push(rest);
         }
 
         Some(ChangeSet {
-            has_whole_transactions: activity.marks(&group.members.named).any(|mark| mark.is_transaction),
+            has_whole_transactions: activity.marks(&group.members.certain).any(|mark| mark.is_transaction),
             left,
-            ..ChangeSet::of(activity, &group.members.named, &mixed)?
+            ..ChangeSet::of(activity, &group.members.certain, &mixed)?
         })
     }
 
-    fn row(&self, mark_ids: &MarkIds) -> Option<ChangeSet> {
+    /// The id by which a user selects a left row.
+    fn row_id(&self, mark_ids: &MarkIds) -> Option<ChangeSet> {
         ChangeSet::of(self.activity, mark_ids, &BTreeSet::new())
     }
 
@@ -316,7 +348,7 @@ impl Precedents<'_> {
         runs.into_iter().collect()
     }
 
-    /// Whether one run has left nothing but what the user excluded, or runs have taken back all that is selected and left.
+    /// Whether nothing remains to undo: one run left only what the user excluded, or runs took back all selected and left changes.
     fn is_undone(&self, group: &Group<'_>, runs: &[RunId]) -> bool {
         let activity = self.activity;
         let span = activity.span(&group.selected);
@@ -337,11 +369,11 @@ impl Precedents<'_> {
             return String::new();
         };
         let span = &suspect.span;
-        let series = suspect.mark_ids[0].series;
+        let series_id = suspect.mark_ids[0].series;
 
         let history = readable::seconds(span.first.seconds().saturating_sub(activity.begin.seconds()).into());
-        let expected = self.expected(series, span);
-        let mut reason = match self.frequency(series, span, span.begin) {
+        let expected = self.expected_traffic(series_id, span);
+        let mut reason = match self.frequency(series_id, span, span.begin) {
             Frequency::Usual => "Their session did nothing else, unlike those of the application.".to_owned(),
             _ if expected >= 1.0 => format!("That time usually has about {expected:.0} such changes."),
             Frequency::Occasional => format!("The {history} before had something like it only once or twice."),

@@ -13,7 +13,7 @@ use headwater_protocol::undo::Selection;
 
 use crate::activity::{Activity, Cause, Mark, MarkId, PAUSE, Span};
 use crate::change_set::{ChangeSet, Writer};
-use crate::incidents::{Judgement, MASS, is_queue};
+use crate::incidents::{Judgement, MASS_CHANGE, is_queue};
 use crate::selector::holds_views;
 
 /// Ordinary changes are steady traffic if so many seconds have some.
@@ -130,7 +130,7 @@ fn parts(activity: &Activity<'_>, judgement: &Judgement, is_folded: bool) -> BTr
     for of_kind in judgement.bursts.chunk_by(|a, b| a[0].series == b[0].series) {
         let mut bursts = Vec::from_iter(of_kind);
         if is_folded {
-            bursts.retain(|mark_ids| activity.span(*mark_ids).count >= MASS);
+            bursts.retain(|mark_ids| activity.span(*mark_ids).count >= MASS_CHANGE);
         }
         if !is_folded || bursts.len() <= BURSTS_UNFOLDED {
             for (number, mark_ids) in bursts.iter().enumerate() {
@@ -255,7 +255,7 @@ fn describe(activity: &Activity<'_>, row: &Row) -> Burst {
 fn is_queue_work(activity: &Activity<'_>, row: &Row) -> bool {
     let marks = Vec::from_iter(activity.marks(&row.mark_ids));
     let mut shifts = marks.chunk_by(|a, b| b.begin - a.end <= PAUSE);
-    activity.span(&row.mark_ids).count >= MASS
+    activity.span(&row.mark_ids).count >= MASS_CHANGE
         && shifts.all(|shift| is_queue(&activity.series[row.mark_ids[0].series], shift))
 }
 

@@ -1,25 +1,30 @@
 //! Finds the bursts in the changes of one kind. Pure.
+//!
+//! Three detectors propose *segments*, which are ranges of the marks of a series:
+//!
+//! * `dense_segments` finds changes that come much faster than usual, such as 50 in a second where one is usual.
+//! * `scans` finds a long statement whose stalls would split it into many dense segments.
+//! * `script_segments` finds a session that makes only this kind of change, however slowly.
+//!
+//! Overlapping segments are merged. `sieve` then takes the traffic out of each, and what remains is a [`Burst`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use headwater_protocol::past::Operation;
 
-use super::MASS;
 use super::precedent::{Precedents, typical_gap};
-use super::sieve::FEW;
-use super::suspects::{MANY, REST, STATEMENT_GAP};
+use super::thresholds::{
+    BATCH_PAUSE, BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, LARGE_CHANGE, MASS_CHANGE, SAMPLE_MIN,
+    STATEMENT_GAP, is_nearly_all,
+};
 use crate::activity::{Mark, MarkId, Millis, PAUSE, Span, documents, millis};
 use crate::change_set::Writer;
 
-/// A burst is a time whose changes fit this multiple of the usual rate better than they fit the usual rate.
-pub(super) const BURST_FACTOR: f64 = 5.0;
 /// The log-likelihood ratio of the two rates from which a burst is distinct. Five changes at once reach it.
-const EVIDENCE: f64 = 8.0;
-/// The gap between changes that is assumed for a kind without a usual rate.
-pub(super) const SILENCE: Millis = 60_000;
-/// The changes of a statement or a bulk write are at most this far apart. A client that waits for each reply is slower.
-pub(super) const BULK_GAP: Millis = 5;
+const DISTINCT_SCORE: f64 = 8.0;
+/// A session that does nothing else makes a burst if it changes at least this many documents.
+const SCRIPT_DOCUMENTS_MIN: u64 = 20;
 
 /// Changes of one kind that came closer together than its others.
 pub(super) struct Burst {
@@ -29,7 +34,7 @@ pub(super) struct Burst {
     pub doubtful: Vec<MarkId>,
     /// Whether chance does not explain it. A single write is a burst too, but not a distinct one.
     pub is_distinct: bool,
-    /// Whether sessions made it that did nothing else, amid the writes of a pool.
+    /// Whether a script made it, while the sessions of an application made the same kind of change.
     pub is_of_script: bool,
     /// Whether much of it is ordinary traffic that cannot be separated from the rest.
     pub is_blurred: bool,
@@ -43,17 +48,18 @@ struct Segment {
 
 impl Precedents<'_> {
     /// The bursts of a series within the search, in order.
-    pub fn bursts(&self, series: usize) -> Vec<Burst> {
+    pub fn bursts(&self, series_id: usize) -> Vec<Burst> {
         let activity = self.activity;
-        let mut mark_ids = activity.of_clients(series, 0..activity.series[series].marks.len());
+        let mut mark_ids = activity.of_clients(series_id, 0..activity.series[series_id].marks.len());
         mark_ids.retain(|mark_id| activity.mark(*mark_id).first > activity.begin);
         let marks = self.marks(&mark_ids);
         let Some(first) = marks.first() else {
             return Vec::new();
         };
 
-        // A kind that was absent for most of the time has no usual rate. In a young backup, one statement can fill the time.
-        let silence = (first.begin - millis(activity.begin)).max(SILENCE);
+        // A kind that was absent for most of the time has no usual rate. The minimum is for a short history,
+        // which one statement can fill.
+        let silence = (first.begin - millis(activity.begin)).max(DEFAULT_GAP);
         let is_recent = Span::of(marks.iter().copied()).duration() <= silence;
         let usual_gap = if is_recent {
             silence as f64
@@ -61,15 +67,16 @@ impl Precedents<'_> {
             typical_gap(&marks, 0)
         };
 
-        let mut segments = self.scripts(series, &marks);
-        segments.extend(self.scans(series, &marks).into_iter().map(|range| Segment {
+        let mut segments = self.script_segments(series_id, &marks);
+        segments.extend(self.scans(series_id, &marks).into_iter().map(|range| Segment {
             range,
             is_distinct: true,
         }));
         for segment in dense_segments(&marks, 0..marks.len(), usual_gap) {
-            let own = &marks[segment.range.clone()];
-            if self.is_traffic(series, own) {
-                segments.extend(dense_segments(&marks, segment.range, typical_gap(own, 0)));
+            let segment_marks = &marks[segment.range.clone()];
+            if self.is_traffic(series_id, segment_marks) {
+                // The whole segment is ordinary work at a higher rate. Look for bursts against that rate.
+                segments.extend(dense_segments(&marks, segment.range, typical_gap(segment_marks, 0)));
             } else {
                 segments.push(segment);
             }
@@ -80,7 +87,7 @@ impl Precedents<'_> {
             let is_uncut = |a: &MarkId, b: &MarkId| activity.is_uncut(activity.mark(*a).first, activity.mark(*b).first);
             for (number, part) in mark_ids[segment.range].chunk_by(is_uncut).enumerate() {
                 if activity.mark(part[0]).first > activity.since {
-                    let mut burst = self.burst(part, segment.is_distinct);
+                    let mut burst = self.sieve_burst(part, segment.is_distinct);
                     // After a cut, the earlier part of the same burst would be mistaken for its traffic.
                     burst.is_blurred &= number == 0;
                     bursts.push(burst);
@@ -91,80 +98,85 @@ impl Precedents<'_> {
     }
 
     /// Whether changes without a precedent are ordinary work all the same, as those of an application that has just started are.
-    pub fn is_traffic(&self, series: usize, marks: &[&Mark]) -> bool {
+    pub fn is_traffic(&self, series_id: usize, marks: &[&Mark]) -> bool {
         let span = Span::of(marks.iter().copied());
         let seconds = Vec::from_iter(marks.chunk_by(|a, b| a.first.seconds() == b.first.seconds()));
+        // Traffic lasts, so it has changes in many different seconds.
         if seconds.len() as Millis * 1000 <= PAUSE {
             return false;
         }
 
-        let scans = self.scans(series, marks);
-        let is_mostly_one_scan = scans.iter().any(|scan| 10 * scan.len() >= 9 * marks.len());
+        let scans = self.scans(series_id, marks);
+        let is_mostly_one_scan = scans
+            .iter()
+            .any(|scan| is_nearly_all(scan.len() as u64, marks.len() as u64));
         if is_mostly_one_scan {
             return false;
         }
 
-        // A script changes each document once, while an application returns to the same ones.
-        let moves: u64 = marks.iter().map(|mark| u64::from(mark.moves)).sum();
-        let is_from_begin = span.begin - millis(self.activity.begin) <= 1000;
-        let revisits_documents = || 3 * documents(marks.iter().copied()) < 2 * moves;
-        if is_from_begin || (!is_bulk(marks) && revisits_documents()) {
+        let began_with_history = span.begin - millis(self.activity.begin) <= 1000;
+        if began_with_history || (!is_bulk(marks) && revisits_documents(marks)) {
             return true;
         }
-        if span.duration().max(REST) <= self.observed(span.begin) {
+
+        // A history of that length would have shown such traffic before.
+        if span.duration().max(BATCH_PAUSE) <= self.active_time_before(span.begin) {
             return false;
         }
 
         // The history is too short for a comparison. The changes count as traffic unless they look mechanical in three quarters of
         // their seconds, and are at least an eighth of all changes of that time.
-        let all: u64 = (0..self.activity.series.len())
+        let all_changes: u64 = (0..self.activity.series.len())
             .map(|other| self.count_during(other, &span))
             .sum();
-        let is_insert = self.activity.series[series].kind.operation == Operation::Insert;
+        let is_insert = self.activity.series[series_id].kind.operation == Operation::Insert;
         let is_mechanical = |second: &[&Mark]| {
             // A customer's write amid those of a script breaks the order once.
             let ascents: u64 = second.iter().map(|mark| u64::from(mark.ascents)).sum();
             let moves: u64 = second.iter().map(|mark| u64::from(mark.moves)).sum();
-            let is_ordered = 10 * ascents >= 9 * moves;
-            !is_insert && is_ordered || Span::of(second.iter().copied()).count >= MASS && is_bulk(second)
+            let is_ordered_pass = !is_insert && is_nearly_all(ascents, moves);
+            let is_mass_change = Span::of(second.iter().copied()).count >= MASS_CHANGE;
+            is_ordered_pass || (is_mass_change && is_bulk(second))
         };
         let mechanical = seconds.iter().filter(|second| is_mechanical(second)).count();
-        4 * mechanical < 3 * seconds.len() || 8 * span.count < all
+        4 * mechanical < 3 * seconds.len() || 8 * span.count < all_changes
     }
 
     /// Finds long statements such as `updateMany`, as ranges of `marks`. Such a statement changes each existing document once. It
     /// writes in *spurts* with stalls between them, and continues in the order of `_id` or with batches of one value.
-    pub fn scans(&self, series: usize, marks: &[&Mark]) -> Vec<Range<usize>> {
-        let kind = &self.activity.series[series].kind;
+    pub fn scans(&self, series_id: usize, marks: &[&Mark]) -> Vec<Range<usize>> {
+        let kind = &self.activity.series[series_id].kind;
         if kind.has_session || kind.operation == Operation::Insert {
             return Vec::new();
         }
 
         let stall = |a: &[&Mark], b: &[&Mark]| b[0].begin - a[a.len() - 1].end;
-        let is_batch = |spurt: &[&Mark]| Span::of(spurt.iter().copied()).count > FEW;
+        let is_batch = |spurt: &[&Mark]| Span::of(spurt.iter().copied()).count > CHANGES_PER_REQUEST;
         let continues = |a: &&[&Mark], b: &&[&Mark]| {
             let is_same_work = a[a.len() - 1].value == b[0].value && (is_batch(a) || is_batch(b));
-            stall(a, b) <= REST && (b[0].ascents > 0 || is_same_work)
+            stall(a, b) <= BATCH_PAUSE && (b[0].ascents > 0 || is_same_work)
         };
 
         let mut found = Vec::new();
         let mut next = 0;
         for spurts in Vec::from_iter(marks.chunk_by(|a, b| is_one_spurt(a, b))).chunk_by(continues) {
-            let own = spurts.concat();
-            let range = next..next + own.len();
+            let scan_marks = spurts.concat();
+            let range = next..next + scan_marks.len();
             next = range.end;
 
-            let span = Span::of(own.iter().copied());
-            if span.count < MANY || span.duration() <= PAUSE || spurts.len() < MASS as usize {
+            let span = Span::of(scan_marks.iter().copied());
+            if span.count < LARGE_CHANGE || span.duration() <= PAUSE || spurts.len() < SAMPLE_MIN {
                 continue;
             }
-            let is_one_pass = 10 * documents(own.iter().copied()) >= 9 * span.count
-                && own.iter().all(|mark| mark.born <= span.first.seconds());
+            let is_one_pass = is_nearly_all(documents(scan_marks.iter().copied()), span.count)
+                && scan_marks.iter().all(|mark| mark.born <= span.first.seconds());
 
             // A job that takes a batch now and then looks the same, but has been running since the history began.
-            let longest = spurts.windows(2).map(|pair| stall(pair[0], pair[1])).max();
-            let has_begin = Some(span.begin - millis(self.activity.begin)) > longest.map(|stall| 2 * stall);
-            if is_one_pass && (has_begin || 2 * span.count >= self.activity.size(&kind.namespace, span.first)) {
+            let stalls = spurts.windows(2).map(|pair| stall(pair[0], pair[1]));
+            let history_before = span.begin - millis(self.activity.begin);
+            let has_clear_start = stalls.max().is_none_or(|longest| history_before > 2 * longest);
+            let covers_half_collection = || 2 * span.count >= self.activity.size(&kind.namespace, span.first);
+            if is_one_pass && (has_clear_start || covers_half_collection()) {
                 found.push(range);
             }
         }
@@ -172,30 +184,42 @@ impl Precedents<'_> {
     }
 
     /// The times in which a session did nothing else than make many of these changes, however slowly.
-    fn scripts(&self, series: usize, marks: &[&Mark]) -> Vec<Segment> {
+    fn script_segments(&self, series_id: usize, marks: &[&Mark]) -> Vec<Segment> {
         let mut sessions = BTreeMap::<Writer, Vec<usize>>::new();
-        for (number, mark) in marks.iter().enumerate() {
-            if self.is_dedicated(mark.writer, mark.end) {
-                sessions.entry(mark.writer).or_default().push(number);
+        for (index, mark) in marks.iter().enumerate() {
+            if self.is_single_purpose(mark.writer, mark.end) {
+                sessions.entry(mark.writer).or_default().push(index);
             }
         }
 
         let mut found = Vec::new();
-        for numbers in sessions.values() {
-            let own = Vec::from_iter(numbers.iter().map(|number| marks[*number]));
-            let is_unbroken = own.windows(2).all(|pair| pair[1].begin - pair[0].end <= PAUSE);
-            let changed = documents(own.iter().copied());
-            // A worker of the application is there from the begin, or comes to its documents again.
-            let is_newcomer = numbers[0] >= MASS as usize && changed >= own.len() as u64;
-            if is_unbroken && changed >= 2 * MASS && (is_newcomer || !self.is_traffic(series, &own)) {
+        for indexes in sessions.values() {
+            let session_marks = Vec::from_iter(indexes.iter().map(|index| marks[*index]));
+            let is_unbroken = session_marks
+                .windows(2)
+                .all(|pair| pair[1].begin - pair[0].end <= PAUSE);
+            let changed = documents(session_marks.iter().copied());
+            // A worker of the application is among the first writers of the series, or changes a document more than once.
+            let is_newcomer = indexes[0] >= SAMPLE_MIN && changed >= session_marks.len() as u64;
+            if is_unbroken
+                && changed >= SCRIPT_DOCUMENTS_MIN
+                && (is_newcomer || !self.is_traffic(series_id, &session_marks))
+            {
                 found.push(Segment {
-                    range: numbers[0]..numbers[numbers.len() - 1] + 1,
+                    range: indexes[0]..indexes[indexes.len() - 1] + 1,
                     is_distinct: true,
                 });
             }
         }
         found
     }
+}
+
+/// Whether more than a third of the changes return to an earlier document. An application does that, while a script changes each
+/// document once.
+fn revisits_documents(marks: &[&Mark]) -> bool {
+    let visits: u64 = marks.iter().map(|mark| u64::from(mark.moves)).sum();
+    3 * documents(marks.iter().copied()) < 2 * visits
 }
 
 /// Splits some marks into the segments that the rate of a burst explains best. `usual_gap` is the time between ordinary changes.
@@ -207,13 +231,14 @@ fn dense_segments(marks: &[&Mark], range: Range<usize>, usual_gap: f64) -> Vec<S
     let mut segments = Vec::new();
     let mut first = range.start;
     while first < range.end {
+        // Extend the segment until its score has clearly fallen, and end it where the score was best.
         let mut score = gain(marks[first]);
         let mut best = score;
         let mut last = first;
         for next in first + 1..range.end {
             let gap = marks[next].begin - marks[next - 1].end;
             score -= cost(gap);
-            if gap > PAUSE || score <= (best - EVIDENCE).max(0.0) {
+            if gap > PAUSE || score <= (best - DISTINCT_SCORE).max(0.0) {
                 break;
             }
 
@@ -226,7 +251,7 @@ fn dense_segments(marks: &[&Mark], range: Range<usize>, usual_gap: f64) -> Vec<S
 
         segments.push(Segment {
             range: first..last + 1,
-            is_distinct: best >= EVIDENCE,
+            is_distinct: best >= DISTINCT_SCORE,
         });
         first = last + 1;
     }
@@ -256,14 +281,15 @@ pub(super) fn is_one_spurt(mark: &Mark, next: &Mark) -> bool {
 }
 
 /// Whether changes follow the order of `_id`, as a scan of a collection mostly does.
-pub(super) fn is_sweep(marks: &[&Mark]) -> bool {
+pub(super) fn is_in_id_order(marks: &[&Mark]) -> bool {
     let ascents: u64 = marks.iter().map(|mark| u64::from(mark.ascents)).sum();
-    10 * (ascents + 1) >= 9 * Span::of(marks.iter().copied()).count
+    // The first change of a scan need not ascend.
+    is_nearly_all(ascents + 1, Span::of(marks.iter().copied()).count)
 }
 
 /// Whether changes come at even intervals, as those of a loop do. Among the intervals of independent requests, the quartiles differ
 /// fivefold.
-pub(super) fn is_even(marks: &[&Mark]) -> bool {
+pub(super) fn is_evenly_paced(marks: &[&Mark]) -> bool {
     let mut gaps = Vec::from_iter(marks.windows(2).map(|pair| pair[1].begin - pair[0].end));
     gaps.sort_unstable();
     gaps.is_empty() || gaps[gaps.len() * 3 / 4] <= STATEMENT_GAP.max(2 * gaps[gaps.len() / 4])
@@ -275,8 +301,13 @@ pub(super) fn is_bulk(marks: &[&Mark]) -> bool {
         Some(command) => b.command() == Some(command),
         None => {
             // A busy server stalls a statement, which then still logs batches, or one value in the order of `_id`.
-            let continues = a.count > 1 || a.value != 0 && a.value == b.value && b.ascents > 0;
-            b.writer == Writer::Without && b.begin - a.end <= if continues { STATEMENT_GAP } else { BULK_GAP }
+            let repeats_value_in_order = a.value != 0 && a.value == b.value && b.ascents > 0;
+            let max_gap = if a.count > 1 || repeats_value_in_order {
+                STATEMENT_GAP
+            } else {
+                BULK_GAP
+            };
+            b.writer == Writer::Without && b.begin - a.end <= max_gap
         }
     };
 
@@ -285,6 +316,7 @@ pub(super) fn is_bulk(marks: &[&Mark]) -> bool {
         .chunk_by(is_same_command)
         .filter(|command| command[0].writer != Writer::Any);
     let counts = commands.map(|command| Span::of(command.iter().copied()).count);
-    let in_bulk: u64 = counts.filter(|count| *count >= all.clamp(2, MASS)).sum();
+    // A command counts if it is a mass change, or has all of several changes.
+    let in_bulk: u64 = counts.filter(|count| *count >= all.clamp(2, MASS_CHANGE)).sum();
     2 * in_bulk > all
 }

@@ -1,4 +1,6 @@
-//! Names the changes that may belong to an incident although it does not select them, as rows that a user can decide. Pure.
+//! Finds the *left rows* of an incident: changes that may belong to it, but are left for the user to include or exclude. Pure.
+//!
+//! They have three sources: unusual changes around the incident, other suspects nearby, and the doubtful members of its group.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,25 +8,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_protocol::incidents::Harm;
 use headwater_protocol::past::Operation;
 
-use super::MASS;
 use super::bursts::Burst;
-use super::groups::{EXPIRY, Group, MARGIN, REQUEST};
-use super::precedent::{HABIT, Precedents};
-use super::suspects::{REST, STATEMENT_GAP, Suspect};
+use super::groups::Group;
+use super::precedent::{Precedents, USUAL_TIMES};
+use super::suspects::Suspect;
+use super::thresholds::{BATCH_PAUSE, MARGIN, REQUEST_GAP, SAMPLE_MIN, STATEMENT_GAP, TTL_DELAY};
 use crate::activity::{MarkId, MarkIds, PAUSE, Span};
 use crate::kind::WHOLE;
 
 impl<'a> Precedents<'a> {
-    /// The rows that a group leaves, the largest first. `suspects` and `bursts` are those of the whole search.
+    /// The left rows of a group, the largest first. `suspects` and `bursts` are those of the whole search.
     pub fn left_rows(&self, group: &Group<'a>, suspects: &[&Suspect<'a>], bursts: &[Vec<Burst>]) -> Vec<MarkIds> {
         let time = group.time;
-        let mut left = self.unusual_around(group, &time, bursts);
+        let mut left = self.unusual_changes_around(group, &time, bursts);
         for other in suspects.iter().filter(|other| self.may_belong(other, group, &time)) {
             left.extend(&other.mark_ids);
         }
 
         left.extend(&group.members.doubtful);
 
+        // Ready-made rows stay as they are, unless they overlap. All other changes are split into rows by kind.
         let mut rows: Vec<MarkIds> = Vec::new();
         for row in &group.members.doubtful_rows {
             if row.is_disjoint(&group.selected) && rows.iter().all(|other| row.is_disjoint(other)) {
@@ -33,8 +36,8 @@ impl<'a> Precedents<'a> {
         }
 
         left.retain(|mark_id| !group.selected.contains(mark_id) && !rows.iter().any(|row| row.contains(mark_id)));
-        for of_kind in Vec::from_iter(left).chunk_by(|a, b| a.series == b.series) {
-            rows.extend(self.split_into_rows(of_kind, &time, &bursts[of_kind[0].series]));
+        for same_kind in Vec::from_iter(left).chunk_by(|a, b| a.series == b.series) {
+            rows.extend(self.split_into_rows(same_kind, &time, &bursts[same_kind[0].series]));
         }
         rows.sort_by_cached_key(|row| Reverse(self.activity.span(row).count));
         rows
@@ -44,13 +47,13 @@ impl<'a> Precedents<'a> {
     fn may_belong(&self, other: &Suspect<'a>, group: &Group<'a>, time: &Span) -> bool {
         let gap = other.span.gap(time);
         let reach = if other.harm == Some(Harm::Destruction) {
-            REST
+            BATCH_PAUSE
         } else {
             PAUSE
         };
         let is_earlier_insert = other.kind.operation == Operation::Insert && other.span.last <= time.first;
         let is_near = gap <= reach && !is_earlier_insert;
-        let is_repeated = || gap <= EXPIRY && group.suspects.iter().any(|own| own.kind == other.kind);
+        let is_repeated = || gap <= TTL_DELAY && group.suspects.iter().any(|own| own.kind == other.kind);
 
         (is_near || is_repeated()) && self.activity.is_uncut(other.span.first, time.first)
     }
@@ -59,11 +62,11 @@ impl<'a> Precedents<'a> {
     /// incident. A few are split by session too, and replacements by what they changed.
     fn split_into_rows(&self, mark_ids: &[MarkId], incident: &Span, bursts: &[Burst]) -> Vec<MarkIds> {
         let mut others = MarkIds::from_iter(mark_ids.iter().copied());
-        let mut of_bursts = BTreeMap::<_, MarkIds>::new();
+        let mut burst_rows = BTreeMap::<_, MarkIds>::new();
         for (number, burst) in bursts.iter().enumerate().filter(|(_, burst)| burst.is_distinct) {
             for mark_id in burst.mark_ids.iter().filter_map(|mark_id| others.take(mark_id)) {
                 let row = (number, self.activity.mark(mark_id).replaced);
-                of_bursts.entry(row).or_default().insert(mark_id);
+                burst_rows.entry(row).or_default().insert(mark_id);
             }
         }
 
@@ -71,15 +74,17 @@ impl<'a> Precedents<'a> {
         let mut rows = BTreeMap::<_, MarkIds>::new();
         for mark_id in &others {
             let mark = self.activity.mark(*mark_id);
-            let session = (others.len() < MASS as usize).then_some(mark.writer);
-            let row = (mark.end >= time.begin, mark.begin > time.end, session, mark.replaced);
+            let session = (others.len() < SAMPLE_MIN).then_some(mark.writer);
+            let has_begun = mark.end >= time.begin;
+            let has_ended = mark.begin > time.end;
+            let row = (has_begun, has_ended, session, mark.replaced);
             rows.entry(row).or_default().insert(*mark_id);
         }
-        of_bursts.into_values().chain(rows.into_values()).collect()
+        burst_rows.into_values().chain(rows.into_values()).collect()
     }
 
-    /// The changes in the seconds of a group that are rare, or that ordinary work hardly explains.
-    fn unusual_around(&self, group: &Group<'a>, time: &Span, bursts: &[Vec<Burst>]) -> MarkIds {
+    /// The changes in the window of a group that are rare, or that ordinary work hardly explains.
+    fn unusual_changes_around(&self, group: &Group<'a>, time: &Span, bursts: &[Vec<Burst>]) -> MarkIds {
         let activity = self.activity;
         let mut found = MarkIds::from_iter(
             group
@@ -88,18 +93,18 @@ impl<'a> Precedents<'a> {
                 .flat_map(|suspect| suspect.doubtful.iter().copied()),
         );
 
-        let seconds = time.widened(MARGIN);
-        for (series, mark_ids) in self.around(&seconds) {
-            let is_record = |burst: &&Burst| {
-                let is_one_action = burst.is_distinct || burst.span.duration() <= REQUEST;
-                is_one_action && burst.span.gap(&seconds) == 0 && self.is_record(series, &burst.span)
+        let window = time.widened(MARGIN);
+        for (series_id, mark_ids) in self.changes_during(&window) {
+            let is_rare_peak = |burst: &&Burst| {
+                let is_one_action = burst.is_distinct || burst.span.duration() <= REQUEST_GAP;
+                is_one_action && burst.span.gap(&window) == 0 && self.is_rare_peak(series_id, &burst.span)
             };
-            let records = bursts[series].iter().filter(is_record);
-            found.extend(records.flat_map(|burst| burst.mark_ids.iter().chain(&burst.doubtful)));
+            let peaks = bursts[series_id].iter().filter(is_rare_peak);
+            found.extend(peaks.flat_map(|burst| burst.mark_ids.iter().chain(&burst.doubtful)));
 
-            if self.past(series, seconds.begin).len() < HABIT {
+            if self.marks_before(series_id, window.begin).len() < USUAL_TIMES {
                 found.extend(mark_ids);
-            } else if activity.series[series].kind.fields == WHOLE {
+            } else if activity.series[series_id].kind.fields == WHOLE {
                 // A replacement can be a rare edit, however usual its kind is.
                 found.extend(mark_ids.into_iter().filter(|mark_id| {
                     let at = activity.mark(*mark_id).begin;
@@ -110,11 +115,11 @@ impl<'a> Precedents<'a> {
 
         // On a busy server, the next step of a script can be late. Amid established traffic, it shows by being new.
         let nearby = time.widened(PAUSE);
-        if self.observed(nearby.begin) >= REST {
+        if self.active_time_before(nearby.begin) >= BATCH_PAUSE {
             let new = self
-                .around(&nearby)
+                .changes_during(&nearby)
                 .into_iter()
-                .filter(|(series, _)| self.past(*series, nearby.begin).is_empty());
+                .filter(|(series_id, _)| self.marks_before(*series_id, nearby.begin).is_empty());
             found.extend(new.flat_map(|(_, mark_ids)| mark_ids));
         }
 
@@ -129,37 +134,40 @@ impl<'a> Precedents<'a> {
         let own_series = BTreeSet::from_iter(suspect_marks.map(|mark_id| mark_id.series));
 
         // The slow part of a statement, or its last batch, can be further away.
-        for margin in [REQUEST, MARGIN, PAUSE, REST] {
+        for margin in [REQUEST_GAP, MARGIN, PAUSE, BATCH_PAUSE] {
             let time = time.widened(margin);
-            for (series, mut mark_ids) in self.around(&time) {
+            for (series_id, mut mark_ids) in self.changes_during(&time) {
                 mark_ids.retain(|mark_id| !group.selected.contains(mark_id) && !found.contains(mark_id));
+                // Beyond the window, only the kinds of the group's own suspects count.
                 if margin > MARGIN {
                     let is_uncut = |mark_id: &MarkId| activity.is_uncut(activity.mark(*mark_id).first, time.first);
-                    mark_ids.retain(|mark_id| own_series.contains(&series) && is_uncut(mark_id));
+                    mark_ids.retain(|mark_id| own_series.contains(&series_id) && is_uncut(mark_id));
                 }
 
                 let count = activity.span(&mark_ids).count;
-                let has_past = margin <= MARGIN || self.observed(time.begin) >= time.duration();
-                let is_new = self.past(series, time.begin + margin).is_empty();
                 let span = Span { count, ..time };
-                if count == 0
-                    || !(has_past || is_new)
-                    || !self.is_surprising(series, &span)
-                    || !self.exceeds_traffic(series, &span)
-                {
+                let has_enough_history = margin <= MARGIN || self.active_time_before(time.begin) >= time.duration();
+                let is_new_kind = self.marks_before(series_id, time.begin + margin).is_empty();
+                let can_compare = has_enough_history || is_new_kind;
+                let are_too_many = count > 0
+                    && can_compare
+                    && self.is_surprising(series_id, &span)
+                    && self.exceeds_traffic(series_id, &span);
+                if !are_too_many {
                     continue;
                 }
 
-                // Amid traffic, only a burst is unusual.
-                let near = bursts[series]
+                // If bursts explain the excess, the other changes are traffic.
+                let near = bursts[series_id]
                     .iter()
                     .filter(|burst| burst.is_distinct && burst.span.gap(&time) == 0);
-                let mut of_bursts = Vec::from_iter(near.flat_map(|burst| burst.mark_ids.iter().chain(&burst.doubtful)));
-                of_bursts.retain(|mark_id| !group.selected.contains(mark_id) && !found.contains(mark_id));
-                if of_bursts.is_empty() {
+                let mut burst_marks =
+                    Vec::from_iter(near.flat_map(|burst| burst.mark_ids.iter().chain(&burst.doubtful)));
+                burst_marks.retain(|mark_id| !group.selected.contains(mark_id) && !found.contains(mark_id));
+                if burst_marks.is_empty() {
                     found.extend(mark_ids);
                 }
-                found.extend(of_bursts);
+                found.extend(burst_marks);
             }
         }
     }

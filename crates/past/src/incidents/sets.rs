@@ -8,7 +8,7 @@ use crate::activity::{Millis, Span};
 const NEIGHBOURS: usize = 300;
 
 /// The sets of linked items, each in the order of time. `are_linked` gets the earlier item first, and only items within `reach`.
-pub(super) fn connected<T>(
+pub(super) fn connected_sets<T>(
     mut items: Vec<T>,
     span: impl Fn(&T) -> Span,
     reach: Millis,

@@ -1,23 +1,25 @@
 //! Separates the changes of a burst from the ordinary traffic of the same time. Pure.
 //!
-//! Each `by_…` method tries one criterion. Changes that are removed without certainty are recorded in [`Burst::doubtful`].
+//! Say that a script sets `status` to "void" in 500 orders, while customers set it to "paid" in 3 others. All 503 changes are of one
+//! kind and form one segment. The 3 differ in their session and in their value, and either is enough to take them out.
+//!
+//! Each `keep_by_…` method tries one such criterion, the most reliable first. None may remove much more than traffic can have
+//! written. Changes that are removed without certainty are recorded in [`Burst::doubtful`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::MASS;
-use super::bursts::{BULK_GAP, BURST_FACTOR, Burst, SILENCE, is_bulk, is_sweep};
-use super::groups::{MARGIN, REQUEST};
-use super::precedent::{Precedents, UNLIKELY};
-use super::suspects::STATEMENT_GAP;
+use super::bursts::{Burst, is_bulk, is_in_id_order};
+use super::precedent::{NEGLIGIBLE_WRITES, Precedents};
+use super::thresholds::{
+    BULK_GAP, BURST_FACTOR, CHANGES_PER_REQUEST, DEFAULT_GAP, MARGIN, MASS_CHANGE, REQUEST_GAP, SAMPLE_MIN,
+    STATEMENT_GAP,
+};
 use crate::activity::{Mark, MarkId, Millis, Span};
 use crate::kind::{Traits, WHOLE};
 
-/// One request of an application makes up to so many changes of a kind.
-pub(super) const FEW: u64 = 2;
-
 impl Precedents<'_> {
-    /// Takes the writes of others out of a segment.
-    pub fn burst(&self, mark_ids: &[MarkId], is_distinct: bool) -> Burst {
+    /// Makes a burst of the marks of a segment, by taking the traffic out.
+    pub fn sieve_burst(&self, mark_ids: &[MarkId], is_distinct: bool) -> Burst {
         let mut burst = Burst {
             mark_ids: mark_ids.to_vec(),
             span: self.activity.span(mark_ids),
@@ -30,44 +32,48 @@ impl Precedents<'_> {
             return burst;
         }
 
-        let series = mark_ids[0].series;
+        let series_id = mark_ids[0].series;
         let mut sieve = Sieve {
             precedents: self,
-            usual_gap: self.usual_gap(series, burst.span.begin),
-            past: self.recent(series, burst.span.begin),
+            usual_gap: self.usual_gap(series_id, burst.span.begin),
+            past: self.recent_marks(series_id, burst.span.begin),
             burst: &mut burst,
         };
-        sieve.by_shape();
-        if sieve.by_command() || sieve.by_script() {
+        sieve.keep_by_shape();
+        if sieve.keep_by_command() || sieve.keep_by_script() {
             return burst;
         }
 
-        sieve.by_date();
-        let are_paths_known = sieve.by_paths();
-        if sieve.by_value() || sieve.is_one_scan() {
+        sieve.keep_by_date();
+        let are_paths_known = sieve.keep_by_paths();
+        if sieve.keep_by_value() || sieve.is_one_scan() {
             return burst;
         }
-        sieve.by_pace();
-        sieve.by_session();
+        sieve.keep_by_pace();
+        sieve.keep_by_session();
 
-        // Ordinary writes with the same paths cannot be avoided, but replacements can stand for any edit.
+        // The burst is blurred if too much traffic probably remains in it. Some ordinary writes to the same paths are tolerated, but
+        // no replacement with unknown paths, which can stand for any edit.
         let tolerated = if are_paths_known {
-            MASS.max(burst.span.count / 10)
+            MASS_CHANGE.max(burst.span.count / 10)
         } else {
             1
         };
-        let taken_out = self.count_during(series, &burst.span).saturating_sub(burst.span.count);
-        let ordinary = self.expected(series, &burst.span) - taken_out as f64;
-        burst.is_blurred = ordinary >= tolerated as f64 && !is_bulk(&self.marks(&burst.mark_ids));
+        let taken_out = self
+            .count_during(series_id, &burst.span)
+            .saturating_sub(burst.span.count);
+        let remaining_traffic = self.expected_traffic(series_id, &burst.span) - taken_out as f64;
+        burst.is_blurred = remaining_traffic >= tolerated as f64 && !is_bulk(&self.marks(&burst.mark_ids));
         burst
     }
 }
 
-/// Narrows a burst by what most of its changes have in common. Unless it says otherwise, a `by_…` method returns `true` if it has
-/// identified the changes of the burst, so that no further criterion is needed.
+/// Narrows a burst by what most of its changes have in common. Unless it says otherwise, a `keep_by_…` method returns `true` if
+/// it has identified the changes of the burst, so that no further criterion is needed.
 struct Sieve<'a> {
     precedents: &'a Precedents<'a>,
     burst: &'a mut Burst,
+    /// The ordinary time between two changes of the series, in milliseconds; `None` if it has no past.
     usual_gap: Option<f64>,
     /// The marks of the series just before the burst.
     past: &'a [&'a Mark],
@@ -75,48 +81,52 @@ struct Sieve<'a> {
 
 impl Sieve<'_> {
     /// Keeps the changes whose transactions have the most common shape (set of kinds), or one that the traffic never had.
-    fn by_shape(&mut self) {
+    fn keep_by_shape(&mut self) {
         let precedents = self.precedents;
         let counts = self.counts(|mark| precedents.shape(mark));
-        let Some((&own, _)) = counts.iter().max_by_key(|(_, count)| **count) else {
+        let Some((&main_shape, _)) = counts.iter().max_by_key(|(_, count)| **count) else {
             return;
         };
 
-        let known = BTreeSet::from_iter(self.past.iter().map(|mark| precedents.shape(mark)));
-        let is_own = |mark: &Mark| precedents.shape(mark) == own || !known.contains(&precedents.shape(mark));
+        let traffic_shapes = BTreeSet::from_iter(self.past.iter().map(|mark| precedents.shape(mark)));
+        let is_own =
+            |mark: &Mark| precedents.shape(mark) == main_shape || !traffic_shapes.contains(&precedents.shape(mark));
         let mark_ids = self.burst.mark_ids.clone();
         let time = self.burst.span;
-        if self.keep_most(is_own) && known.contains(&own) {
-            self.doubt(&mark_ids, &time);
+        if self.keep_most(is_own) && traffic_shapes.contains(&main_shape) {
+            self.mark_doubtful(&mark_ids, &time);
         }
     }
 
     /// Keeps the changes of large bulk writes and transactions, which share a `txnNumber`.
-    fn by_command(&mut self) -> bool {
+    fn keep_by_command(&mut self) -> bool {
         let counts = self.counts(Mark::command);
-        if counts.iter().all(|(command, count)| command.is_none() || *count < MASS) {
+        if counts
+            .iter()
+            .all(|(command, count)| command.is_none() || *count < MASS_CHANGE)
+        {
             return false;
         }
-        self.keep_most(|mark| mark.command().is_some() && counts[&mark.command()] > FEW)
+        self.keep_most(|mark| mark.command().is_some() && counts[&mark.command()] > CHANGES_PER_REQUEST)
     }
 
     /// Keeps the changes of new sessions that did nothing else, as those of a script do.
-    fn by_script(&mut self) -> bool {
+    fn keep_by_script(&mut self) -> bool {
         let precedents = self.precedents;
         let counts = self.counts(|mark| mark.writer);
-        let known = BTreeSet::from_iter(self.past.iter().map(|mark| mark.writer));
+        let earlier_writers = BTreeSet::from_iter(self.past.iter().map(|mark| mark.writer));
         let is_of_script = |mark: &Mark| {
-            counts[&mark.writer] >= MASS
-                && precedents.is_dedicated(mark.writer, mark.end)
-                && !known.contains(&mark.writer)
+            counts[&mark.writer] >= MASS_CHANGE
+                && precedents.is_single_purpose(mark.writer, mark.end)
+                && !earlier_writers.contains(&mark.writer)
         };
 
         let marks = precedents.marks(&self.burst.mark_ids);
         let others = Vec::from_iter(marks.iter().filter(|mark| !is_of_script(mark)));
-        let are_of_pool = others
+        let are_others_pooled = others
             .iter()
-            .all(|mark| !precedents.is_dedicated(mark.writer, mark.end));
-        if !are_of_pool || !self.keep(is_of_script) {
+            .all(|mark| !precedents.is_single_purpose(mark.writer, mark.end));
+        if !are_others_pooled || !self.keep(is_of_script) {
             return false;
         }
         self.burst.is_of_script = !others.is_empty();
@@ -124,17 +134,19 @@ impl Sieve<'_> {
     }
 
     /// Keeps the time in which one date was written. A statement writes the same date everywhere, and other requests their own.
-    fn by_date(&mut self) {
+    fn keep_by_date(&mut self) {
         let marks = self.precedents.marks(&self.burst.mark_ids);
         let dates = marks[marks.len() / 2].dates;
         let time = Span::of(marks.iter().copied().filter(|mark| mark.dates == dates)).widened(BULK_GAP);
-        if dates == 0 || self.past.is_empty() || time.count < MASS || time.count + FEW < self.burst.span.count {
+        let is_common_date =
+            dates != 0 && time.count >= MASS_CHANGE && time.count + CHANGES_PER_REQUEST >= self.burst.span.count;
+        if !is_common_date || self.past.is_empty() {
             return;
         }
 
         let mark_ids = self.burst.mark_ids.clone();
         self.keep(|mark| time.gap(&Span::of([mark])) == 0);
-        self.doubt(&mark_ids, &time.widened(STATEMENT_GAP));
+        self.mark_doubtful(&mark_ids, &time.widened(STATEMENT_GAP));
     }
 
     fn is_of_unknown_application(&self) -> bool {
@@ -147,35 +159,43 @@ impl Sieve<'_> {
     }
 
     /// The number of ordinary changes that the time of the burst would have.
-    fn expected(&self) -> f64 {
+    fn expected_traffic(&self) -> f64 {
         self.usual_gap
             .map_or(0.0, |gap| self.burst.span.duration() as f64 / gap)
     }
 
-    /// Replacements are of one kind whatever they change. Paths that no more of them change than traffic explains are taken out.
+    /// A generous limit for the number of ordinary changes in the burst: twice the expected number, and one more request.
+    fn traffic_max(&self) -> u64 {
+        CHANGES_PER_REQUEST + (2.0 * self.expected_traffic()) as u64
+    }
+
+    /// Keeps the replacements whose changed paths are too frequent to be traffic. Replacements are of one kind whatever they change.
     /// Returns whether the paths of the remaining changes are known to be the burst's.
-    fn by_paths(&mut self) -> bool {
-        let expected = self.expected();
-        if !self.is_of_replacements() || expected < UNLIKELY && !self.is_of_unknown_application() {
+    fn keep_by_paths(&mut self) -> bool {
+        let expected = self.expected_traffic();
+        let lacks_traffic = || expected < NEGLIGIBLE_WRITES && !self.is_of_unknown_application();
+        if !self.is_of_replacements() || lacks_traffic() {
             return true;
         }
 
         let counts = self.counts(|mark| mark.replaced);
         let most = counts.values().copied().max().unwrap_or_default();
-        let enough = most.min(1 + FEW + (2.0 * expected) as u64);
+        let enough = most.min(1 + self.traffic_max());
 
-        // Some documents had a part of the new values already.
+        // Some documents had a part of the new values already, so their replacements change only some of the paths.
         let values = self.counts(|mark| mark.traits);
         let common = values.iter().find(|(_, count)| 2 * **count > self.burst.span.count);
-        let is_part = |mark: &Mark| {
+        let writes_subset = |mark: &Mark| {
             let is_within = |all: &Traits| mark.traits.iter().zip(all).all(|(own, all)| [0, *all].contains(own));
             mark.traits != Traits::default() && common.is_some_and(|(all, _)| is_within(all))
         };
 
         let mark_ids = self.burst.mark_ids.clone();
         let span = self.burst.span;
-        let is_narrowed = self.keep(|mark| mark.replaced == 0 || counts[&mark.replaced] >= enough || is_part(mark));
-        self.doubt(&mark_ids, &span);
+        // `replaced` is 0 if the document was not read.
+        let is_narrowed =
+            self.keep(|mark| mark.replaced == 0 || counts[&mark.replaced] >= enough || writes_subset(mark));
+        self.mark_doubtful(&mark_ids, &span);
         is_narrowed && !counts.contains_key(&0)
     }
 
@@ -189,20 +209,23 @@ impl Sieve<'_> {
     }
 
     /// Keeps the changes with the prevailing value. A mistake often writes one value everywhere, which the traffic seldom does.
-    fn by_value(&mut self) -> bool {
+    fn keep_by_value(&mut self) -> bool {
         let mark_ids = self.burst.mark_ids.clone();
-        let mut is_identified = self.by_common(|mark| mark.value);
+        // Try all written values together, and then the value of each field by itself.
+        let mut is_identified = self.keep_by_majority(|mark| mark.value);
         for field in 0..size_of::<Traits>() {
-            is_identified = is_identified || self.by_common(|mark| mark.traits[field].into());
+            is_identified = is_identified || self.keep_by_majority(|mark| mark.traits[field].into());
         }
 
         // The mistake may have computed its values, and got another one for a few documents.
         let time = self.burst.span.widened(BULK_GAP);
-        self.doubt(&mark_ids, &time);
+        self.mark_doubtful(&mark_ids, &time);
         is_identified
     }
 
-    fn by_common(&mut self, value_of: impl Fn(&Mark) -> u32) -> bool {
+    /// Keeps the changes for which `value_of` gives the hash that most of them have, or 0, which means unknown. That identifies the
+    /// burst only if the traffic is known never to write this value.
+    fn keep_by_majority(&mut self, value_of: impl Fn(&Mark) -> u32) -> bool {
         let counts = self.counts(&value_of);
         let Some((&value, &count)) = counts.iter().max_by_key(|(_, count)| **count) else {
             return false;
@@ -215,7 +238,7 @@ impl Sieve<'_> {
         // Where the traffic mostly writes that value too, its other values must explain those of the burst.
         let share_of_others = 1.0 - earlier as f64 / self.past.len().max(1) as f64;
         let others = (self.burst.span.count - count) as f64;
-        let explained = (BURST_FACTOR * share_of_others * self.expected()).ceil();
+        let explained = (BURST_FACTOR * share_of_others * self.expected_traffic()).ceil();
         if share_of_others < 0.5 && others > explained.min(count as f64 / BURST_FACTOR) {
             return false;
         }
@@ -226,34 +249,37 @@ impl Sieve<'_> {
         let time = Span::of(marks.into_iter().filter(|mark| value_of(mark) == value)).widened(BULK_GAP);
         let is_amid = |mark: &Mark| is_alone && time.gap(&Span::of([mark])) == 0;
 
-        // The documents of earlier replacements were not read.
-        let is_new = earlier == 0 && self.past.len() >= MASS as usize && !self.is_of_replacements();
+        // No value is known to be new among replacements, since the documents of earlier ones were not read.
+        let is_new = earlier == 0 && self.past.len() >= SAMPLE_MIN && !self.is_of_replacements();
         self.keep(|mark| [0, value].contains(&value_of(mark)) || is_amid(mark)) && is_new
     }
 
     /// Removes isolated writes, which are probably traffic. The limit is the geometric mean of the burst's gap and the usual gap.
-    fn by_pace(&mut self) {
+    fn keep_by_pace(&mut self) {
         let activity = self.precedents.activity;
         let mark_ids = self.burst.mark_ids.clone();
         let gap = |a: &MarkId, b: &MarkId| activity.mark(*b).begin - activity.mark(*a).end;
 
         let mut gaps = Vec::from_iter(mark_ids.windows(2).map(|pair| gap(&pair[0], &pair[1])));
         gaps.sort_unstable();
-        // The changes within a mark have no gaps, and count too.
+        // The pace is the upper quartile of the gaps. The changes within a mark count too, with gaps of 0.
         let slowest = self.burst.span.count as usize / 4;
         let pace = gaps.iter().rev().nth(slowest).copied().unwrap_or_default();
-        let limit = (pace.max(BULK_GAP) as f64 * self.usual_gap.unwrap_or(SILENCE as f64)).sqrt() as Millis;
+        let limit = (pace.max(BULK_GAP) as f64 * self.usual_gap.unwrap_or(DEFAULT_GAP as f64)).sqrt() as Millis;
 
         let has_traffic = self.usual_gap.is_some() || self.is_of_unknown_application();
-        let few = if has_traffic { FEW } else { 1 };
+        let stray_max = if has_traffic { CHANGES_PER_REQUEST } else { 1 };
         let pieces = mark_ids.chunk_by(|a, b| gap(a, b) <= limit.max(2 * pace));
         let mut kept = Vec::from_iter(
             pieces
-                .filter(|piece| activity.span(*piece).count > few)
+                .filter(|piece| activity.span(*piece).count > stray_max)
                 .flatten()
                 .copied(),
         );
-        if let (None, Some(&first), Some(&last)) = (self.usual_gap, kept.first(), kept.last()) {
+        // Without any traffic, the isolated writes in the middle are the burst's too.
+        if self.usual_gap.is_none()
+            && let (Some(&first), Some(&last)) = (kept.first(), kept.last())
+        {
             kept = mark_ids
                 .iter()
                 .copied()
@@ -266,7 +292,7 @@ impl Sieve<'_> {
         let positions = BTreeSet::from_iter(activity.marks(&kept).map(|mark| mark.first));
         if self.keep_most(|mark| positions.contains(&mark.first)) {
             // A busy server delays the writes of a loop too.
-            self.doubt(&mark_ids, &self.burst.span.widened(2 * limit));
+            self.mark_doubtful(&mark_ids, &self.burst.span.widened(2 * limit));
         }
     }
 
@@ -275,16 +301,17 @@ impl Sieve<'_> {
         let activity = self.precedents.activity;
         let gap = |a: &MarkId, b: &MarkId| activity.mark(*b).begin - activity.mark(*a).end;
         let marks = self.precedents.marks(kept);
-        let is_ordered = is_sweep(&marks);
+        let is_ordered = is_in_id_order(&marks);
         let descents: u32 = marks.iter().skip(1).map(|mark| mark.count - mark.ascents).sum();
         let is_out_of_step = |a: &MarkId, b: &MarkId| {
             let is_out_of_order = is_ordered && activity.mark(*b).ascents == 0;
-            let breaks_order = is_out_of_order && (u64::from(descents) <= FEW || gap(a, b) > REQUEST);
+            let breaks_order =
+                is_out_of_order && (u64::from(descents) <= CHANGES_PER_REQUEST || gap(a, b) > REQUEST_GAP);
             gap(a, b) > STATEMENT_GAP.max(2 * pace) || breaks_order
         };
         let is_single = |mark_id: &MarkId| activity.mark(*mark_id).count == 1;
 
-        let strays = if has_traffic { FEW } else { 0 };
+        let strays = if has_traffic { CHANGES_PER_REQUEST } else { 0 };
         for _ in 0..strays {
             if matches!(&kept[..], [first, next, ..] if is_single(first) && is_out_of_step(first, next)) {
                 kept.remove(0);
@@ -297,15 +324,16 @@ impl Sieve<'_> {
 
     /// Keeps the busy sessions. While a loop uses one session of a pool, other requests get others. The removed changes stay
     /// doubtful, since the loop may change its session at any time.
-    fn by_session(&mut self) {
+    fn keep_by_session(&mut self) {
         let counts = self.counts(|mark| mark.writer);
         let mark_ids = self.burst.mark_ids.clone();
         let span = self.burst.span;
-        let expected = self.expected();
-        let most = FEW + (2.0 * expected) as u64;
-        let of_others: u64 = counts.values().filter(|count| **count <= most).sum();
-        if expected >= UNLIKELY && of_others <= FEW + most && self.keep_most(|mark| counts[&mark.writer] > most) {
-            self.doubt(&mark_ids, &span);
+        let traffic_max = self.traffic_max();
+        let quiet_session_changes: u64 = counts.values().filter(|count| **count <= traffic_max).sum();
+        let can_be_traffic =
+            self.expected_traffic() >= NEGLIGIBLE_WRITES && quiet_session_changes <= CHANGES_PER_REQUEST + traffic_max;
+        if can_be_traffic && self.keep_most(|mark| counts[&mark.writer] > traffic_max) {
+            self.mark_doubtful(&mark_ids, &span);
         }
     }
 
@@ -321,7 +349,9 @@ impl Sieve<'_> {
     /// Like [`Sieve::keep`], but only if that keeps the majority of the changes.
     fn keep_most(&mut self, is_own: impl Fn(&Mark) -> bool) -> bool {
         let counts = self.counts(&is_own);
-        counts.get(&true) > counts.get(&false) && self.keep(is_own)
+        let kept = counts.get(&true).copied().unwrap_or(0);
+        let removed = counts.get(&false).copied().unwrap_or(0);
+        kept > removed && self.keep(is_own)
     }
 
     /// Narrows the burst, unless that removes more than the traffic can have written. Returns whether it did.
@@ -350,7 +380,7 @@ impl Sieve<'_> {
     }
 
     /// Records the given changes as doubtful if they were removed from the burst and lie within `time`.
-    fn doubt(&mut self, mark_ids: &[MarkId], time: &Span) {
+    fn mark_doubtful(&mut self, mark_ids: &[MarkId], time: &Span) {
         for mark_id in mark_ids {
             let is_near = time.gap(&self.precedents.activity.span([mark_id])) == 0;
             if is_near && self.burst.mark_ids.binary_search(mark_id).is_err() {

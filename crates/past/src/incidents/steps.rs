@@ -2,23 +2,31 @@
 //!
 //! The *steps* are the commands of a suspect that is a loop. For each other kind of change, a [`Pairing`] tries to give every
 //! step a nearby command as its *partner*. It repeats that in [`Round`]s, since a step can have several.
+//!
+//! ```text
+//! updates of pages (steps)    S         S         S         S
+//! inserts of versions          p    t    p         p     t   p
+//! ```
+//!
+//! Here the first round pairs each step with the `p` after it. There is no second round, since too few steps have another command.
+//! The remaining commands `t` are traffic, and their rate shows that chance would not put every `p` so close to its step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_protocol::past::Operation;
 
-use super::MASS;
 use super::bursts::is_one_spurt;
-use super::groups::{MARGIN, Members};
+use super::groups::Members;
 use super::precedent::{Frequency, Precedents};
-use super::suspects::{STATEMENT_GAP, Suspect};
+use super::suspects::Suspect;
+use super::thresholds::{MARGIN, MASS_CHANGE, SAMPLE_MIN, STATEMENT_GAP, is_nearly_all};
 use crate::activity::{MarkId, MarkIds, Millis, Span};
 use crate::change_set::Writer;
 
 /// Changes are in step with a loop if they are this many times closer to its steps than chance would put them.
-const IN_STEP: Millis = 6;
+const IN_STEP_FACTOR: Millis = 6;
 /// A step gets at most this many partners of one kind.
-const ROUNDS: usize = 8;
+const ROUNDS_MAX: usize = 8;
 
 /// The changes of one command.
 struct Command<'a> {
@@ -30,26 +38,36 @@ struct Command<'a> {
 /// What a command has in common with its step.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tie {
+    /// The document of one refers to that of the other.
     Reference,
+    /// One session sent both.
     Session,
+    /// They are only close in time.
     Time,
+}
+
+/// Where a partner lies in time, seen from its step.
+#[derive(Clone, Copy)]
+enum Side {
+    Before,
+    After,
 }
 
 /// One further command for nearly every step, all on the same side of it.
 struct Round {
-    is_before: bool,
-    /// The number of each command, by that of its step.
+    side: Side,
+    /// Maps the index of a step to the index of its partner in [`Pairing::commands`].
     partners: BTreeMap<usize, usize>,
-    /// The median time between the two.
+    /// The median time between a step and its partner.
     distance: Millis,
 }
 
-/// The steps of a loop, and the commands of another kind in its seconds.
+/// The steps of a loop, and the commands of another kind in its window. A `step` or `command` of type `usize` indexes these.
 struct Pairing<'a> {
     precedents: &'a Precedents<'a>,
     steps: &'a [Command<'a>],
     commands: &'a [Command<'a>],
-    seconds: Span,
+    window: Span,
     tie: Tie,
 }
 
@@ -59,12 +77,13 @@ impl Precedents<'_> {
         let steps = self.commands(&suspect.mark_ids);
         // The stalls of a statement are no steps.
         let is_statement = suspect.is_bulk && !suspect.kind.has_session;
-        if is_statement || steps.len() < MASS as usize {
+        if is_statement || steps.len() < SAMPLE_MIN {
             return Vec::new();
         }
         steps
     }
 
+    /// Splits the changes of one kind into the commands that made them.
     fn commands<'s>(&self, mark_ids: &'s [MarkId]) -> Vec<Command<'s>> {
         let activity = self.activity;
         let spurts = mark_ids.chunk_by(|a, b| is_one_spurt(activity.mark(*a), activity.mark(*b)));
@@ -83,13 +102,13 @@ impl Precedents<'_> {
                 continue;
             }
 
-            let seconds = lead.span.widened(MARGIN);
-            for mark_ids in self.of_other_kinds(&members.named, &seconds) {
+            let window = lead.span.widened(MARGIN);
+            for mark_ids in self.changes_of_other_kinds(&members.certain, &window) {
                 let pairing = Pairing {
                     precedents: self,
                     steps: &steps,
                     commands: &self.commands(&mark_ids),
-                    seconds,
+                    window,
                     tie,
                 };
                 pairing.add_to(members);
@@ -97,37 +116,37 @@ impl Precedents<'_> {
         }
     }
 
-    /// Adds the work of each session that began with the incident, if every usual kind that it wrote is far above its traffic. A
-    /// session of a pool also serves ordinary requests.
+    /// Adds the work of each session that began with the incident, if it wrote several known kinds, each far above its traffic.
+    /// Otherwise the session may be one of a pool, which also serves ordinary requests, and its work is only doubtful.
     pub fn follow_scripts(&self, members: &mut Members) {
         let activity = self.activity;
-        let time = activity.span(&members.named);
-        let seconds = time.widened(MARGIN);
-        let mut sessions = BTreeSet::from_iter(activity.marks(&members.named).map(|mark| mark.writer));
-        sessions.retain(|writer| self.is_new_session(*writer, seconds.begin));
+        let time = activity.span(&members.certain);
+        let window = time.widened(MARGIN);
+        let mut sessions = BTreeSet::from_iter(activity.marks(&members.certain).map(|mark| mark.writer));
+        sessions.retain(|writer| self.is_new_session(*writer, window.begin));
         if sessions.is_empty() || !self.knows_traffic(&time) {
             return;
         }
 
         let mut work = BTreeMap::<Writer, Vec<MarkId>>::new();
-        for (series, mark_ids) in self.around(&seconds) {
-            if self.frequency_of_kind(series, seconds.begin) != Frequency::New {
+        for (series_id, mark_ids) in self.changes_during(&window) {
+            if self.frequency_of_kind(series_id, window.begin) != Frequency::New {
                 for mark_id in mark_ids {
                     work.entry(activity.mark(mark_id).writer).or_default().push(mark_id);
                 }
             }
         }
 
-        let is_surge = |own: &[MarkId]| {
-            let span = activity.span(own);
+        let is_surge = |same_kind: &[MarkId]| {
+            let span = activity.span(same_kind);
             let is_amid = span.first < time.last && time.first < span.last;
             let count = span.count;
-            is_amid && count >= MASS && self.exceeds_traffic(own[0].series, &Span { count, ..seconds })
+            is_amid && count >= MASS_CHANGE && self.exceeds_traffic(same_kind[0].series, &Span { count, ..window })
         };
         for mark_ids in sessions.iter().filter_map(|writer| work.get(writer)) {
             let kinds = Vec::from_iter(mark_ids.chunk_by(|a, b| a.series == b.series));
             if kinds.len() > 1 && kinds.into_iter().all(is_surge) {
-                members.named.extend(mark_ids);
+                members.certain.extend(mark_ids);
             } else {
                 members.doubtful.extend(mark_ids);
             }
@@ -138,45 +157,56 @@ impl Precedents<'_> {
 impl Pairing<'_> {
     /// Adds the commands that keep step.
     fn add_to(&self, members: &mut Members) {
+        // The kind is no part of the loop if not even a third of the steps can have a partner.
         if 3 * self.commands.len() < self.steps.len() {
             return;
         }
-        let series = self.commands[0].mark_ids[0].series;
-        let knows_traffic = self.precedents.knows_traffic(&self.seconds.widened(-MARGIN));
+        let series_id = self.commands[0].mark_ids[0].series;
+        let knows_traffic = self.precedents.knows_traffic(&self.window.widened(-MARGIN));
 
         // A new kind has no traffic to tell it from, so some steps may lack it.
-        let is_new = knows_traffic && self.precedents.past(series, self.seconds.begin).is_empty();
+        let is_new = knows_traffic && self.precedents.marks_before(series_id, self.window.begin).is_empty();
         if is_new && self.are_all_close() {
-            members.named.extend(self.mark_ids(0..self.commands.len()));
+            members.certain.extend(self.mark_ids(0..self.commands.len()));
             return;
         }
 
+        let rounds = self.find_rounds();
+        if rounds.is_empty() {
+            return;
+        }
+
+        // Traffic with the period of the loop keeps step too, but was there before.
+        let partners = self.mark_ids(partners_of(&rounds));
+        let usual = self.precedents.expected_traffic(series_id, &self.window);
+        let excess = self.precedents.count_during(series_id, &self.window) as f64 - usual;
+        if !knows_traffic || 2.0 * excess < self.precedents.activity.span(&partners).count as f64 {
+            members.doubtful_rows.push(partners);
+            return;
+        }
+
+        members
+            .certain
+            .extend(self.mark_ids(self.unambiguous_partners(&rounds)));
+        // The other commands are doubtful. If no step lacks a partner, only those near a step are.
+        let are_all_paired = rounds.iter().all(|round| round.partners.len() == self.steps.len());
+        let near = (0..self.commands.len())
+            .filter(|command| !are_all_paired || self.distance_to_nearest_step(*command) <= STATEMENT_GAP);
+        members.doubtful.extend(self.mark_ids(near).union(&partners));
+    }
+
+    /// Pairs the steps as often as possible, and then drops the last rounds until chance explains none.
+    fn find_rounds(&self) -> Vec<Round> {
         let mut rounds = Vec::new();
-        while rounds.len() < ROUNDS
-            && let Some(round) = self.next_round(&taken(&rounds))
+        while rounds.len() < ROUNDS_MAX
+            && let Some(round) = self.next_round(&partners_of(&rounds))
         {
             rounds.push(round);
         }
         while !rounds.is_empty() && !self.are_closer_than_chance(&rounds) {
             rounds.pop();
         }
-        if rounds.is_empty() {
-            return;
-        }
-
-        // Traffic with the period of the loop keeps step too, but was there before.
-        let partners = self.mark_ids(taken(&rounds));
-        let usual = self.precedents.expected(series, &self.seconds);
-        let excess = self.precedents.count_during(series, &self.seconds) as f64 - usual;
-        if !knows_traffic || 2.0 * excess < self.precedents.activity.span(&partners).count as f64 {
-            members.doubtful_rows.push(partners);
-            return;
-        }
-
-        members.named.extend(self.mark_ids(self.certain(&rounds)));
-        let is_whole = rounds.iter().all(|round| round.partners.len() == self.steps.len());
-        let near = (0..self.commands.len()).filter(|command| !is_whole || self.offset(*command) <= STATEMENT_GAP);
-        members.doubtful.extend(self.mark_ids(near).union(&partners));
+        rounds
     }
 
     fn mark_ids(&self, commands: impl IntoIterator<Item = usize>) -> MarkIds {
@@ -196,15 +226,17 @@ impl Pairing<'_> {
     }
 
     /// The time between a command and the nearest step.
-    fn offset(&self, command: usize) -> Millis {
+    fn distance_to_nearest_step(&self, command: usize) -> Millis {
         let distances = self.adjacent_steps(command).map(|step| self.distance(step, command));
         distances.min().unwrap_or_default()
     }
 
+    /// Whether there are many commands, and nearly all are much closer to a step than the steps are to each other.
     fn are_all_close(&self) -> bool {
-        let pace = self.seconds.widened(-MARGIN).duration() / self.steps.len() as Millis;
-        let close = (0..self.commands.len()).filter(|command| IN_STEP * self.offset(*command) < pace);
-        self.commands.len() >= MASS as usize && 10 * close.count() >= 9 * self.commands.len()
+        let pace = self.window.widened(-MARGIN).duration() / self.steps.len() as Millis;
+        let close =
+            (0..self.commands.len()).filter(|command| IN_STEP_FACTOR * self.distance_to_nearest_step(*command) < pace);
+        self.commands.len() >= SAMPLE_MIN && is_nearly_all(close.count() as u64, self.commands.len() as u64)
     }
 
     fn are_tied(&self, step: usize, command: usize) -> bool {
@@ -225,8 +257,8 @@ impl Pairing<'_> {
     }
 
     /// The nearest free command between a step and its neighbour on one side.
-    fn nearest(&self, step: usize, is_before: bool, taken: &BTreeSet<usize>) -> Option<usize> {
-        let earlier = |step: usize| match self.steps.get(step) {
+    fn nearest(&self, step: usize, side: Side, taken: &BTreeSet<usize>) -> Option<usize> {
+        let commands_before = |step: usize| match self.steps.get(step) {
             Some(step) => self
                 .commands
                 .partition_point(|command| command.span.first < step.span.first),
@@ -234,16 +266,22 @@ impl Pairing<'_> {
         };
         let fits = |command: &usize| !taken.contains(command) && self.are_tied(step, *command);
 
-        if is_before {
-            (step.checked_sub(1).map_or(0, earlier)..earlier(step)).rfind(fits)
-        } else {
-            (earlier(step)..earlier(step + 1)).find(fits)
+        match side {
+            Side::Before => {
+                let start = step.checked_sub(1).map_or(0, commands_before);
+                (start..commands_before(step)).rfind(fits)
+            }
+            Side::After => (commands_before(step)..commands_before(step + 1)).find(fits),
         }
     }
 
     /// The round of the side on which more steps have a command nearby, or else of the closer side.
     fn next_round(&self, taken: &BTreeSet<usize>) -> Option<Round> {
-        let sides = Vec::from_iter([false, true].into_iter().filter_map(|side| self.round(side, taken)));
+        let sides = Vec::from_iter(
+            [Side::After, Side::Before]
+                .into_iter()
+                .filter_map(|side| self.round(side, taken)),
+        );
         let closest = sides.iter().map(|round| round.distance).min()?;
         let close = sides
             .into_iter()
@@ -251,48 +289,49 @@ impl Pairing<'_> {
         close.max_by_key(|round| (round.partners.len(), -round.distance))
     }
 
-    fn round(&self, is_before: bool, taken: &BTreeSet<usize>) -> Option<Round> {
-        let pairs = (0..self.steps.len()).filter_map(|step| Some((step, self.nearest(step, is_before, taken)?)));
+    /// Pairs each step with its nearest free command on one side; `None` unless nearly all steps get one.
+    fn round(&self, side: Side, taken: &BTreeSet<usize>) -> Option<Round> {
+        let pairs = (0..self.steps.len()).filter_map(|step| Some((step, self.nearest(step, side, taken)?)));
         let mut partners = BTreeMap::from_iter(pairs);
 
         let mut distances = Vec::from_iter(partners.iter().map(|(step, command)| self.distance(*step, *command)));
         distances.sort_unstable();
         let distance = *distances.get(distances.len() / 2)?;
 
-        // A busy server delays some commands. But where steps can lack theirs, a distant one is rather of the traffic.
+        // A busy server delays some commands. But where steps can lack theirs, a distant one is more likely traffic.
         if partners.len() < self.steps.len() {
             partners.retain(|step, command| self.distance(*step, *command) <= max_distance(distance));
         }
-        if 10 * partners.len() < 9 * self.steps.len() {
+        if !is_nearly_all(partners.len() as u64, self.steps.len() as u64) {
             return None;
         }
         Some(Round {
-            is_before,
+            side,
             partners,
             distance,
         })
     }
 
-    /// The commands that no round has taken show how near traffic comes by chance.
+    /// Whether the partners of all rounds are much closer to their steps than chance explains. The other commands are the traffic.
     fn are_closer_than_chance(&self, rounds: &[Round]) -> bool {
-        let taken = taken(rounds);
+        let taken = partners_of(rounds);
         let others = (0..self.commands.len()).filter(|command| !taken.contains(command));
         let tied = others.filter(|command| self.adjacent_steps(*command).any(|step| self.are_tied(step, *command)));
-        let usual_gap = self.seconds.widened(-MARGIN).duration() / tied.count().max(1) as Millis;
-        rounds.iter().all(|round| IN_STEP * round.distance < usual_gap)
+        let usual_gap = self.window.widened(-MARGIN).duration() / tied.count().max(1) as Millis;
+        rounds.iter().all(|round| IN_STEP_FACTOR * round.distance < usual_gap)
     }
 
     /// The partners that are unambiguous: no other command fits their step about as well.
-    fn certain(&self, rounds: &[Round]) -> BTreeSet<usize> {
+    fn unambiguous_partners(&self, rounds: &[Round]) -> BTreeSet<usize> {
         let operation = self.precedents.activity.kind(self.commands[0].mark_ids[0]).operation;
         let are_children = self.tie == Tie::Reference && operation == Operation::Delete;
 
-        let taken = taken(rounds);
+        let taken = partners_of(rounds);
         let mut certain = taken.clone();
         for round in rounds {
             for (step, command) in &round.partners {
                 let next = |known: &BTreeSet<usize>, reach: Millis| {
-                    let next = self.nearest(*step, round.is_before, known);
+                    let next = self.nearest(*step, round.side, known);
                     next.filter(|next| self.distance(*step, *next) <= reach)
                 };
 
@@ -312,11 +351,11 @@ impl Pairing<'_> {
 
 /// How far a command can be from its step, given the median `distance` of such pairs.
 fn max_distance(distance: Millis) -> Millis {
-    IN_STEP * distance.max(1)
+    IN_STEP_FACTOR * distance.max(1)
 }
 
 /// The indexes of the commands that are partners in any of the rounds.
-fn taken(rounds: &[Round]) -> BTreeSet<usize> {
+fn partners_of(rounds: &[Round]) -> BTreeSet<usize> {
     let commands = rounds.iter().flat_map(|round| round.partners.values());
     commands.copied().collect()
 }

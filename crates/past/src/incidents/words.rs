@@ -12,7 +12,7 @@ use crate::kind::WHOLE;
 use crate::selector::holds_accounts_or_views;
 
 /// A summary names at most this many parts, and this many paths of each.
-const NAMED: usize = 3;
+const ITEMS_NAMED: usize = 3;
 /// A part names at most this many sessions.
 const SESSIONS_NAMED: usize = 8;
 
@@ -55,7 +55,7 @@ pub(super) fn parts(activity: &Activity<'_>, mark_ids: &MarkIds) -> Vec<Incident
                     .iter()
                     .filter(|kind| !holds_accounts_or_views(&kind.namespace))
                     .count() as u64,
-                // Every shard logs these.
+                // Every shard logs the same drop or rename.
                 Operation::Drop | Operation::Rename => 1,
                 _ => span.count,
             },
@@ -72,22 +72,22 @@ pub(super) fn parts(activity: &Activity<'_>, mark_ids: &MarkIds) -> Vec<Incident
 
 /// What happened, as a sentence.
 pub(crate) fn summary(parts: &[IncidentPart]) -> String {
-    let mut texts: Vec<String> = parts.iter().take(NAMED).map(described).collect();
-    if parts.len() > NAMED {
-        texts.push(format!("{} more", parts.len() - NAMED));
+    let mut texts: Vec<String> = parts.iter().take(ITEMS_NAMED).map(describe_part).collect();
+    if parts.len() > ITEMS_NAMED {
+        texts.push(format!("{} more", parts.len() - ITEMS_NAMED));
     }
     texts.join("; ")
 }
 
 /// A part in words, such as `300 updates of tier in shop.members without a session`.
-pub(crate) fn described(part: &IncidentPart) -> String {
+pub(crate) fn describe_part(part: &IncidentPart) -> String {
     let name = &part.namespace;
     let count = part.count;
-    let counted = |thing: &str| {
+    let count_of = |thing: &str| {
         let about = if part.is_estimate { "about " } else { "" };
         format!("{about}{count} {thing}{}", if count == 1 { "" } else { "s" })
     };
-    let by = match &Vec::from_iter(part.sessions.iter().map(String::as_str))[..] {
+    let author = match &Vec::from_iter(part.sessions.iter().map(String::as_str))[..] {
         ["none"] => "without a session",
         [session] if *session != "any" => "by one session",
         _ => "by several sessions",
@@ -98,29 +98,29 @@ pub(crate) fn described(part: &IncidentPart) -> String {
             format!(
                 "drop of the database {}, with {}",
                 name.trim_end_matches(".*"),
-                counted("collection")
+                count_of("collection")
             )
         }
         (Operation::Drop, _) => format!("drop of {name}"),
         (Operation::Rename, _) => format!("rename of {name}"),
-        (Operation::DropIndex, _) => format!("{} in {name}", counted("index drop")),
+        (Operation::DropIndex, _) => format!("{} in {name}", count_of("index drop")),
         (Operation::CreateIndex, _) => format!("new index in {name}"),
         (Operation::Create, _) => format!("creation of {name}"),
         (Operation::Modify, _) => format!("change of the options of {name}"),
         (Operation::Delete, _) if name.ends_with(".system.views") => {
             format!(
                 "drop of {} in {}",
-                counted("view"),
+                count_of("view"),
                 name.trim_end_matches(".system.views")
             )
         }
-        (Operation::Delete, _) => format!("{} in {name} {by}", counted("deletion")),
-        (Operation::Insert, _) => format!("{} in {name} {by}", counted("insert")),
-        (Operation::Update, None) => format!("{} in {name} {by}", counted("update")),
-        (Operation::Update, Some(WHOLE)) => format!("{} in {name} {by}", counted("replacement")),
+        (Operation::Delete, _) => format!("{} in {name} {author}", count_of("deletion")),
+        (Operation::Insert, _) => format!("{} in {name} {author}", count_of("insert")),
+        (Operation::Update, None) => format!("{} in {name} {author}", count_of("update")),
+        (Operation::Update, Some(WHOLE)) => format!("{} in {name} {author}", count_of("replacement")),
         (Operation::Update, Some(fields)) => {
-            let paths = readable::some_of(fields.split(',').take(NAMED), fields.split(',').count());
-            format!("{} of {paths} in {name} {by}", counted("update"))
+            let paths = readable::some_of(fields.split(',').take(ITEMS_NAMED), fields.split(',').count());
+            format!("{} of {paths} in {name} {author}", count_of("update"))
         }
     }
 }

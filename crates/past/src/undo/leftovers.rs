@@ -10,7 +10,7 @@ use headwater_protocol::undo::Selection;
 use super::Intent;
 use crate::activity::{Activity, Cause, Millis, PAUSE, millis};
 use crate::change_set::{ChangeSet, Writer};
-use crate::incidents::{Judgement, MASS, STATEMENT_GAP, described, summary};
+use crate::incidents::{Judgement, MASS_CHANGE, STATEMENT_GAP, describe_part, summary};
 use crate::kind::{Kind, WHOLE, are_related};
 use crate::replay::Event;
 
@@ -309,7 +309,7 @@ impl<'a> Leftovers<'a> {
         for (kind, repeats) in self.repeats.iter().filter(|(kind, _)| self.selected.contains_key(kind)) {
             if repeats.is_mixed {
                 let rate = repeats.earlier as f64 / observed as f64;
-                let threshold = MASS + (EXCESS * rate * PAUSE as f64) as u64;
+                let threshold = MASS_CHANGE + (EXCESS * rate * PAUSE as f64) as u64;
                 findings.uncertain += (rate * duration as f64).ceil() as u64;
                 if repeats.just_before >= threshold {
                     before += repeats.just_before;
@@ -324,8 +324,8 @@ impl<'a> Leftovers<'a> {
             if kind.operation != Operation::Insert && repeats.just_before > 0 {
                 before += repeats.earlier + repeats.just_before;
             }
-            let is_of_loop = kind.has_session && self.selected[kind] >= MASS;
-            if is_of_loop && repeats.just_after > 0 || repeats.just_after + repeats.soon >= MASS {
+            let is_of_loop = kind.has_session && self.selected[kind] >= MASS_CHANGE;
+            if is_of_loop && repeats.just_after > 0 || repeats.just_after + repeats.soon >= MASS_CHANGE {
                 after += repeats.just_after + repeats.soon + repeats.later;
             } else {
                 later += repeats.soon + repeats.later;
@@ -333,12 +333,12 @@ impl<'a> Leftovers<'a> {
         }
 
         let adjoining: u64 = self.expiring.values().map(|deletions| deletions.adjoining).sum();
-        if adjoining >= MASS {
+        if adjoining >= MASS_CHANGE {
             findings.left.push(format!(
                 "{adjoining} more deletions adjoin the incident; search a longer time, or exclude their rows"
             ));
         }
-        if before >= MASS {
+        if before >= MASS_CHANGE {
             findings.left.push(format!(
                 "{before} such changes came just before the incident; search with an earlier --since"
             ));
@@ -347,7 +347,7 @@ impl<'a> Leftovers<'a> {
             findings.left.push(format!(
                 "the incident went on, with {after} more changes; stop its cause, and search again, or exclude their rows"
             ));
-        } else if later >= MASS {
+        } else if later >= MASS_CHANGE {
             findings.warnings.push(format!(
                 "such changes were made again later, and are not selected: {later}"
             ));
@@ -368,7 +368,7 @@ impl<'a> Leftovers<'a> {
             if count == 0 || part.is_database {
                 return None;
             }
-            Some(described(&IncidentPart { count, ..part.clone() }))
+            Some(describe_part(&IncidentPart { count, ..part.clone() }))
         };
 
         // The warning names no id, since a minute of history is too little for a reliable one.

@@ -24,7 +24,7 @@ use super::leftovers::Findings;
 use super::plan::follow;
 use super::{Intent, NEARBY_SECONDS, Survey};
 use crate::activity::{Activity, Cause, Finding};
-use crate::incidents::{Judgement, MASS};
+use crate::incidents::{Judgement, MASS_CHANGE};
 use crate::journal::{Followed, Journal};
 use crate::kind::Kind;
 use crate::rows::rows;
@@ -279,7 +279,7 @@ fn score(histories: &[i64]) {
                 "damage is left with exit code 0",
             ),
             (
-                findings.left.is_empty() && damaged >= lost + MASS as usize,
+                findings.left.is_empty() && damaged >= lost + MASS_CHANGE as usize,
                 "the plan does not say what is left",
             ),
             (
