@@ -13,8 +13,8 @@ pub trait Network: Transport {
     /// The addresses of the other nodes.
     fn addresses(&self) -> &Addresses;
 
-    /// Says which node of which cluster the caller is, once it has joined.
-    fn at_home(&self, cluster: &str, node: u64);
+    /// Tells the transport the cluster and the number of this node, once it has joined.
+    fn set_identity(&self, cluster: &str, node: u64);
 }
 
 /// Addresses by node number. Clones share the same maps.

@@ -42,10 +42,10 @@ pub fn apply(state: &mut State, command: &Command) -> Response {
 
 /// Like [`apply()`]. If the command leaves an entry in the trash, the entry names the user `by`.
 fn apply_by(state: &mut State, command: &Command, by: Option<&Requester>) -> Response {
-    let answer = trash::guarded(state, command, by).unwrap_or_else(|rejection| rejection);
+    let answer = trash::carry_out_and_trash(state, command, by).unwrap_or_else(|rejection| rejection);
     if !answer.is_refused() {
-        integrity::follow(state, command);
-        audit::follow(state, command);
+        integrity::after_command(state, command);
+        audit::after_command(state, command);
     }
     answer
 }

@@ -47,10 +47,11 @@ pub struct RaftFigures {
 /// How long a command is offered to one leader after another: enough for several elections.
 const FORWARD_PATIENCE: Duration = Duration::from_secs(10);
 /// How long one leader may take to answer a forwarded command, before a leader is looked for again.
-const FORWARD_ANSWER: Duration = Duration::from_secs(4);
+const FORWARD_ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// A leader that a majority has not answered for so long counts as none, in milliseconds: the others may have elected
 /// another one by now.
 const PARTITIONED_MS: u64 = 3_000;
+/// The pause before a command is offered again.
 const FORWARD_PAUSE: Duration = Duration::from_millis(50);
 
 impl Control {
@@ -138,7 +139,7 @@ impl Control {
                 other => return other.map(|(response, _)| response),
             };
             if let Some(leader) = leader {
-                match timeout(FORWARD_ANSWER, self.members.forward(leader, &command)).await {
+                match timeout(FORWARD_ANSWER_TIMEOUT, self.members.forward(leader, &command)).await {
                     Ok(Ok(SubmitAnswer::Done(response, index))) => {
                         // The caller wants to see the effect in the state of this node.
                         let _ = timeout_at(deadline, self.wait_until_applied(index)).await;
@@ -160,7 +161,8 @@ impl Control {
     /// that therefore never learns who leads. The command must be harmless to repeat, since the outcome is not reported.
     pub async fn offer_to_voters(&self, command: &Command) {
         for voter in self.voters().into_iter().filter(|voter| *voter != self.node) {
-            if let Ok(Ok(SubmitAnswer::Done(..))) = timeout(FORWARD_ANSWER, self.members.forward(voter, command)).await
+            if let Ok(Ok(SubmitAnswer::Done(..))) =
+                timeout(FORWARD_ANSWER_TIMEOUT, self.members.forward(voter, command)).await
             {
                 return;
             }

@@ -125,7 +125,7 @@ impl Network for DaemonWire {
         &self.addresses
     }
 
-    fn at_home(&self, cluster: &str, node: u64) {
+    fn set_identity(&self, cluster: &str, node: u64) {
         // This cannot fail: a process starts its daemon once.
         let _ = self.home.set((cluster.to_owned(), node));
     }

@@ -45,14 +45,14 @@ fn forget_oldest(state: &mut State) {
             .audit
             .iter()
             .filter(|(_, entry)| counts_as_read(entry) == of_reads);
-        if let Some(number) = surplus(entries.collect(), limit, state.level) {
+        if let Some(number) = entry_to_evict(entries.collect(), limit, state.level) {
             state.audit.remove(&number);
         }
     }
 }
 
 /// The entry that has to go if there are more than `kept`.
-fn surplus(mut entries: Vec<(&u64, &AuditEntry)>, kept: usize, level: Level) -> Option<u64> {
+fn entry_to_evict(mut entries: Vec<(&u64, &AuditEntry)>, kept: usize, level: Level) -> Option<u64> {
     let (oldest, _) = entries.iter().nth_back(kept)?;
     if !level.has(Feature::DeploymentShares) {
         return Some(**oldest);
@@ -99,8 +99,8 @@ pub(crate) fn end(
     Ok(Response::Done)
 }
 
-/// When a restore ends, this becomes the outcome of the action that began it.
-pub(crate) fn follow(state: &mut State, command: &Command) {
+/// When a restore ends, its result becomes the outcome of the audit entry that began it.
+pub(crate) fn after_command(state: &mut State, command: &Command) {
     let id = match command {
         Command::UpdateRestore { id, .. } | Command::CancelRestore { id, .. } => id,
         Command::Follow(FollowCommand::Report { id, .. }) => id,

@@ -1,4 +1,4 @@
-//! The steps with a balancer, as its agent reports them.
+//! An agent stops the balancer of a sharded cluster for a checkpoint, and later restores its mode. It reports each step.
 
 use headwater_model::{DeploymentName, limits};
 

@@ -1,4 +1,8 @@
-//! The steps of a checkpoint.
+//! The steps of a checkpoint, which takes snapshots of all members of a sharded cluster at one cluster time.
+//!
+//! After `open`, each member reports a no-op (`record_noop`). The latest of them is the checkpoint time, at which each member
+//! reports an image (`record_image`). The last image either *seals* the checkpoint, which turns the images into snapshots, or
+//! causes another attempt, because an operation across shards was running.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +11,7 @@ use headwater_model::{DeploymentName, Epoch, Feature, ReplicaSetId, SnapshotId, 
 use super::replica_sets::{self, check_epoch, check_image, check_incarnation};
 use super::{integrity, snapshots};
 use crate::plan::expiry_time;
-use crate::queries::checkpoints::{open_of, ready, sharded_members};
+use crate::queries::checkpoints::{open_of, ready_members, sharded_members};
 use crate::queries::deployments;
 use crate::records::checkpoints::{BalancerState, Checkpoint, Checkpoints, MemberImage, Outcome, Part};
 use crate::records::response::{Answer, RejectionKind, Response};
@@ -15,7 +19,7 @@ use crate::records::snapshots::{DEMAND, Snapshot};
 use crate::state::State;
 use crate::text::shorten;
 
-/// Removes the snapshots that belong together with this one, and their checkpoint.
+/// Removes a snapshot. If it is part of a checkpoint, that goes too, with the snapshots of the other members.
 pub(crate) fn remove_together(state: &mut State, set: &ReplicaSetId, id: &SnapshotId) {
     for key in sharded_members(state, set, id) {
         state.snapshots.remove(&key);
@@ -50,7 +54,7 @@ pub(crate) fn open(state: &mut State, name: &DeploymentName, id: &SnapshotId, re
         return Err(Response::refused(RejectionKind::Conflict, message));
     }
 
-    let members = ready(state, name).map_err(|reason| Response::refused(RejectionKind::NotReady, reason))?;
+    let members = ready_members(state, name).map_err(|reason| Response::refused(RejectionKind::NotReady, reason))?;
     let part = |(set, incarnation)| {
         let part = Part {
             incarnation,

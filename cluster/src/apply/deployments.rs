@@ -89,7 +89,7 @@ fn add_again(known: &Deployment, name: &DeploymentName, uri: &str, interval_s: u
 
 pub(crate) fn set_filter(state: &mut State, name: &DeploymentName, filter: &NamespaceFilter) -> Answer {
     let deployment = find(state, name)?;
-    // An empty filter stays recorded after another one, since agents must announce it to the heads.
+    // An empty filter is recorded only if it replaces a filter, since agents must then announce the change to the heads.
     if deployment.filter.is_some() || !filter.is_empty() {
         deployment.filter = Some(filter.clone());
     }

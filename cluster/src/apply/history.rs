@@ -1,4 +1,6 @@
 //! Markers are issued, and disagreements with a store begin and end.
+//!
+//! `records/history.rs` explains both terms.
 
 use headwater_model::limits;
 

@@ -197,7 +197,7 @@ pub(super) fn forget_snapshot(state: &mut State, set: &ReplicaSetId, id: &Snapsh
 
 /// Updates the known damage after other commands: a snapshot from a damaged head is damaged too, until a check finds
 /// otherwise; damage of a removed snapshot no longer matters.
-pub(crate) fn follow(state: &mut State, command: &Command) {
+pub(crate) fn after_command(state: &mut State, command: &Command) {
     match command {
         Command::CompleteSnapshot { set, id, .. } => record_head_image(state, set, id),
         Command::DropSnapshot { set, id } | Command::ExpireSnapshot { set, id, .. } => forget_snapshot(state, set, id),

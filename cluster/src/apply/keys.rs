@@ -71,8 +71,10 @@ pub(crate) fn remove(state: &mut State, id: &str) -> Answer {
     Ok(Response::Done)
 }
 
-/// A revocation must never fail, so the oldest one makes room. Keys from files have their own limit: they come back by
-/// accident, and a script that creates a key for each job must not push them out.
+/// Remembers a revoked key, so that it cannot be added again.
+///
+/// A revocation must never fail, so the oldest record makes room. Keys from files have their own limit: an old file easily brings
+/// one back by accident, and a script that creates and revokes a key for each job must not push their records out.
 fn remember_revoked(state: &mut State, key: Key) {
     let is_from_file = state.key_files.keys().any(|(_, name)| *name == key.name);
     let last_number = state.revoked_keys.values().map(|revoked| revoked.number).max();
@@ -99,6 +101,7 @@ fn remember_revoked(state: &mut State, key: Key) {
     state.revoked_keys.insert(key.hash, revoked);
 }
 
+/// Records the key that a node has read from a key file. A new key replaces the one that the file had before.
 pub(crate) fn supply(state: &mut State, supplied: &SuppliedKey) -> Answer {
     nodes::find(state, supplied.node)?;
 

@@ -31,6 +31,7 @@ pub(crate) fn begin(state: &mut State, cluster: &str, nodes: &BTreeMap<NodeId, S
     Ok(Response::Done)
 }
 
+/// Adds a node. Its random `token` identifies a repeated request; 0 is reserved for the nodes that began the cluster.
 pub(crate) fn add(state: &mut State, token: u64, address: &str) -> Answer {
     check_address(address)?;
     if let Some((id, _)) = state.nodes.iter().find(|(_, node)| node.token == token && token != 0) {
@@ -55,6 +56,7 @@ pub(crate) fn add(state: &mut State, token: u64, address: &str) -> Answer {
     Ok(Response::NodeAdded { id })
 }
 
+/// Registers a process of a node. `start` is the random number of that process, which identifies a repeated request.
 pub(crate) fn start(state: &mut State, node: NodeId, start: u64, address: &str) -> Answer {
     check_address(address)?;
     let floor = state.last_epoch;

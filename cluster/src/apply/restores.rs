@@ -257,7 +257,7 @@ pub(crate) fn cancel(state: &mut State, id: u64, ended_ms: Option<i64>) -> Answe
             restore.cursor_json.clear();
             Ok(Response::Done)
         }
-        // This ends its alert.
+        // A failed follower can be cancelled, which ends its alert.
         RestoreState::Failed if restore.following.is_some() => {
             restore.state = RestoreState::Cancelled;
             Ok(Response::Done)

@@ -48,6 +48,7 @@ pub(crate) fn expire(state: &mut State, set: &ReplicaSetId, id: &SnapshotId, epo
     Err(Response::refused(RejectionKind::OutOfOrder, message))
 }
 
+/// Lets the oplog up to `keep_after` expire.
 pub(crate) fn trim(
     state: &mut State,
     set: &ReplicaSetId,
@@ -89,6 +90,7 @@ pub(crate) fn trim(
     Ok(Response::Done)
 }
 
+/// Lets a range in the middle of the oplog expire, and records it as a gap.
 pub(crate) fn trim_between(
     state: &mut State,
     set: &ReplicaSetId,

@@ -47,7 +47,7 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
     }
 
     if let Some(interval_s) = interval_s {
-        // The grid is computed again: that of the longer interval may begin hours from now.
+        // The timetable is computed from scratch: under the former interval, the next snapshot may be hours away.
         let reference = deployment.schedule.timetable.reference.clone();
         let timetable = Timetable::changed(None, interval_s, reference, deployment.created_ms);
         deployment.schedule.timetable = timetable.map_err(schedules::rejection)?;
@@ -57,6 +57,8 @@ pub(crate) fn set(state: &mut State, name: &DeploymentName, found: &Sharding, in
     Ok(Response::Done)
 }
 
+/// Accepts a source with another cluster id only if it looks like a restore of the known cluster.
+///
 /// A restored cluster has a new id, and the names of the old one. Each member begins its new incarnation when its own stream
 /// shows the change.
 fn require_restored(name: &DeploymentName, known: &Sharding, found: &Sharding, level: Level) -> Result<(), Response> {

@@ -16,13 +16,13 @@ use crate::state::State;
 
 /// A snapshot may pass its expiry in the trash, and would vanish seconds after its return. It gets a day, in which the user
 /// can restore it or mark it to be kept.
-const RETURNED_STAYS_MS: i64 = 86_400_000;
+const GRACE_AFTER_RESTORE_MS: i64 = 86_400_000;
 
 const MAKE_ROOM: &str = "wait until some expire, or choose one from `headwater trash list`, and run \
                          `headwater trash purge ID --cluster-key FILE` with cluster.key from a daemon's directory";
 
 /// Carries out any command, and puts what it makes unrestorable into the trash.
-pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requester>) -> Answer {
+pub(super) fn carry_out_and_trash(state: &mut State, command: &Command, by: Option<&Requester>) -> Answer {
     let entry = entry_for(state, command, by);
     if let Some(entry) = &entry {
         check_room(state, &entry.name)?;
@@ -42,7 +42,7 @@ pub(super) fn guarded(state: &mut State, command: &Command, by: Option<&Requeste
         state.trash.insert(state.deletions.last_id, entry);
     }
     if let Some((directory, pieces)) = erased {
-        erase(state, directory, &pieces);
+        schedule_erasure(state, directory, &pieces);
     }
     Ok(answer)
 }
@@ -70,7 +70,7 @@ pub(super) fn carry_out(state: &mut State, command: &TrashCommand) -> Answer {
         TrashCommand::Requested { by, command } => return Ok(super::apply_by(state, command, Some(by))),
         TrashCommand::Restore { id, name, now_ms } => restore(state, *id, name.as_ref(), *now_ms)?,
         TrashCommand::Purge { id } => purge(state, *id)?,
-        TrashCommand::Age(span) => age(state, *span)?,
+        TrashCommand::Age(span) => count_down(state, *span)?,
         TrashCommand::SetDelay { seconds } => set_delay(state, *seconds),
         TrashCommand::Rewrap { id, key } => return rewrap(state, *id, key),
         TrashCommand::Erased { directory } => _ = state.deletions.erasing.remove(directory),
@@ -96,7 +96,7 @@ fn restore(state: &mut State, id: u64, new_name: Option<&DeploymentName>, now_ms
     }
 
     let name = new_name.unwrap_or(&entry.name);
-    let min_expiry_ms = Some(expiry_time::start_of_period_ms(state, now_ms).saturating_add(RETURNED_STAYS_MS));
+    let min_expiry_ms = Some(expiry_time::start_of_period_ms(state, now_ms).saturating_add(GRACE_AFTER_RESTORE_MS));
 
     match entry.item {
         Item::Deployment(pieces) => {
@@ -227,7 +227,7 @@ fn finish(state: &mut State, id: u64) {
     state.trash.remove(&id);
 
     match entry.item {
-        Item::Deployment(pieces) => erase(state, entry.directory, &pieces),
+        Item::Deployment(pieces) => schedule_erasure(state, entry.directory, &pieces),
         Item::Snapshot { id, .. } => {
             for set in state.sets_of(&entry.name).cloned().collect::<Vec<_>>() {
                 integrity::forget_snapshot(state, &set, &id);
@@ -237,7 +237,8 @@ fn finish(state: &mut State, id: u64) {
     }
 }
 
-fn erase(state: &mut State, directory: DeploymentName, pieces: &[CatalogEntry]) {
+/// Forgets a removed deployment for good, and records which of its objects the leader has to delete from the store.
+fn schedule_erasure(state: &mut State, directory: DeploymentName, pieces: &[CatalogEntry]) {
     state.trash.retain(|_, entry| entry.directory != directory);
     for piece in pieces {
         if let CatalogEntry::ReplicaSet { set, record } = piece {
@@ -251,7 +252,8 @@ fn erase(state: &mut State, directory: DeploymentName, pieces: &[CatalogEntry]) 
     }
 }
 
-fn age(state: &mut State, span: Span) -> Result<(), Response> {
+/// Subtracts the time that the leader has measured from all waits, and makes the deletions final whose wait is over.
+fn count_down(state: &mut State, span: Span) -> Result<(), Response> {
     let deletions = &mut state.deletions;
     if span.round != deletions.round {
         return Err(Response::refused(RejectionKind::Stale, "this time was counted already"));
@@ -282,6 +284,7 @@ fn age(state: &mut State, span: Span) -> Result<(), Response> {
     Ok(())
 }
 
+/// Sets the deletion delay. A higher one applies at once, and a lower one only after the present delay has passed.
 fn set_delay(state: &mut State, seconds: u64) {
     let deletions = &mut state.deletions;
     if Some(seconds) >= deletions.delay_s {

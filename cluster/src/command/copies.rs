@@ -11,7 +11,7 @@ use crate::records::copies::Reach;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "each variant describes its fields")]
 pub enum CopyCommand {
-    /// Sets which copies there are. A copy keeps its record as long as its name and its store.
+    /// Sets which copies there are. A copy keeps its record as long as its name and its store stay the same.
     Configure {
         /// The store and the interval of each, by name.
         copies: BTreeMap<String, (String, u64)>,
@@ -22,6 +22,7 @@ pub enum CopyCommand {
     /// Records whether the store of a copy can be used.
     SetProblem {
         copy: String,
+        /// Since when, in milliseconds since 1970, and why it cannot be used; `None` if it can.
         problem: Option<(i64, String)>,
     },
     /// Records what a copy has of a replica set; `None` once it has left the copy.

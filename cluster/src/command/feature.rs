@@ -6,8 +6,8 @@ use super::Command;
 use super::trash::TrashCommand;
 
 impl Command {
-    /// The newest feature that a daemon needs to read this command. One that came after format 2 has a line here. Without
-    /// format 2, the commands that format 1 can hold are readable too.
+    /// The newest feature that a daemon needs to read this command. Every command or field that is newer than format 2 needs an
+    /// arm here. The others return `Format2`, although `levels::allows` also accepts them without it if format 1 can hold them.
     pub(crate) fn feature(&self) -> Feature {
         match self {
             Command::Trash(TrashCommand::Requested { command, .. }) => {

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | read its mode | the agent of the config servers | [`BalancerStep::Found`]: the mode, *before* any change |
 //! | stop it | the same | [`BalancerStep::Stopped`]: the checkpoint goes on |
-//! | it cannot be stopped | the same, or the leader after [`PATIENCE_MS`] | [`BalancerStep::Failed`]: it is marked |
+//! | it cannot be stopped | the same, or the leader after [`PATIENCE_MS`] | [`BalancerStep::Failed`]: it goes on in doubt |
 //! | put it back | the same, once no checkpoint needs it stopped | [`BalancerStep::PutBack`]: no mode is left |
 //!
 //! The mode to restore is part of the deployment. So it is restored after every checkpoint, complete or failed, also if
@@ -51,7 +51,7 @@ pub fn wanted(state: &State, set: &ReplicaSetId) -> Option<(u64, Wanted)> {
 }
 
 /// The report that the leader submits if a balancer is not stopped in time: the checkpoint goes on without that.
-pub(crate) fn late(balancer: &Balancer, id: &SnapshotId) -> (u64, BalancerStep) {
+pub(crate) fn timeout_report(balancer: &Balancer, id: &SnapshotId) -> (u64, BalancerStep) {
     let reason = format!("it was not stopped within {} s for checkpoint {id}", PATIENCE_MS / 1000);
     (balancer.step, BalancerStep::Failed(reason))
 }

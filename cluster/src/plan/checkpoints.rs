@@ -5,7 +5,7 @@ use headwater_model::{DeploymentName, SnapshotId, limits};
 
 use super::balancer;
 use crate::command::Command;
-use crate::queries::checkpoints::{open_of, ready};
+use crate::queries::checkpoints::{open_of, ready_members};
 use crate::records::checkpoints::{Checkpoint, Part, Stage};
 use crate::state::State;
 use crate::times::is_misdated;
@@ -37,7 +37,7 @@ pub fn plan(
         let is_due = last_ms
             .is_none_or(|last| is_misdated(last, now_ms) || deployment.schedule.timetable.next_after(last) <= now_ms);
         if is_due
-            && ready(state, name).is_ok()
+            && ready_members(state, name).is_ok()
             && let Some(id) = new_id()
         {
             commands.push(Command::OpenCheckpoint {
@@ -58,7 +58,7 @@ fn next_step(
     checkpoint: &Checkpoint,
     stage_ms: i64,
 ) -> Option<Command> {
-    if let Some(why) = expired_or_impossible(state, name, checkpoint, stage_ms) {
+    if let Some(why) = failure_reason(state, name, checkpoint, stage_ms) {
         return Some(Command::FailCheckpoint {
             name: name.clone(),
             id: id.clone(),
@@ -73,7 +73,7 @@ fn next_step(
             attempt,
         }),
         Stage::Balancer if stage_ms >= balancer::PATIENCE_MS => {
-            let (step, outcome) = balancer::late(&state.deployments.get(name)?.balancer, id);
+            let (step, outcome) = balancer::timeout_report(&state.deployments.get(name)?.balancer, id);
             Some(Command::ReportBalancer {
                 name: name.clone(),
                 step,
@@ -92,13 +92,8 @@ fn retry_delay_ms(attempt: u32) -> i64 {
 }
 
 /// Why an open checkpoint can never be completed; `None` as long as it can.
-fn expired_or_impossible(
-    state: &State,
-    name: &DeploymentName,
-    checkpoint: &Checkpoint,
-    stage_ms: i64,
-) -> Option<String> {
-    let members = match ready(state, name) {
+fn failure_reason(state: &State, name: &DeploymentName, checkpoint: &Checkpoint, stage_ms: i64) -> Option<String> {
+    let members = match ready_members(state, name) {
         Err(reason) => return Some(reason),
         Ok(members) => members,
     };

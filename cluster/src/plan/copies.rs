@@ -16,11 +16,11 @@ pub fn unknown_to<'a>(state: &'a State, leader: &'a CopySettings) -> impl Iterat
     let unknown = state
         .copies
         .iter()
-        .filter(|(name, copy)| !has(leader, name, &copy.store));
+        .filter(|(name, copy)| !has_copy(leader, name, &copy.store));
     unknown.map(|(name, _)| name)
 }
 
-fn has(settings: &CopySettings, name: &str, store: &str) -> bool {
+fn has_copy(settings: &CopySettings, name: &str, store: &str) -> bool {
     settings.get(name).is_some_and(|(own, _)| own == store)
 }
 
@@ -36,7 +36,11 @@ pub fn configure(
     let mut commands = Vec::new();
     let mut copies = own.clone();
 
-    for (name, copy) in state.copies.iter().filter(|(name, copy)| !has(own, name, &copy.store)) {
+    for (name, copy) in state
+        .copies
+        .iter()
+        .filter(|(name, copy)| !has_copy(own, name, &copy.store))
+    {
         let store = &copy.store;
         let Some(reason) = reason_to_keep(others, name, store) else {
             // The alert comes first, so that a crash cannot end the copy in silence.
@@ -78,7 +82,7 @@ pub fn configure(
 fn reason_to_keep(others: &BTreeMap<NodeId, Option<CopySettings>>, name: &str, store: &str) -> Option<String> {
     for (node, settings) in others {
         if let Some(settings) = settings
-            && has(settings, name, store)
+            && has_copy(settings, name, store)
         {
             return Some(format!(
                 "node {node} has it. Give every daemon the same list; `headwater doctor` compares them"

@@ -51,7 +51,8 @@ pub fn plan(state: &State, elapsed: Duration, clock_ms: i64) -> Option<Command> 
     };
 
     let to_ms = limit_ms.min(clock_ms);
-    (Some(to_ms) > from_ms).then_some(Command::SetExpiryTime { from_ms, to_ms })
+    let moves_forward = from_ms.is_none_or(|from_ms| to_ms > from_ms);
+    moves_forward.then_some(Command::SetExpiryTime { from_ms, to_ms })
 }
 
 fn newest_backup_ms(state: &State) -> Option<i64> {

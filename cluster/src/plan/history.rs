@@ -1,4 +1,8 @@
 //! Decides whether the control state and a store share one history, and says what to do if they do not.
+//!
+//! The cluster writes *markers* into a store, each with a rising number and a random token, and remembers them. If the store has
+//! acknowledged marker 7 and now lists only 6, the store was set back. If it lists an 8 that was never issued, or a 7 with
+//! another token, the control state was set back, or a clone of the cluster has written there.
 
 use headwater_model::BackupState;
 

@@ -1,6 +1,7 @@
 //! Whether the key in a file of a node is newer or older than the key that the cluster has.
 //!
-//! A key has no date, so only sequence can tell: a file is newer if it has had the present key before.
+//! A key has no date, so only the order of events can tell. Suppose that the cluster has key A, and a node supplies B. If that
+//! node's file had A before, a user has replaced it, and B is new. If only the files of other nodes had A, B is outdated.
 
 use headwater_model::Feature;
 
@@ -41,6 +42,7 @@ pub(crate) fn judge(state: &State, supplied: &SuppliedKey) -> Verdict {
         return Verdict::New { replaces: None };
     };
 
+    // The holders are the nodes whose file has had the present key.
     let holders: Vec<_> = state
         .key_files
         .iter()

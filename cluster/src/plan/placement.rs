@@ -52,7 +52,11 @@ impl Default for NodeTimeouts {
 }
 
 /// The nodes that may own replica sets, each with how many it owns.
-fn eligible(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> BTreeMap<NodeId, usize> {
+fn load_of_eligible_nodes(
+    state: &State,
+    nodes: &BTreeMap<NodeId, NodeHealth>,
+    timeouts: NodeTimeouts,
+) -> BTreeMap<NodeId, usize> {
     let fit = state.nodes.iter().filter(|(id, node)| {
         let seen = nodes.get(id);
         !node.draining && seen.is_some_and(|health| !health.leaving && !health.is_lost(timeouts))
@@ -66,7 +70,7 @@ fn eligible(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeT
 
 /// The node that should own a new replica set: the one that owns the fewest.
 pub fn choose(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Option<NodeId> {
-    least_loaded(&eligible(state, nodes, timeouts))
+    least_loaded(&load_of_eligible_nodes(state, nodes, timeouts))
 }
 
 fn least_loaded(load: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
@@ -75,7 +79,7 @@ fn least_loaded(load: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
 
 /// The commands that move every replica set to a node that can own it.
 pub fn plan(state: &State, nodes: &BTreeMap<NodeId, NodeHealth>, timeouts: NodeTimeouts) -> Vec<Command> {
-    let mut load = eligible(state, nodes, timeouts);
+    let mut load = load_of_eligible_nodes(state, nodes, timeouts);
     let mut moves = Vec::new();
     for (id, set) in &state.replica_sets {
         if load.contains_key(&set.node) {

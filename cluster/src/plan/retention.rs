@@ -53,20 +53,22 @@ pub fn has_image(state: &State, set: &ReplicaSetId, incarnation: Incarnation, na
 }
 
 /// The complete snapshots of a replica set, as the policy needs them.
-fn completed<'a>(
+fn completed_snapshots<'a>(
     state: &State,
     set: &ReplicaSetId,
-    rules: Level,
+    level: Level,
     snapshots: impl Iterator<Item = (&'a SnapshotId, &'a Snapshot)>,
 ) -> Vec<CompletedSnapshot> {
+    // The last position that a restore can reach from an image: the start of the next gap in the oplog.
     let leads_to = |image: &ImageRef| {
-        if !rules.has(Feature::RetentionByReach) {
+        if !level.has(Feature::RetentionByReach) {
             return None;
         }
 
         let gap = oplog_gaps(state, set, image.incarnation).find(|(_, until)| image.replay_from < *until);
         let end = gap.map_or(Optime::LAST, |(after, _)| after);
-        let is_stored = oplog_floor(state, set, image.incarnation) <= Some(image.replay_from) && image.at <= end;
+        let floor = oplog_floor(state, set, image.incarnation);
+        let is_stored = floor.is_none_or(|floor| floor <= image.replay_from) && image.at <= end;
         Some(if is_stored { end } else { image.at })
     };
 
@@ -88,7 +90,7 @@ fn completed<'a>(
 }
 
 /// The snapshots that a replica set would have without the deletions in the trash.
-fn before_deletions(state: &State, set: &ReplicaSetId, rules: Level) -> Vec<CompletedSnapshot> {
+fn snapshots_before_deletions(state: &State, set: &ReplicaSetId, level: Level) -> Vec<CompletedSnapshot> {
     let mut all: BTreeMap<_, _> = state
         .stored_snapshots(set)
         .map(|(id, snapshot)| (id, snapshot.clone()))
@@ -100,11 +102,11 @@ fn before_deletions(state: &State, set: &ReplicaSetId, rules: Level) -> Vec<Comp
             snapshot.extend(*keep, *expires_ms);
         }
     }
-    completed(state, set, rules, all.iter().map(|(id, snapshot)| (*id, snapshot)))
+    completed_snapshots(state, set, level, all.iter().map(|(id, snapshot)| (*id, snapshot)))
 }
 
 /// What the planner needs of a replica set, by the rules of a feature level. The head of a removed shard follows no source.
-fn inputs_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<RetentionInputs> {
+fn inputs_of(state: &State, set: &ReplicaSetId, level: Level) -> Option<RetentionInputs> {
     let record = state.replica_sets.get(set)?;
     let deployment = state.deployments.get(set.deployment())?;
     let is_removed = sharding::member_of(state, set).is_some_and(|member| member.removed);
@@ -125,7 +127,7 @@ fn inputs_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<Retentio
         follows: deployment.active && !is_removed,
     };
 
-    if rules.has(Feature::RetentionByReach) {
+    if level.has(Feature::RetentionByReach) {
         let ended = (1..record.incarnation.0).map(Incarnation);
         backup.ended = ended.filter(|ended| !is_expired(state, set, *ended)).collect();
         let images = state
@@ -138,36 +140,38 @@ fn inputs_of(state: &State, set: &ReplicaSetId, rules: Level) -> Option<Retentio
 
 /// The retention plan of a replica set; `None` if the replica set is not known.
 pub fn plan(state: &State, set: &ReplicaSetId, now_ms: i64) -> Option<RetentionPlan> {
-    plan_by(state, set, Level::OWN, now_ms)
+    plan_at_level(state, set, Level::OWN, now_ms)
 }
 
 /// The plan by the rules of a feature level. The rules of a later level only keep more. A command is decided by the rules of the
 /// cluster's level, since older daemons must come to the same result.
-fn plan_by(state: &State, set: &ReplicaSetId, rules: Level, now_ms: i64) -> Option<RetentionPlan> {
-    let backup = inputs_of(state, set, rules)?;
+fn plan_at_level(state: &State, set: &ReplicaSetId, level: Level, now_ms: i64) -> Option<RetentionPlan> {
+    let backup = inputs_of(state, set, level)?;
     let deployment = state.deployments.get(set.deployment())?;
     let window_hours = deployment.schedule.retention.point_in_time_window_hours;
     let holds: Vec<RetainedPeriod> = holds::active(state, set.deployment())
         .map(|(_, hold)| hold.retained_period())
         .collect();
-    let listed = completed(
+    let listed = completed_snapshots(
         state,
         set,
-        rules,
+        level,
         state.snapshots_of(set).map(|((_, id), snapshot)| (id, snapshot)),
     );
     let mut plan = retention_policy::plan(&backup, window_hours, &listed, &holds, now_ms);
 
+    // Deletions in the trash can be taken back, so whatever a plan without them would keep stays too.
     if state.trashed_of(set.deployment()).next().is_some() {
         let holds: Vec<RetainedPeriod> = state
             .binding_holds(set.deployment())
             .map(|hold| hold.retained_period())
             .collect();
         let window_hours = state.longest_window(set.deployment());
-        let all = before_deletions(state, set, rules);
+        let all = snapshots_before_deletions(state, set, level);
         plan.keep_for_trash(&retention_policy::plan(&backup, window_hours, &all, &holds, now_ms));
     }
 
+    // A snapshot also stays while a second copy waits for it.
     let awaited = plan
         .dropped
         .extract_if(.., |id| copies::awaits_snapshot(state, set, id, now_ms));
@@ -228,13 +232,11 @@ pub fn is_over(state: &State, set: &ReplicaSetId, incarnation: Incarnation, tip:
             })
     });
 
-    incarnation < record.incarnation
-        && !is_held
-        && copies::awaits_oplog(state, set, incarnation, now_ms).is_none_or(|after| after >= tip)
-        && record.phase == Phase::Complete
-        && has_snapshot
-        && i64::from(tip.ts.seconds()) * 1000 < today_ms.saturating_sub(window_ms)
-        && used(state, set).all(|image| image.incarnation != incarnation)
+    let is_superseded = incarnation < record.incarnation && record.phase == Phase::Complete && has_snapshot;
+    let is_before_window = i64::from(tip.ts.seconds()) * 1000 < today_ms.saturating_sub(window_ms);
+    let is_copied = copies::awaits_oplog(state, set, incarnation, now_ms).is_none_or(|after| after >= tip);
+    let is_in_use = used(state, set).any(|image| image.incarnation == incarnation);
+    is_superseded && is_before_window && is_copied && !is_held && !is_in_use
 }
 
 /// The position up to which the oplog of an incarnation has expired; `None` if none has.
@@ -292,7 +294,9 @@ pub fn check_usable(state: &State, set: &ReplicaSetId, image: &ImageRef, until: 
     let floor = oplog_floor(state, set, image.incarnation);
     let is_before_floor = floor.is_some_and(|floor| image.at < floor);
     let mut gaps = oplog_gaps(state, set, image.incarnation);
-    if until > image.at.ts && (is_before_floor || gaps.any(|(after, end)| image.at < end && after.ts < until)) {
+    let crosses_gap = gaps.any(|(after, end)| image.at < end && after.ts < until);
+    let needs_oplog = until > image.at.ts;
+    if needs_oplog && (is_before_floor || crosses_gap) {
         let message = format!(
             "the oplog of {set} after {} was removed; choose another point in time",
             image.at
@@ -308,12 +312,12 @@ pub(crate) fn plan_member_retention(
     state: &State,
     set: &ReplicaSetId,
     id: &SnapshotId,
-    rules: Level,
+    level: Level,
     now_ms: i64,
 ) -> RetentionPlan {
     let mut member_plan = RetentionPlan::default();
     for (member, _) in checkpoints::sharded_members(state, set, id) {
-        member_plan = plan_by(state, &member, rules, now_ms).unwrap_or_default();
+        member_plan = plan_at_level(state, &member, level, now_ms).unwrap_or_default();
         if !member_plan.dropped.contains(id) {
             break;
         }

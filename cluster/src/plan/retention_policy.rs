@@ -3,7 +3,10 @@
 //! A snapshot stays until its expiry, which [`super::tiers`] or a user has set, and beyond that while a [`KeepReason`]
 //! applies: for example, a user has marked it, or it is the last good one.
 //!
-//! The window spans all incarnations. Each has a snapshot of its own with which restores begin.
+//! The *base* of a period is the last snapshot before it, from which restores replay the oplog. With snapshots at 00:00 and 06:00
+//! and a point-in-time window that begins at 04:00, the one of 00:00 stays even if it has expired, and so does all oplog after
+//! it. The window spans all incarnations, and each has a base of its own. A hold keeps an earlier stretch of oplog in the same
+//! way, and the oplog between such stretches may go.
 //!
 //! The point-in-time window and the ages of snapshots are measured from the newest data if that is behind the
 //! [`super::expiry_time`]. So both stretch while a head lags, a source is silent or an initial sync runs. Snapshots of a stopped
@@ -68,20 +71,21 @@ impl RetentionPlan {
             (Some(own), Some(others)) => [own, others].concat(),
             _ => Vec::new(),
         };
-        self.need_oplog(needed);
+        self.set_oplog_needed(needed);
     }
 
     /// The stretches of oplog that are needed; `None` if all is.
     fn oplog_needed(&self) -> Option<Vec<(Optime, Optime)>> {
+        // A needed stretch ends where an unneeded one begins, and the next begins where that ends.
         let (ends, begins): (Vec<_>, Vec<_>) = self.oplog_unneeded.iter().copied().unzip();
         let begins = [self.oplog_needed_from?].into_iter().chain(begins);
         Some(begins.zip(ends.into_iter().chain([Optime::LAST])).collect())
     }
 
-    fn need_oplog(&mut self, mut needed: Vec<(Optime, Optime)>) {
+    fn set_oplog_needed(&mut self, mut needed: Vec<(Optime, Optime)>) {
         needed.sort_unstable();
         self.oplog_needed_from = needed.first().map(|(from, _)| *from);
-        self.oplog_unneeded = between(&needed);
+        self.oplog_unneeded = gaps_between(&needed);
     }
 }
 
@@ -196,7 +200,7 @@ pub fn plan(
             .iter()
             .filter_map(|hold| held_oplog(snapshots, backup.incarnation, hold));
         let window = (base.replay_from.min(head.replay_from), Optime::LAST);
-        plan.need_oplog(held.chain([window]).collect());
+        plan.set_oplog_needed(held.chain([window]).collect());
     }
     plan
 }
@@ -248,7 +252,7 @@ fn held_oplog(
 }
 
 /// The gaps between stretches that are sorted by their begin.
-fn between(stretches: &[(Optime, Optime)]) -> Vec<(Optime, Optime)> {
+fn gaps_between(stretches: &[(Optime, Optime)]) -> Vec<(Optime, Optime)> {
     let mut gaps = Vec::new();
     let mut end: Option<Optime> = None;
     for (from, until) in stretches {

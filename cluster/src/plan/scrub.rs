@@ -8,6 +8,8 @@ use crate::records::integrity::{CheckKind, Comparison, Integrity, ScrubCycle};
 use crate::times::is_misdated;
 
 const DAY_MS: i64 = 86_400_000;
+/// Longer cycles are cut to a hundred years, so that their milliseconds cannot overflow.
+const CYCLE_MAX_DAYS: i64 = 36_500;
 
 /// How quickly the whole store is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +55,7 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, schedule: ScrubSchedule
 
     let days = i64::try_from(schedule.cycle_days)
         .unwrap_or(i64::MAX / DAY_MS)
-        .min(36_500);
+        .min(CYCLE_MAX_DAYS);
     let ends_ms = cycle.begun_ms.saturating_add(days * DAY_MS);
     if cycle.whole && now_ms >= ends_ms {
         return ScrubStep::Begin;
@@ -70,6 +72,7 @@ pub fn due(cycle: Option<&ScrubCycle>, packs_bytes: u64, schedule: ScrubSchedule
         };
     }
 
+    // By day 3 of 7, three sevenths of the bytes must be read. So the next scrub makes up for a missed day.
     let due_bytes = if day >= days {
         packs_bytes
     } else {

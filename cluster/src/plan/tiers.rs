@@ -17,7 +17,8 @@ use crate::records::retention::{DAY_MS, Retention, Tier};
 use crate::records::snapshots::{REPAIR, Snapshot};
 use crate::state::State;
 
-const LONG: [Tier; 4] = [Tier::Daily, Tier::Weekly, Tier::Monthly, Tier::Yearly];
+/// All tiers but the base tier. Each has one snapshot in a period: a day, a week, a month or a year.
+const LONG_TIERS: [Tier; 4] = [Tier::Daily, Tier::Weekly, Tier::Monthly, Tier::Yearly];
 
 /// The tiers of a snapshot, and when the last of them ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub struct Candidate {
     pub is_checkpoint: bool,
     /// The number of collections that it lacks.
     pub missing: u64,
-    /// What it has so far.
+    /// The tiers that it has so far.
     pub tags: RetentionTags,
 }
 
@@ -111,41 +112,42 @@ fn tags_with(retention: &Retention, long: impl Iterator<Item = Tier>, completed_
 }
 
 /// The tags of a snapshot that completes, given the others of its replica set.
-pub fn assign(retention: &Retention, own: &Candidate, others: &[Candidate]) -> RetentionTags {
+pub fn assign(retention: &Retention, new: &Candidate, others: &[Candidate]) -> RetentionTags {
     let gets = |tier: &Tier| {
-        let own_period = period(*tier, own.completed_ms);
+        let own_period = period(*tier, new.completed_ms);
+        // The rivals are the earlier snapshots of the same period that have this tier, or could have got it.
         let mut rivals = others.iter().filter(|other| {
             // Someone who turns the yearly tier on in February must not wait for January.
             let competes = (other.is_scheduled && *tier != Tier::Yearly) || other.tags.tiers.contains(tier);
-            competes && other.completed_ms <= own.completed_ms && period(*tier, other.completed_ms) == own_period
+            competes && other.completed_ms <= new.completed_ms && period(*tier, other.completed_ms) == own_period
         });
 
         // If a nightly job makes a collection that must be copied, the scheduled snapshot may lack it every day. So the snapshot
         // with which that copy ends may take the tier over.
-        let may_have_it = own.is_scheduled || (own.is_repair && rivals.clone().any(|other| replaces(own, other)));
-        may_have_it && rivals.all(|other| other.missing > own.missing)
+        let may_have_it = new.is_scheduled || (new.is_repair && rivals.clone().any(|other| replaces(new, other)));
+        may_have_it && rivals.all(|other| other.missing > new.missing)
     };
 
-    tags_with(retention, LONG.into_iter().filter(gets), own.completed_ms)
+    tags_with(retention, LONG_TIERS.into_iter().filter(gets), new.completed_ms)
 }
 
-/// Whether `own` lacks fewer collections than `other`, and is of the same kind: one member's snapshot cannot replace a
+/// Whether `new` lacks fewer collections than `other`, and is of the same kind: one member's snapshot cannot replace a
 /// checkpoint.
-fn replaces(own: &Candidate, other: &Candidate) -> bool {
-    other.missing > own.missing && other.is_checkpoint == own.is_checkpoint
+fn replaces(new: &Candidate, other: &Candidate) -> bool {
+    other.missing > new.missing && other.is_checkpoint == new.is_checkpoint
 }
 
-/// The tags that are left to another snapshot once `own` has its own; `None` if they stay. It gives up a tier only to one that
+/// The tags that are left to another snapshot once `new` is tagged; `None` if they stay. It gives up a tier only to one that
 /// stays at least as long, which a shorter policy may prevent.
-pub fn superseded(retention: &Retention, own: &Candidate, other: &Candidate) -> Option<RetentionTags> {
-    if !replaces(own, other) || own.tags.end_ms < other.tags.end_ms {
+pub fn superseded(retention: &Retention, new: &Candidate, other: &Candidate) -> Option<RetentionTags> {
+    if !replaces(new, other) || new.tags.end_ms < other.tags.end_ms {
         return None;
     }
 
     let is_taken = |tier: &Tier| {
-        own.tags.tiers.contains(tier) && period(*tier, own.completed_ms) == period(*tier, other.completed_ms)
+        new.tags.tiers.contains(tier) && period(*tier, new.completed_ms) == period(*tier, other.completed_ms)
     };
-    let (taken, left): (Vec<_>, Vec<_>) = LONG
+    let (taken, left): (Vec<_>, Vec<_>) = LONG_TIERS
         .into_iter()
         .filter(|tier| other.tags.tiers.contains(tier))
         .partition(is_taken);

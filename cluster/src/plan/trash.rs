@@ -9,11 +9,11 @@ use crate::records::trash::{Item, Requester, Span, TrashEntry};
 use crate::state::State;
 use crate::text::shorten;
 
-/// How often time is counted: one command a minute, as a busy replica set has. A new leader loses at most that much.
+/// How often the delays are counted down, which costs a command. A change of the leader loses at most that much time.
 const COUNT_EVERY_MS: u64 = 60_000;
 /// `snapshot take --expires` sets the expiry by a second request, and a small snapshot can complete before that arrives. Within
 /// this time after the first request, the second one counts as part of it, and leaves no entry in the trash.
-const TAKING_MS: i64 = 10_000;
+const INITIAL_EXPIRY_WITHIN_MS: i64 = 10_000;
 
 /// The entry that a command leaves in the trash if it succeeds. `None` if it makes nothing unrestorable, or need not wait.
 pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>) -> Option<TrashEntry> {
@@ -25,7 +25,7 @@ pub(crate) fn entry_for(state: &State, command: &Command, by: Option<&Requester>
         Command::RemoveDeployment { name } if has_backups(state, name) => {
             (name, Item::Deployment(catalog::pieces_of(state, name)))
         }
-        Command::DropSnapshot { set, id } => (set.deployment(), snapshot(state, set, id)?),
+        Command::DropSnapshot { set, id } => (set.deployment(), snapshot_item(state, set, id)?),
         Command::UpdateSnapshot {
             set,
             id,
@@ -79,7 +79,7 @@ fn former_expiry(
     by: Option<&Requester>,
 ) -> Option<Item> {
     let former = state.snapshots.get(&(set.clone(), id.clone()))?;
-    let is_new = by.is_some_and(|by| (0..TAKING_MS).contains(&by.at_ms.saturating_sub(former.asked_ms)));
+    let is_new = by.is_some_and(|by| (0..INITIAL_EXPIRY_WITHIN_MS).contains(&by.at_ms.saturating_sub(former.asked_ms)));
     let is_being_taken = former.image.is_none() || (is_new && former.reason == DEMAND && !former.keep);
     if is_being_taken || kept_until_ms(keep, expires_ms) >= kept_until_ms(former.keep, former.expires_ms) {
         return None;
@@ -125,7 +125,7 @@ fn has_backups(state: &State, name: &DeploymentName) -> bool {
         || state.trashed_of(name).next().is_some()
 }
 
-fn snapshot(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Option<Item> {
+fn snapshot_item(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Option<Item> {
     let member = |key: (ReplicaSetId, SnapshotId)| {
         let complete = state.snapshots.get(&key).filter(|snapshot| snapshot.image.is_some())?;
         Some((key.0.set().to_owned(), complete.clone()))
@@ -157,7 +157,7 @@ pub fn plan(state: &State, wanted_s: Option<u64>, span: Span) -> Option<TrashCom
         .filter(|ms| *ms > 0)
         .any(|ms| span.elapsed_ms >= ms.min(COUNT_EVERY_MS));
 
-    // A new entry waits from the start of the next span.
+    // The delay of a new entry counts only from the start of the next span, so the present span is ended at once.
     let is_due = is_time || span.last_id != deletions.last_id || trash::due(state).next().is_some();
     is_due.then_some(TrashCommand::Age(span))
 }

@@ -53,15 +53,17 @@ pub enum Change {
 impl Catalog {
     /// The catalog of a state.
     pub fn of(state: &State) -> Catalog {
-        let mut pieces: Vec<_> = listed(state).map(|piece| by_directory(state, piece)).collect();
+        let mut pieces: Vec<_> = live_pieces(state)
+            .map(|piece| rename_to_directory(state, piece))
+            .collect();
         pieces.extend(state.deployments.iter().filter_map(|(name, deployment)| {
             Some(CatalogEntry::Named {
                 directory: deployment.directory.clone()?,
                 name: name.clone(),
             })
         }));
-        pieces.extend(of_trash(state));
-        pieces.extend(of_revoked_keys(state));
+        pieces.extend(trash_pieces(state));
+        pieces.extend(revoked_key_pieces(state));
 
         for piece in &mut pieces {
             if let CatalogEntry::Deployment { deployment, .. } = piece {
@@ -96,7 +98,7 @@ impl Catalog {
 }
 
 /// The pieces of the deployments that are not in the trash, by their names and with their secrets.
-fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
+fn live_pieces(state: &State) -> impl Iterator<Item = CatalogEntry> {
     let deployments = state
         .deployments
         .iter()
@@ -164,7 +166,10 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
         all.chain(purges)
     });
 
-    let condemned = state.grooms.iter().flat_map(|(set, grooming)| condemned(set, grooming));
+    let condemned = state
+        .grooms
+        .iter()
+        .flat_map(|(set, grooming)| condemned_pieces(set, grooming));
     let damage = state.integrity.iter().flat_map(|(set, integrity)| {
         integrity
             .damage
@@ -195,7 +200,7 @@ fn listed(state: &State) -> impl Iterator<Item = CatalogEntry> {
 }
 
 /// The same piece, with the directory of its deployment in place of the name.
-fn by_directory(state: &State, piece: CatalogEntry) -> CatalogEntry {
+fn rename_to_directory(state: &State, piece: CatalogEntry) -> CatalogEntry {
     match piece
         .deployment()
         .and_then(|name| state.deployments.get(name)?.directory.as_ref())
@@ -207,16 +212,16 @@ fn by_directory(state: &State, piece: CatalogEntry) -> CatalogEntry {
 
 /// What the trash keeps of a deployment.
 pub fn pieces_of(state: &State, name: &DeploymentName) -> Vec<CatalogEntry> {
-    let own = listed(state).filter(|piece| match piece {
+    let own = live_pieces(state).filter(|piece| match piece {
         CatalogEntry::Retired { .. } => false,
         CatalogEntry::Snapshot { snapshot, .. } if snapshot.image.is_none() => false,
         _ => piece.deployment() == Some(name),
     });
-    own.map(|piece| by_directory(state, piece)).collect()
+    own.map(|piece| rename_to_directory(state, piece)).collect()
 }
 
 /// The pieces of the trash. They have their whole delay, so that the catalog does not change as time passes.
-fn of_trash(state: &State) -> Vec<CatalogEntry> {
+fn trash_pieces(state: &State) -> Vec<CatalogEntry> {
     let mut pieces = Vec::new();
     for (id, entry) in &state.trash {
         pieces.extend_from_slice(entry.item.pieces());
@@ -260,7 +265,7 @@ fn of_trash(state: &State) -> Vec<CatalogEntry> {
     pieces
 }
 
-fn of_revoked_keys(state: &State) -> Vec<CatalogEntry> {
+fn revoked_key_pieces(state: &State) -> Vec<CatalogEntry> {
     let all = Vec::from_iter(state.revoked_keys.iter().map(|(hash, key)| (hash.clone(), key.clone())));
     all.chunks(KEYS_PER_PIECE)
         .map(|keys| CatalogEntry::RevokedKeys {
@@ -272,7 +277,9 @@ fn of_revoked_keys(state: &State) -> Vec<CatalogEntry> {
 /// The names by which users know the directories of a catalog.
 #[derive(Clone, Debug, Default)]
 pub struct Directories {
+    /// The name of each deployment whose directory has another name, by directory.
     names: BTreeMap<DeploymentName, DeploymentName>,
+    /// The id of the entry and the name of each deployment in the trash, by directory.
     trashed: BTreeMap<DeploymentName, (u64, DeploymentName)>,
 }
 
@@ -345,7 +352,7 @@ impl Directories {
     }
 }
 
-fn condemned<'a>(set: &'a ReplicaSetId, grooming: &'a Grooming) -> impl Iterator<Item = CatalogEntry> + 'a {
+fn condemned_pieces<'a>(set: &'a ReplicaSetId, grooming: &'a Grooming) -> impl Iterator<Item = CatalogEntry> + 'a {
     let packs: Vec<String> = grooming.condemned.iter().cloned().collect();
     let chunks: Vec<Vec<String>> = packs.chunks(PACKS_PER_PIECE).map(<[String]>::to_vec).collect();
     chunks.into_iter().map(move |packs| CatalogEntry::Condemned {

@@ -116,7 +116,7 @@ pub fn has_shared_checkpoints(state: &State, set: &ReplicaSetId) -> bool {
 
 /// The present members with their incarnations, if the initial sync of all of them is complete. The error is the
 /// reason for users.
-pub(crate) fn ready(state: &State, name: &DeploymentName) -> Result<BTreeMap<String, Incarnation>, String> {
+pub(crate) fn ready_members(state: &State, name: &DeploymentName) -> Result<BTreeMap<String, Incarnation>, String> {
     let Some(deployment) = state.deployments.get(name) else {
         return Err(format!("there is no deployment {name}"));
     };

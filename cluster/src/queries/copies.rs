@@ -1,4 +1,7 @@
 //! What the second copies still need from the first store, and whether they keep up.
+//!
+//! Snapshots are copied in the order of their `rank`, so a copy awaits those that rank above its newest one. In these comparisons
+//! `None` is lowest: an empty copy awaits every complete snapshot, and no copy awaits one that is only requested.
 
 use headwater_model::limits::{COPY_AWAITED_MS, COPY_LAG_MAX_MS, COPY_SNAPSHOT_LAG_MAX_MS};
 use headwater_model::{Incarnation, Optime, ReplicaSetId, SnapshotId, Ts};
@@ -8,7 +11,7 @@ use crate::state::State;
 use crate::times::rfc3339;
 
 /// The reason of a problem that has lasted for `patience_ms`.
-fn lasting(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64) -> Option<String> {
+fn lasting_reason(problem: &Option<(i64, String)>, patience_ms: i64, now_ms: i64) -> Option<String> {
     let (since_ms, reason) = problem.as_ref()?;
     (now_ms - since_ms >= patience_ms).then(|| reason.clone())
 }
@@ -18,22 +21,22 @@ impl Reach {
     pub(crate) fn problem(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
         self.damage
             .clone()
-            .or_else(|| lasting(&self.problem, patience_ms, now_ms))
+            .or_else(|| lasting_reason(&self.problem, patience_ms, now_ms))
     }
 }
 
 impl StoreCopy {
     /// A failure of the whole copy that has lasted `patience_ms`.
     pub(crate) fn problem(&self, patience_ms: i64, now_ms: i64) -> Option<String> {
-        lasting(&self.problem, patience_ms, now_ms)
+        lasting_reason(&self.problem, patience_ms, now_ms)
     }
 
-    /// What it has of a replica set.
+    /// What this copy has of a replica set.
     pub fn reach(&self, state: &State, set: &ReplicaSetId) -> Option<&Reach> {
         self.sets.get(&set.within(state.directory_of(set.deployment())?))
     }
 
-    /// Why it is behind the first store with a replica set. A failure counts once it has lasted `patience_ms`.
+    /// Why this copy of a replica set is behind the first store, if it is. A failure counts once it has lasted `patience_ms`.
     pub fn lack(&self, state: &State, set: &ReplicaSetId, patience_ms: i64, now_ms: i64) -> Option<String> {
         let reach = self.reach(state, set).cloned().unwrap_or_default();
         if let Some(reason) = reach.problem(patience_ms, now_ms) {

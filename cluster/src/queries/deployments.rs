@@ -1,4 +1,6 @@
 //! Finds a deployment, and its directory in the store.
+//!
+//! A directory is usually named after its deployment, and so has the type `DeploymentName` too.
 
 use headwater_model::{DeploymentName, NamespaceFilter, ReplicaSetId};
 
@@ -6,6 +8,7 @@ use crate::records::deployments::Deployment;
 use crate::records::response::{RejectionKind, Response};
 use crate::state::State;
 
+/// The deployment that a command changes, or the rejection of that command.
 pub(crate) fn find<'a>(state: &'a mut State, name: &DeploymentName) -> Result<&'a mut Deployment, Response> {
     let message = || format!("there is no deployment {name}; add it first");
     state

@@ -24,7 +24,9 @@ pub fn check_not_held(state: &State, set: &ReplicaSetId, id: &SnapshotId) -> Res
     let name = set.deployment();
     let members = sharded_members(state, set, id);
     let snapshots = || members.iter().filter_map(|key| state.snapshots.get(key));
-    match active(state, name).find(|(_, hold)| snapshots().any(|snapshot| hold.keeps(snapshot))) {
+    let keeps_any = |hold: &Hold| snapshots().any(|snapshot| hold.keeps(snapshot));
+
+    match active(state, name).find(|(_, hold)| keeps_any(hold)) {
         None => Ok(()),
         Some((number, _)) => Err(format!(
             "hold {number} keeps snapshot {id} of {name}: it can be deleted after `headwater hold release {name} {number}`"

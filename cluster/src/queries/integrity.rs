@@ -1,4 +1,6 @@
 //! The known damage, and repairs.
+//!
+//! Where a function takes an optional snapshot, `None` means the recovery image of the head.
 
 use headwater_model::image_key::is_of_another_image;
 use headwater_model::{Incarnation, Optime, Phase, ReplicaSetId, SnapshotId, Ts};
@@ -118,6 +120,7 @@ impl State {
             .filter(|(_, snapshot)| snapshot.incarnation == incarnation);
         let has_usable_snapshot = own.any(|((_, id), snapshot)| match &snapshot.image {
             Some(image) => image.at >= intact_from && (is_head_damaged || self.is_readable(set, Some(id), image)),
+            // A requested snapshot will be usable once it is complete.
             None => true,
         });
         !has_usable_snapshot && applied >= intact_from

@@ -61,7 +61,8 @@ impl State {
         active.chain(trashed)
     }
 
-    /// Keeps the last point in time of a former filter. That lies before the first later snapshot with another filter.
+    /// A hold that keeps the last point in time of a former filter. The exact position of the change is not known, so the hold
+    /// reaches from `before` to the first later snapshot with another filter.
     fn hold_on_filter(&self, name: &DeploymentName, former: &NamespaceFilter, before: Ts) -> Hold {
         let former = Coverage::describe(former);
 
@@ -85,7 +86,7 @@ impl State {
     }
 }
 
-fn of_directory<'a>(state: &'a State, directory: &'a DeploymentName) -> impl Iterator<Item = &'a TrashEntry> {
+fn entries_in_directory<'a>(state: &'a State, directory: &'a DeploymentName) -> impl Iterator<Item = &'a TrashEntry> {
     state.trash.values().filter(move |entry| entry.directory == *directory)
 }
 
@@ -102,7 +103,8 @@ pub fn held_by(state: &State, entry: &TrashEntry) -> Vec<u64> {
     let active: Vec<(u64, &Hold)> = if state.directory_of(&entry.name) == Some(&entry.directory) {
         holds::active(state, &entry.name).collect()
     } else {
-        let pieces = of_directory(state, &entry.directory).flat_map(|entry| entry.item.pieces());
+        // The deployment is in the trash itself, and its holds are among its pieces there.
+        let pieces = entries_in_directory(state, &entry.directory).flat_map(|entry| entry.item.pieces());
         let holds = pieces.filter_map(|piece| match piece {
             CatalogEntry::Hold { number, hold, .. } if hold.is_active() => Some((*number, hold)),
             _ => None,
@@ -122,7 +124,7 @@ pub(crate) fn must_wait(state: &State, entry: &TrashEntry) -> bool {
     };
     entry.left_ms > 0
         || !held_by(state, entry).is_empty()
-        || of_directory(state, &entry.directory).any(|other| other.left_ms > 0 && needs_it(other))
+        || entries_in_directory(state, &entry.directory).any(|other| other.left_ms > 0 && needs_it(other))
 }
 
 /// The entries that need not wait any longer.

@@ -30,7 +30,7 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(15);
 const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const CALL_PATIENCE: Duration = Duration::from_secs(60);
 
-type Changed = Result<ClientWriteResponse<TypeConfig>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
+type ChangeResult = Result<ClientWriteResponse<TypeConfig>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
 
 /// Changes the membership and the leader, and calls other members.
 pub(crate) struct Members {
@@ -134,7 +134,7 @@ impl Members {
         Ok(())
     }
 
-    async fn change(&self, change: impl Future<Output = Changed>) -> Result<(), ControlError> {
+    async fn change(&self, change: impl Future<Output = ChangeResult>) -> Result<(), ControlError> {
         let slow =
             || "no majority of the nodes agreed in time; check `headwater cluster status`, and try again".to_owned();
         match within(&self.host, timeout(CHANGE_PATIENCE, change)).await {

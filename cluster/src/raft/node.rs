@@ -77,7 +77,7 @@ impl Node {
 
         begin_cluster(&raft, &settings).await?;
         let metrics = raft.metrics();
-        if is_alone(&raft, id).await? {
+        if is_only_voter(&raft, id).await? {
             wait_until_leader(&raft).await?;
         }
 
@@ -134,7 +134,7 @@ fn config(settings: &Settings) -> openraft::Config {
     }
 }
 
-/// Every first member may do this, since all of them begin with the same voters.
+/// Initializes Raft on a fresh disk. Every founding member may do this, since all of them begin with the same voters.
 async fn begin_cluster(raft: &Raft, settings: &Settings) -> Result<(), ControlError> {
     let voters: BTreeMap<u64, BasicNode> = settings
         .voters
@@ -156,7 +156,7 @@ async fn begin_cluster(raft: &Raft, settings: &Settings) -> Result<(), ControlEr
     }
 }
 
-async fn is_alone(raft: &Raft, id: NodeId) -> Result<bool, ControlError> {
+async fn is_only_voter(raft: &Raft, id: NodeId) -> Result<bool, ControlError> {
     let alone =
         move |state: &openraft::RaftState<u64, BasicNode, _>| state.membership_state.effective().voter_ids().eq([id.0]);
     let alone = raft.with_raft_state(alone).await;
@@ -239,7 +239,7 @@ impl Proposer {
                                 for _ in 0..SHUTDOWN_YIELDS {
                                     tokio::task::yield_now().await;
                                 }
-                                self.stop_in_doubt(state.err().unwrap_or(Fatal::Panicked));
+                                self.exit_process(state.err().unwrap_or(Fatal::Panicked));
                                 break None;
                             }
                         }
@@ -317,7 +317,7 @@ impl Proposer {
     }
 
     /// Rejects a raise of the level before it enters the log: an old node that joined meanwhile could not read that entry,
-    /// though it has no effect.
+    /// though it has no effect. Returns the rejection and the last index of the log, or `None` if the command may be written.
     async fn reject_stale_raise(&self, command: &Command) -> Result<Option<(Response, u64)>, ControlError> {
         if !matches!(command, Command::RaiseLevel { .. }) || !leads(&self.raft.metrics()) {
             return Ok(None);
@@ -343,7 +343,7 @@ impl Proposer {
         }
     }
 
-    fn stop_in_doubt(&self, fatal: Fatal<u64>) {
+    fn exit_process(&self, fatal: Fatal<u64>) {
         let reason = match &fatal {
             Fatal::StorageError(error) => ExitReason::Storage(error.to_string()),
             Fatal::Panicked | Fatal::Stopped => ExitReason::Defect(format!("Raft has ended: {fatal}")),

@@ -25,7 +25,7 @@ struct HostHandles {
 }
 
 impl HostHandles {
-    /// Ends the process if `work` panics. openraft never looks at its timer or its replication, and cannot start them again.
+    /// Ends the process if `work` panics. openraft never checks its timer and replication tasks, and cannot start them again.
     async fn exit_on_panic<T>(self, work: impl Future<Output = T>) -> T {
         let ended = match spawn::caught(work).await {
             Ok(output) => return output,
@@ -104,9 +104,9 @@ impl RngCore for HostRng {
 }
 
 /// Drops tasks that were started outside [`within`], so that their handles report that they were aborted.
-struct AbortedTask;
+struct DroppingSpawner;
 
-impl Spawn for AbortedTask {
+impl Spawn for DroppingSpawner {
     fn start(&self, _: futures::future::BoxFuture<'static, ()>) {
         tracing::error!("a task of Raft was started outside its runtime and is dropped");
     }
@@ -135,7 +135,7 @@ impl AsyncRuntime for AppRuntime {
                 let work = Box::pin(CURRENT_HOST.scope(handles.clone(), future));
                 spawn::spawn(handles.spawn.as_ref(), handles.clone().exit_on_panic(work)).detach()
             }
-            Err(_) => spawn::spawn(&AbortedTask, future).detach(),
+            Err(_) => spawn::spawn(&DroppingSpawner, future).detach(),
         }
     }
 

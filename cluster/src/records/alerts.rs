@@ -1,4 +1,7 @@
 //! Alerts, open or ended.
+//!
+//! An alert can begin again under the same id. Each occurrence, from its start to its end, is an *episode*. Every channel
+//! gets one notification of the start and one of the end.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +24,7 @@ pub struct Alert {
     pub begun_ms: i64,
     /// When it ended.
     pub ended_ms: Option<i64>,
-    /// The comment of the user who acknowledged it.
+    /// The comment of the user who acknowledged it; `None` until someone does.
     pub acknowledged: Option<String>,
     /// Whether every channel was notified of its begin.
     #[serde(rename = "begin_told")]
@@ -29,10 +32,11 @@ pub struct Alert {
     /// Whether every channel was notified of its end.
     #[serde(rename = "end_told")]
     pub end_delivered: bool,
-    /// Why the last notification failed.
+    /// The error of the last notification; `None` if that was delivered.
     #[serde(rename = "untold")]
     pub undelivered: Option<String>,
-    /// The recipients that were notified before all were, with `true` if of the end. Since level 3.
+    /// What each recipient was told while others were still waiting: `false` for only the start, and `true` for the end.
+    /// `begin_delivered` and `end_delivered` take over once all have a notification. Since level 3.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, bool>,
     /// Earlier episodes whose end has not reached every channel, the oldest first. Since level 3.
@@ -40,7 +44,7 @@ pub struct Alert {
     pub earlier: Vec<Alert>,
 }
 
-/// The part of a subject that names its deployment, if it has one.
+/// The part of a subject that names its deployment, if it has one: `shop` of the replica set `shop/rs0`.
 pub fn deployment_of_subject(subject: &str) -> &str {
     subject.split([':', '/']).next().unwrap_or_default()
 }
@@ -49,6 +53,7 @@ impl Alert {
     /// Encodes a subject and a reason as the stored text.
     pub fn text_of(kind: &AlertKind, subject: &str, reason: &str) -> String {
         match kind {
+            // This reason continues the sentence of its subject: "node 2 at HOST does not answer".
             AlertKind::NodeDown => format!("{subject} {reason}"),
             _ => format!("{subject}{SEPARATOR}{reason}"),
         }

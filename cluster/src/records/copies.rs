@@ -41,7 +41,7 @@ pub struct Reach {
     pub oplog: Option<(Incarnation, Optime)>,
     /// The newest point in time that can be restored.
     pub restorable_to: Option<Ts>,
-    /// What the first store could restore at this time, the copy can too. Milliseconds since 1970.
+    /// The copy can restore everything that the first store could at this time, in milliseconds since 1970.
     pub current_ms: Option<i64>,
     /// The expiry time at which its retention was last applied.
     pub aged_ms: Option<i64>,
@@ -56,7 +56,7 @@ pub struct Reach {
     /// The point in time of its oldest snapshot. Since level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restorable_from: Option<Ts>,
-    /// The first of the snapshots that a user has kept, held or dated, and that it will never get. Since level 4.
+    /// The first few snapshots that the copy will never get, though a user has kept, held or given them an expiry. Since level 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lacking: Vec<SnapshotId>,
     /// Why the copy frees no space, if it has lately rejected a deletion. Since level 4.

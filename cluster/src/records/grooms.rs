@@ -1,4 +1,4 @@
-//! Grooms: requested, running or ended.
+//! Grooms: requested, running or ended. A groom frees the space of blocks that no image uses; the others are *living*.
 //!
 //! Packs that will be deleted are named here first. The next owner of the replica set neither relies on them nor reads
 //! them. So a former owner that was paused between checking the fence and deleting removes nothing that is needed.

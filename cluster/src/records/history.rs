@@ -1,5 +1,7 @@
-//! What the cluster has written into each of its stores, so that it notices when one side was set back or cloned. The markers
-//! themselves are described in `crates/store/src/markers.rs`.
+//! What the cluster has written into each of its stores, so that it notices when one side was set back or cloned.
+//!
+//! A *marker* is a small object with a rising number and a random token; see `crates/store/src/markers.rs`. If a store has other
+//! markers than the control state remembers, that is a *disagreement*.
 
 use std::collections::BTreeMap;
 

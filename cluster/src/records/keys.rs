@@ -52,6 +52,6 @@ pub struct SuppliedKey {
 pub struct KeyFile {
     /// The hash of its last key that was valid under the file's name.
     pub accepted: Option<String>,
-    /// If the file is outdated, the [`crate::NodeRecord::start`] of the process that read it. The next one may not read it.
+    /// If the file is outdated, the [`crate::NodeRecord::start`] of the process that read it. A restart voids this.
     pub outdated_in: Option<u64>,
 }

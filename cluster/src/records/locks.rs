@@ -42,7 +42,7 @@ impl StoreLocks {
             || now_ms - self.since_ms >= self.period_ms() / 4
     }
 
-    /// What a user has to fix: a rejection, or an extension that is as late as the time between two.
+    /// What a user has to fix: the bucket rejects extensions, or none has finished for half of the period.
     pub fn problem(&self, now_ms: i64) -> Option<&str> {
         let is_late = now_ms - self.since_ms >= self.period_ms().max(DAY_MS) / 2;
         match &self.problem {

@@ -68,6 +68,7 @@ impl Snapshot {
     /// Keeps it at least as long as these values would.
     pub fn extend(&mut self, keep: bool, expires_ms: Option<i64>) {
         self.keep |= keep;
+        // `None` means never, so it wins over any date.
         self.expires_ms = self.expires_ms.zip(expires_ms).map(|(own, other)| own.max(other));
     }
 

@@ -97,8 +97,8 @@ impl Timetable {
         reference: ReferenceTime,
         now_ms: i64,
     ) -> Result<Timetable, TimetableError> {
-        let grid = Timetable::of_day(interval_s, reference, now_ms)?;
-        Ok(grid.not_before(old.map_or(now_ms, |old| old.next_on_grid(now_ms))))
+        let grid = Timetable::from_reference(interval_s, reference, now_ms)?;
+        Ok(grid.starting_at_or_after(old.map_or(now_ms, |old| old.next_on_grid(now_ms))))
     }
 
     /// The timetable after a change, from feature level 2 on. A new interval holds at once, so that a mistyped one can
@@ -110,10 +110,10 @@ impl Timetable {
         reference: ReferenceTime,
         now_ms: i64,
     ) -> Result<Timetable, TimetableError> {
-        let grid = Timetable::of_day(interval_s, reference, now_ms)?;
+        let grid = Timetable::from_reference(interval_s, reference, now_ms)?;
         if old.interval_s == interval_s {
             let next = old.with_clocks_of(&grid.reference).next_on_grid(now_ms);
-            return Ok(grid.not_before(next.min(now_ms.saturating_add(DAY_MS))));
+            return Ok(grid.starting_at_or_after(next.min(now_ms.saturating_add(DAY_MS))));
         }
 
         // The grid also extends to before the reference time.
@@ -123,7 +123,7 @@ impl Timetable {
     }
 
     /// The grid that begins at the reference time on the day of `now_ms`.
-    fn of_day(interval_s: u64, reference: ReferenceTime, now_ms: i64) -> Result<Timetable, TimetableError> {
+    fn from_reference(interval_s: u64, reference: ReferenceTime, now_ms: i64) -> Result<Timetable, TimetableError> {
         check_interval(interval_s)?;
         Ok(Timetable {
             interval_s,
@@ -145,13 +145,14 @@ impl Timetable {
     }
 
     /// The same grid, beginning with its first instant at or after `ms`.
-    fn not_before(self, ms: i64) -> Timetable {
+    fn starting_at_or_after(self, ms: i64) -> Timetable {
         let anchor_ms = self.next_on_grid(ms - 1);
         Timetable { anchor_ms, ..self }
     }
 
     /// When the first snapshot after `ms` is due. That is never before the anchor, unless a wrong clock has set that.
     pub fn next_after(&self, ms: i64) -> i64 {
+        // No change postpones a snapshot this far, so a wrong clock has set the anchor. It is moved back by whole intervals.
         let wait_ms = self.anchor_ms.saturating_sub(ms);
         if wait_ms > self.interval_ms().saturating_add(POSTPONED_MAX_MS) {
             let anchor_ms = ms + wait_ms % self.interval_ms();

@@ -74,7 +74,7 @@ fn key_in(pieces: &[CatalogEntry]) -> Option<&WrappedKey> {
     })
 }
 
-/// Time that a leader has measured.
+/// A period that a leader has measured on its monotonic clock, and that is subtracted from the delays of the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     /// [`Deletions::round`] at its start.

@@ -108,7 +108,7 @@ pub async fn start(
 ) -> Result<Daemon, StartError> {
     let mut tuning = complete(tuning_from(settings));
     let NodeIdentity { identity, node, voters } = enrol(&env, settings, &options, &mut tuning).await?;
-    env.network.at_home(&identity.cluster, node.0);
+    env.network.set_identity(&identity.cluster, node.0);
 
     let mut raft = with_timeouts(
         settings,

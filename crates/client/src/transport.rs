@@ -68,7 +68,7 @@ impl HttpTransport {
 }
 
 impl Network for HttpTransport {
-    fn at_home(&self, cluster: &str, node: u64) {
+    fn set_identity(&self, cluster: &str, node: u64) {
         let _ = self.0.home.set((cluster.to_owned(), node));
     }
 

@@ -159,7 +159,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
         found.extend(losses.map(|(number, hold)| loss(name, number, hold)));
     }
 
-    found.extend(state.trash.iter().map(|(id, entry)| in_trash(*id, entry)));
+    found.extend(state.trash.iter().map(|(id, entry)| trash_problem(*id, entry)));
     found.extend(state.locks.iter().filter_map(|locks| lock_expiring(locks, now_ms)));
     for (name, copy) in &state.copies {
         found.extend(copy_behind(state, name, copy, thresholds, leader_now_ms));
@@ -169,7 +169,7 @@ pub fn evaluate(state: &State, inputs: &AlertInputs, thresholds: &Thresholds, no
     found.extend(history::problems(state));
     found.extend(clock_jump::problem(state, leader_now_ms));
     found.extend(key_files::problems(state));
-    found.extend(followers::problems(state, limits.follower_behind_s, now_ms));
+    found.extend(followers::problems(state, thresholds.follower_behind_s, now_ms));
 
     for set in state.replica_sets.keys() {
         found.extend(replica_set_problems(state, set, inputs, thresholds, now_ms));
@@ -342,6 +342,7 @@ fn unknown_option(set: &ReplicaSetId, name: &str) -> Problem {
 /// minute at the source than at the daemon.
 const CLOCKS_DIFFER_S: u64 = 30;
 
+/// Compares the clocks of the agent and the source with the daemon's. If those two agree, the daemon's clock is blamed.
 fn clocks_differ(set: &ReplicaSetId, health: &ReplicaSetHealth) -> Option<Problem> {
     let (agent, source) = health.clocks?;
     let differs = |seconds: i64| seconds.unsigned_abs() >= CLOCKS_DIFFER_S;
@@ -426,7 +427,7 @@ fn space_low(state: &State, node: NodeId, directory: &Directory, low_percent: u6
         .alerts
         .get(&problem.id())
         .is_some_and(|alert| alert.ended_ms.is_none());
-    // An open alert needs half as much again to end: otherwise every groom, which frees some space, could end it for a while.
+    // An open alert ends only at 1.5 times the threshold: otherwise every groom could end it for a while.
     let enough = if is_open { low_percent * 3 / 2 } else { low_percent };
     (percent < enough).then_some(problem)
 }
@@ -451,7 +452,7 @@ fn loss(name: &DeploymentName, number: u64, hold: &Hold) -> Problem {
     }
 }
 
-fn in_trash(id: u64, entry: &TrashEntry) -> Problem {
+fn trash_problem(id: u64, entry: &TrashEntry) -> Problem {
     let by = entry
         .by
         .as_ref()
@@ -548,7 +549,7 @@ fn snapshot_late(state: &State, set: &ReplicaSetId, interval_s: u64, now_ms: i64
         .snapshots_of(set)
         .filter_map(|(_, snapshot)| Some((snapshot.sequence(), snapshot.completed_ms?)));
     let (_, last_ms) = completions.filter(|(_, at_ms)| !is_misdated(*at_ms, now_ms)).max()?;
-    let allowed_ms = i64::try_from(interval_s.saturating_mul(2000)).unwrap_or(i64::MAX);
+    let allowed_ms = i64::try_from(interval_s.saturating_mul(2 * 1000)).unwrap_or(i64::MAX);
     if now_ms.saturating_sub(last_ms) <= allowed_ms {
         return None;
     }
@@ -584,7 +585,7 @@ fn verification_late(state: &State, set: &ReplicaSetId, thresholds: &Thresholds,
         .rfind(|at_ms| !is_misdated(*at_ms, now_ms));
     let last_ms = last_ms.unwrap_or(cycle.begun_ms);
 
-    let allowed_ms = i64::try_from(thresholds.verification_interval_s.saturating_mul(3000)).unwrap_or(i64::MAX);
+    let allowed_ms = i64::try_from(thresholds.verification_interval_s.saturating_mul(3 * 1000)).unwrap_or(i64::MAX);
     if now_ms.saturating_sub(last_ms) <= allowed_ms {
         return None;
     }

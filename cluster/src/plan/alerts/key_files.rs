@@ -1,4 +1,4 @@
-//! Finds the key files that the cluster does not follow.
+//! Finds the key files that the cluster ignores, because their API keys are outdated.
 
 use headwater_model::KeyName;
 
@@ -8,6 +8,7 @@ use crate::records::nodes::NodeId;
 use crate::state::State;
 
 pub(super) fn problems(state: &State) -> Vec<Problem> {
+    // A record counts only while the process that has read the file still runs.
     let outdated = state.key_files.iter().filter(|((node, _), file)| {
         state
             .nodes

@@ -41,8 +41,8 @@ pub fn plan(state: &State, inputs: &AlertInputs, problems: &[Problem], now_ms: i
     let open = state.alerts.iter().filter(|(_, alert)| alert.ended_ms.is_none());
     let is_over = |alert: &Alert| match alert.kind {
         AlertKind::CopyEnded => is_end_of_copy_known(state, alert, now_ms),
-        AlertKind::StoreUnsafe => stores::is_seen(&inputs.stores, alert),
-        _ => is_seen(state, inputs, alert),
+        AlertKind::StoreUnsafe => stores::is_observable(&inputs.stores, alert),
+        _ => is_observable(state, inputs, alert),
     };
     for (id, _) in open.filter(|(id, alert)| !present.contains_key(id.as_str()) && is_over(alert)) {
         commands.push(Command::EndAlert {
@@ -62,8 +62,8 @@ fn is_end_of_copy_known(state: &State, alert: &Alert, now_ms: i64) -> bool {
         || now_ms.saturating_sub(alert.begun_ms) >= limits::COPY_ENDED_ALERT_MS
 }
 
-/// Whether the subject of an alert can be judged now, or is gone.
-fn is_seen(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
+/// Whether the absence of an alert's problem proves that it is over: its subject has reported, or no longer exists.
+fn is_observable(state: &State, inputs: &AlertInputs, alert: &Alert) -> bool {
     if matches!(alert.kind, AlertKind::SpaceLow | AlertKind::ActorFailing) {
         let node = state.nodes.keys().find(|node| format!("node {node}") == alert.subject);
         return node.is_none_or(|node| inputs.directories.contains_key(node));

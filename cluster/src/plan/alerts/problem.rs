@@ -18,7 +18,7 @@ pub struct Problem {
     pub state: BackupState,
     /// A replica set, a deployment, a node or a store. [`Problem::new`] leaves it empty, and [`Problem::about`] sets it.
     pub subject: String,
-    /// What tells it from others of its kind, if the subject does not.
+    /// Replaces the subject in the id of the alert. An empty key means that the cluster has only one alert of this kind.
     pub key: Option<String>,
     /// Since when, milliseconds since 1970, as far as known.
     pub since_ms: Option<i64>,
@@ -149,7 +149,7 @@ pub fn state_of(id: &str, alert: &Alert) -> Option<BackupState> {
     }
 }
 
-/// Whether the heartbeat is sent: no backup is unprotected and no channel fails, unless a user knows of it.
+/// Whether every backup is protected and every channel works, apart from acknowledged alerts. Only then is the heartbeat sent.
 pub fn is_all_well(state: &State) -> bool {
     let mut unacknowledged = state
         .alerts

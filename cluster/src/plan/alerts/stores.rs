@@ -23,6 +23,6 @@ pub(super) fn problem((subject, safety): &(String, StoreSafety)) -> Option<Probl
 }
 
 /// Whether the store of an alert has a verdict, or is no longer in the settings.
-pub(super) fn is_seen(stores: &[(String, StoreSafety)], alert: &Alert) -> bool {
+pub(super) fn is_observable(stores: &[(String, StoreSafety)], alert: &Alert) -> bool {
     !stores.contains(&(alert.subject.clone(), StoreSafety::Unknown))
 }
