@@ -27,14 +27,14 @@ pub(crate) use alert_monitor::AlertMonitor;
 use checkpoint_coordinator::CheckpointCoordinator;
 use scheduler::{AgentsChanged, Scheduler};
 
-/// How long a request for orders waits for new leases: two thirds of what its sender waits for the leader.
+/// How long an agent's request for orders waits for new leases. A node that forwards the request waits 1.5 s for the leader.
 const GRANTED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The leadership of this node.
 pub struct Leadership {
     /// Locked while this node gives another its vote or removes it. Otherwise a node that starts during its removal could get
     /// its vote back.
-    pub voters: tokio::sync::Mutex<()>,
+    pub voters_lock: tokio::sync::Mutex<()>,
     pub(crate) member: Arc<Member>,
     pub(crate) since: watch::Sender<Option<Instant>>,
     pub(crate) scheduler: ActorRef<Scheduler>,
@@ -44,7 +44,7 @@ pub struct Leadership {
 impl Leadership {
     pub(crate) fn new(member: Arc<Member>) -> Leadership {
         Leadership {
-            voters: tokio::sync::Mutex::default(),
+            voters_lock: tokio::sync::Mutex::default(),
             since: watch::Sender::default(),
             scheduler: ActorRef::new(&member.ctx.host),
             coordinator: ActorRef::new(&member.ctx.host),
@@ -63,7 +63,7 @@ impl Leadership {
     /// Grants the leases that are due, if this node leads.
     pub async fn grant_leases(&self) {
         if self.leads_for().is_some() {
-            // The scheduler grants them within a second anyway.
+            // The answer is ignored: if the request is lost, the scheduler's next step grants the leases within a second.
             self.scheduler.ask(GRANTED_WITHIN, AgentsChanged).await;
         }
     }

@@ -46,16 +46,21 @@ struct PendingNotice<'a> {
 }
 
 impl PendingNotice<'_> {
+    /// Whether the recipient still has to get this notice.
     fn is_owed_to(&self, recipient: &str, now_ms: i64) -> bool {
         let knows_start = |episode: &Alert| episode.begin_delivered || episode.told.contains_key(recipient);
         let Some(ended_ms) = self.episode.ended_ms else {
             return !knows_start(self.episode);
         };
 
+        let knows_end = self.episode.told.get(recipient) == Some(&true);
         // All episodes have one id, so this end would resolve the incident of the successor.
-        self.episode.told.get(recipient) != Some(&true)
-            && !self.successor.is_some_and(knows_start)
-            && (knows_start(self.episode) || now_ms - ended_ms < MISSED_ALERT_NEWS_MS)
+        if knows_end || self.successor.is_some_and(knows_start) {
+            return false;
+        }
+
+        // The end of an episode that the recipient has missed altogether is sent only while it is recent.
+        knows_start(self.episode) || now_ms - ended_ms < MISSED_ALERT_NEWS_MS
     }
 }
 
@@ -121,7 +126,7 @@ async fn send(channel: Arc<dyn Channel>, due: Vec<(Notice, AlertView)>) -> Resul
     results
 }
 
-/// What the sender remembers of one channel.
+/// What the notifier remembers of one channel.
 #[derive(Default)]
 struct Progress {
     /// The notices that it has accepted.
@@ -133,7 +138,7 @@ struct Progress {
     /// Counts the failures since the last success.
     backoff: Option<Backoff>,
     next_try: Option<Instant>,
-    /// It ends with the sender: a former leader must not open an incident that its successor has resolved.
+    /// This task ends with the notifier: a former leader must not open an incident that its successor has resolved.
     sending: Option<Task<Results>>,
 }
 
@@ -165,7 +170,7 @@ impl Progress {
 }
 
 /// Joins the reasons of failing channels. The control state truncates longer texts, so each gets an equal part.
-fn joined(reasons: &BTreeSet<String>) -> Option<String> {
+fn join_reasons(reasons: &BTreeSet<String>) -> Option<String> {
     let max_bytes = FINDING_MAX_BYTES.checked_div(reasons.len())?.saturating_sub("; ".len());
     let short = reasons
         .iter()
@@ -194,13 +199,13 @@ impl Notifier {
         let mut open = pending_notices(state);
         let now = Instant::now();
         let now_ms = self.host.clock.now_ms();
-        // A channel that is configured later gets what is open by then.
+        // Without channels, only old delivery errors are cleared. Other notices wait for a channel that is configured later.
         open.retain(|pending| !self.channels.is_empty() || pending.episode.undelivered.is_some());
 
         self.start_sending(state, &open, now, now_ms);
         self.collect_results(now + ROUND_WAIT).await;
         open.iter()
-            .flat_map(|pending| self.records(pending, state.level, now_ms))
+            .flat_map(|pending| self.delivery_commands(pending, state.level, now_ms))
             .collect()
     }
 
@@ -246,7 +251,7 @@ impl Notifier {
     }
 
     /// The commands that record which channels have a notice, and why the others have not.
-    fn records(&self, pending: &PendingNotice<'_>, level: Level, now_ms: i64) -> Vec<Command> {
+    fn delivery_commands(&self, pending: &PendingNotice<'_>, level: Level, now_ms: i64) -> Vec<Command> {
         let Notice {
             id,
             begun_ms,
@@ -264,7 +269,7 @@ impl Notifier {
             Some(format!("{}: {reason}", channel.name()))
         });
 
-        let failure = joined(&reasons.collect());
+        let failure = join_reasons(&reasons.collect());
         let mut commands = Vec::new();
         if !missing.is_empty() && !notified.is_empty() && level.has(Feature::AlertDelivery) {
             let recipients = notified
@@ -414,7 +419,7 @@ mod tests {
 
     #[test]
     fn every_reason_gets_an_equal_part() {
-        let why = joined(&[format!("email: {}", "ö".repeat(2000)), "slack: refused".to_owned()].into()).unwrap();
+        let why = join_reasons(&[format!("email: {}", "ö".repeat(2000)), "slack: refused".to_owned()].into()).unwrap();
         assert!(
             why.starts_with("email: ö") && why.ends_with("; slack: refused") && why.len() <= FINDING_MAX_BYTES,
             "{why}"

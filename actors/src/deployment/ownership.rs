@@ -41,7 +41,7 @@ pub struct Owned {
     /// Its stores and its live status.
     pub set: Arc<ReplicaSetContext>,
     pub(super) epoch: Epoch,
-    /// All its actors share a thread, so that one that was stopped never runs beside its successor.
+    /// All actors of the replica set share this thread, so that an actor that was stopped never runs beside its successor.
     pub(super) lane: Lane,
     pub(super) sync: ActorRef<SyncActor>,
     pub(super) oplog_apply: ActorRef<OplogApplyActor>,
@@ -49,6 +49,7 @@ pub struct Owned {
     pub(super) groom: ActorRef<GroomActor>,
     pub(super) restore: ActorRef<RestoreActor>,
     pub(super) check: ActorRef<CheckActor>,
+    /// The slots of the running actors, from which their problems are read.
     pub(super) slots: Mutex<Vec<Weak<ActorSlot>>>,
 }
 
@@ -66,7 +67,7 @@ impl Owned {
         self.check.hint(Wake);
     }
 
-    /// Tells the actor that has the head of a new slice. Slices themselves pass through no mailbox.
+    /// Wakes the actor that owns the head, because a new slice is stored. Slices themselves pass through no mailbox.
     pub fn slice_stored(&self) {
         self.sync.hint(Wake);
         self.oplog_apply.hint(Wake);
@@ -183,7 +184,7 @@ impl Ownership {
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
 
-        Ok(self.opened(id, record.epoch).await?)
+        Ok(self.get_or_open(id, record.epoch).await?)
     }
 
     /// Like [`Ownership::owned`], but without the addresses of the actors.
@@ -201,12 +202,12 @@ impl Ownership {
         }
     }
 
-    pub(super) fn open_at(&self, id: &ReplicaSetId, epoch: Epoch) -> Option<Arc<Owned>> {
+    pub(super) fn get_if_open(&self, id: &ReplicaSetId, epoch: Epoch) -> Option<Arc<Owned>> {
         self.open.lock().get(id).filter(|owned| owned.epoch == epoch).cloned()
     }
 
-    pub(super) async fn opened(&self, id: &ReplicaSetId, epoch: Epoch) -> Result<Arc<Owned>, StoreError> {
-        if let Some(found) = self.open_at(id, epoch) {
+    pub(super) async fn get_or_open(&self, id: &ReplicaSetId, epoch: Epoch) -> Result<Arc<Owned>, StoreError> {
+        if let Some(found) = self.get_if_open(id, epoch) {
             return Ok(found);
         }
 

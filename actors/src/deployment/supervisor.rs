@@ -40,7 +40,7 @@ pub(crate) struct DeploymentSupervisor {
     running: BTreeMap<ReplicaSetId, Running>,
     /// The replica sets that are being opened, and the tasks that do so.
     opening: BTreeSet<ReplicaSetId>,
-    open_tasks: FuturesUnordered<BoxFuture<'static, Opened>>,
+    open_tasks: FuturesUnordered<BoxFuture<'static, OpenOutcome>>,
     /// Why replica sets could not be opened, and when.
     failures: BTreeMap<ReplicaSetId, (Instant, String)>,
     /// Whether the actors have yet to hear of a change of the control state.
@@ -79,7 +79,13 @@ impl Handler<ControlChanged> for Runner<DeploymentSupervisor> {
     }
 }
 
-type Opened = (ReplicaSetId, Epoch, Result<Result<Arc<Owned>, StoreError>, TaskEnded>);
+/// The result of a task that opens a replica set.
+struct OpenOutcome {
+    id: ReplicaSetId,
+    epoch: Epoch,
+    /// The outer error means that the task itself panicked or hung.
+    opened: Result<Result<Arc<Owned>, StoreError>, TaskEnded>,
+}
 
 /// The actors of one replica set.
 struct Running {
@@ -91,7 +97,7 @@ struct Running {
 
 impl Running {
     /// Starts and stops actors, as the record requires.
-    fn follow(&mut self, record: &ReplicaSet, is_active: bool, parent: &ActorSlot) {
+    fn reconcile(&mut self, record: &ReplicaSet, is_active: bool, parent: &ActorSlot) {
         let owned = &self.owned;
         owned.set.live_status.set_active(is_active);
         if self.incarnation != record.incarnation {
@@ -151,7 +157,7 @@ impl DeploymentSupervisor {
         self.failures.retain(|id, _| own.contains_key(id));
 
         for (id, record) in own {
-            let Some(owned) = self.ownership.open_at(id, record.epoch) else {
+            let Some(owned) = self.ownership.get_if_open(id, record.epoch) else {
                 self.open(id, record.epoch);
                 continue;
             };
@@ -167,7 +173,7 @@ impl DeploymentSupervisor {
                 followers: Followers::default(),
             };
             let running = self.running.entry(id.clone()).or_insert_with(new);
-            running.follow(record, is_active, &self.slot);
+            running.reconcile(record, is_active, &self.slot);
 
             let ended = running
                 .followers
@@ -190,18 +196,18 @@ impl DeploymentSupervisor {
         let ownership = self.ownership.clone();
         let set = id.clone();
         let host = &self.ownership.member.ctx.host;
-        let task = host.spawn_watched(async move { ownership.opened(&set, epoch).await });
+        let task = host.spawn_watched(async move { ownership.get_or_open(&set, epoch).await });
 
         let id = id.clone();
         self.open_tasks
-            .push(task.map(move |opened| (id, epoch, opened)).boxed());
+            .push(task.map(move |opened| OpenOutcome { id, epoch, opened }).boxed());
     }
 
-    async fn take_opened(&mut self, result: Opened) {
-        let (id, epoch, opened) = result;
+    async fn finish_opening(&mut self, outcome: OpenOutcome) {
+        let OpenOutcome { id, epoch, opened } = outcome;
         self.opening.remove(&id);
         if let Ok(Err(error @ StoreError::Fenced { .. })) = &opened {
-            self.end_if_owner(&id, epoch, &error.to_string()).await;
+            self.exit_if_still_owner(&id, epoch, &error.to_string()).await;
         }
 
         if let Err(error) = opened.map_err(WorkError::from).and_then(|opened| Ok(opened?)) {
@@ -212,7 +218,7 @@ impl DeploymentSupervisor {
 
     /// Ends the process if the whole cluster agrees that it is the owner, while the store rejects its epoch: two clusters write
     /// to one store.
-    async fn end_if_owner(&self, id: &ReplicaSetId, epoch: Epoch, reason: &str) {
+    async fn exit_if_still_owner(&self, id: &ReplicaSetId, epoch: Epoch, reason: &str) {
         let member = &self.ownership.member;
         // The leader answers this, so the state that is read next is current.
         if member.confirm().await.is_err() {
@@ -246,14 +252,14 @@ impl Work for DeploymentSupervisor {
         };
         for (id, running) in &self.running {
             if running.actors.values().any(is_fenced_too_long) {
-                self.end_if_owner(id, running.owned.epoch, "a task was refused as stale")
+                self.exit_if_still_owner(id, running.owned.epoch, "a task was refused as stale")
                     .await;
             }
         }
 
         if !self.open_tasks.is_empty() {
             if let Ok(Some(opened)) = tokio::time::timeout(OPENED_WITHIN, self.open_tasks.next()).await {
-                self.take_opened(opened).await;
+                self.finish_opening(opened).await;
             }
             return Ok(NextStep::Again);
         }

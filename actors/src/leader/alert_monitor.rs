@@ -23,11 +23,12 @@ use crate::tree::{ActorSlot, Role, Supervised};
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// How often the text of an open alert may change. Its reason may name another port or member at every check.
 const REWORD_EVERY: Duration = Duration::from_secs(60);
-/// The shortest period that services for heartbeats commonly offer.
+/// How often an external monitoring service is told that all is well. Few such services offer a shorter period.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) struct AlertMonitor {
     ctx: NodeContext,
+    /// Collects the state of all backups of the cluster.
     survey: Upcall<AlertInputs>,
     /// The alerts whose text was changed lately.
     reworded: BTreeMap<String, Instant>,

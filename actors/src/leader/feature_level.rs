@@ -37,12 +37,12 @@ impl Supervised for FeatureLevel {
 impl FeatureLevel {
     async fn raise(&self) -> Result<(), String> {
         let control = &self.ctx.control;
-        let planned = || {
+        let plan_raise = || {
             self.leadership.leads_for()?;
             levels::plan(&control.state(), control.members().into_keys(), &self.peers.programs())
         };
 
-        let Some((level, _)) = planned() else { return Ok(()) };
+        let Some((level, _)) = plan_raise() else { return Ok(()) };
         release::announce(&*self.ctx.objects, &needs(level))
             .await
             .map_err(|error| {
@@ -50,7 +50,7 @@ impl FeatureLevel {
             })?;
 
         // Planned again, since the write to the store may have taken a while.
-        let Some((level, command)) = planned() else {
+        let Some((level, command)) = plan_raise() else {
             return Ok(());
         };
         tracing::info!(

@@ -25,9 +25,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(300);
 /// The pause while nothing is to be done, or the bucket does not answer.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The buckets of blocks and oplog; no restore needs sync slices. Rejects a store that cannot lock. With `is_known`, the node
-/// has run before: a bucket that has lost its rule then raises an alert, and does not keep the backups from starting.
-pub async fn lockable(host: &Host, uris: &StoreUris, is_known: bool) -> Result<Vec<S3Bucket>, String> {
+/// Connects to the buckets whose objects get locks: those of blocks and oplog, since no restore needs sync slices.
+///
+/// Rejects a store that cannot lock. If the node `has_run_before`, a bucket without a default retention is accepted: it then
+/// raises an alert, and does not keep the backups from starting.
+pub async fn lockable_buckets(host: &Host, uris: &StoreUris, has_run_before: bool) -> Result<Vec<S3Bucket>, String> {
     let mut buckets = Vec::new();
     let oplog = uris.oplog.as_ref().filter(|oplog| **oplog != uris.blocks);
     for uri in [Some(&uris.blocks), oplog].into_iter().flatten() {
@@ -40,7 +42,7 @@ pub async fn lockable(host: &Host, uris: &StoreUris, is_known: bool) -> Result<V
         let bucket = S3Bucket::connect(location, host)
             .await
             .map_err(|error| error.to_string())?;
-        if !is_known {
+        if !has_run_before {
             bucket.lock_rule().await.map_err(|error| error.to_string())?;
         }
         buckets.push(bucket);
@@ -56,19 +58,23 @@ pub(crate) struct LockKeeper {
 struct LockedStore {
     bucket: S3Bucket,
     record: StoreLocks,
+    /// When the bucket's default retention (its *rule*) is read again.
     next_check: Instant,
+    /// After an error, the bucket gets no request before this time.
     next_attempt: Instant,
     /// The extension under way, and when it began.
     extension: Option<(Extension, i64)>,
 }
 
 impl LockedStore {
+    /// Continues the running extension, or checks whether one is due. A rejection by the bucket is recorded as a problem.
     async fn step(&mut self, now_ms: i64) -> Result<(), StoreError> {
         let outcome = match &mut self.extension {
             Some((extension, began_ms)) => {
                 let since_ms = *began_ms;
                 let outcome = extension.step().await;
-                if let Ok(true) = outcome {
+                let is_complete = matches!(outcome, Ok(true));
+                if is_complete {
                     self.record = StoreLocks {
                         since_ms,
                         is_extended: true,

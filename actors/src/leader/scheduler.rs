@@ -19,7 +19,7 @@ const PLAN_EVERY: Duration = Duration::from_secs(1);
 const SHORT_PAUSE: Duration = Duration::from_millis(200);
 /// The leader that starts a membership change finishes it. If one is still open after this time, that leader is gone,
 /// and the present one finishes it.
-const SETTLES_AFTER: Duration = Duration::from_secs(20);
+const REPAIR_MEMBERSHIP_AFTER: Duration = Duration::from_secs(20);
 
 /// An agent has asked for orders. The reply comes once the leases that are due are granted.
 #[derive(Message)]
@@ -33,7 +33,7 @@ impl Runner<Scheduler> {
         self.shared = Some(Vec::new());
         let round = async move {
             // The next step reports a failure.
-            let _ = grant(&node).await;
+            let _ = grant_leases(&node).await;
             for granted in agents {
                 let _ = granted.send(());
             }
@@ -77,13 +77,13 @@ impl Handler<AgentsChanged> for Runner<Scheduler> {
     }
 }
 
-async fn grant(node: &Node) -> Result<(), String> {
-    let Some(leading) = node.leadership.leads_for() else {
+async fn grant_leases(node: &Node) -> Result<(), String> {
+    let Some(time_as_leader) = node.leadership.leads_for() else {
         return Ok(());
     };
 
     let agents = node.agents.known().contacts();
-    let plan = leases::plan(&node.ctx.control.state(), &agents, leading.as_millis() as u64);
+    let plan = leases::plan(&node.ctx.control.state(), &agents, time_as_leader.as_millis() as u64);
     for command in &plan {
         if let Command::GrantLease { deployment, agent, .. } = command {
             tracing::info!(%deployment, agent, "an agent gets the lease of a deployment");
@@ -113,10 +113,10 @@ impl Scheduler {
     /// And a member that the control state no longer knows was removed by a leader that crashed before it took its vote away.
     async fn repair_membership(&self) {
         let Node { ctx, leadership, .. } = &*self.node;
-        // Both are waited for only briefly, since they go on by themselves.
+        // Changes of the membership are awaited only briefly, since they continue without this actor.
         let _ = tokio::time::timeout(SHORT_PAUSE, ctx.control.finish_membership_change()).await;
 
-        let Ok(_one_at_a_time) = leadership.voters.try_lock() else {
+        let Ok(_one_at_a_time) = leadership.voters_lock.try_lock() else {
             return;
         };
         let state = ctx.control.state();
@@ -129,7 +129,7 @@ impl Scheduler {
 
     /// True if this node has been the leader for twice `lost_ms`, and the nodes whose requests reached it in that time
     /// are no majority. Its heartbeats get out, so it would stay the leader, but the others could not send it anything.
-    fn is_unreachable(&self, leading: Duration) -> bool {
+    fn is_unreachable(&self, time_as_leader: Duration) -> bool {
         let ctx = &self.node.ctx;
         let heartbeats = self.node.peers.heartbeats();
         let limit_ms = 2 * ctx.tuning.node_timeouts.lost_ms;
@@ -138,17 +138,17 @@ impl Scheduler {
         let heard = voters
             .iter()
             .filter(|id| **id == ctx.node || heartbeats.ms_since_last_request(**id) < limit_ms);
-        leading.as_millis() >= u128::from(limit_ms) && heard.count() <= voters.len() / 2
+        time_as_leader.as_millis() >= u128::from(limit_ms) && heard.count() <= voters.len() / 2
     }
 }
 
 impl Work for Scheduler {
     async fn step(&mut self) -> Result<NextStep, WorkError> {
-        let Some(leading) = self.node.leadership.leads_for() else {
+        let Some(time_as_leader) = self.node.leadership.leads_for() else {
             return Ok(NextStep::After(SHORT_PAUSE));
         };
 
-        if self.is_unreachable(leading) {
+        if self.is_unreachable(time_as_leader) {
             tracing::warn!("the other nodes do not reach this leader: it steps down");
             // The task is detached, since this actor is stopped as soon as the node no longer counts as the leader.
             let ctx = &self.node.ctx;
@@ -161,8 +161,8 @@ impl Work for Scheduler {
         }
 
         let placed = self.place_replica_sets().await;
-        let granted = grant(&self.node).await;
-        if leading > SETTLES_AFTER {
+        let granted = grant_leases(&self.node).await;
+        if time_as_leader > REPAIR_MEMBERSHIP_AFTER {
             self.repair_membership().await;
         }
 

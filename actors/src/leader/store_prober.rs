@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::tree::{ActorSlot, Role, Supervised};
 
-/// Several times as long as a bucket's requests are retried.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// A probe may take several times as long as a bucket's requests are retried.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(crate) struct StoreProber {
     ctx: NodeContext,
@@ -38,6 +38,7 @@ impl Supervised for StoreProber {
     type Shared = ();
 
     async fn build((ctx, store): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+        // Another leader may have probed the store since this node last did.
         store.doubt();
         Ok(StoreProber {
             ctx,
@@ -60,7 +61,7 @@ impl Work for StoreProber {
         let depth = if has_inherited_alert { Depth::Full } else { Depth::Light };
 
         // A store that does not answer has alerts of its own, and gets its next probe at the usual time.
-        if let Ok(Err(error)) = timeout(PATIENCE, self.store.probe(depth, &self.ctx.host)).await {
+        if let Ok(Err(error)) = timeout(PROBE_TIMEOUT, self.store.probe(depth, &self.ctx.host)).await {
             tracing::debug!(%error, "{} could not be probed", self.store.subject());
         }
         Ok(NextStep::After(interval))

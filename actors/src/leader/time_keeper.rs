@@ -10,7 +10,7 @@ use headwater_node::work::{NextStep, Work, WorkError};
 use crate::leader::submit_plan;
 use crate::tree::{ActorSlot, Role, Supervised};
 
-/// How often a step is considered. That takes the control state only.
+/// How often the actor checks whether the expiry time should advance. The check reads only the control state.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct TimeKeeper {

@@ -1,7 +1,7 @@
-//! The actor for the trash: it sets the delay, counts it, and deletes the objects of purged deployments.
+//! The actor for the trash: it sets the deletion delay, counts it down, and deletes the objects of purged deployments.
 //!
-//! Write order of a purge: command, objects, wrapped data key, command that they are gone. Another leader continues where
-//! this one was interrupted.
+//! A purge is recorded first. Then the objects are deleted, the wrapped data key last, and `TrashCommand::Erased` records that
+//! they are gone. So another leader can continue where this one was interrupted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use tokio::time::Instant;
 
 use crate::tree::{ActorSlot, Role, Supervised};
 
-/// How often the trash is checked. That takes the control state only.
+/// How often the trash is checked. The check reads only the control state.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a failure. A key without the right to delete fails every time, and each attempt is billed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// Gives a new cluster its delay, and the feature level that this needs, before it serves a request. A cluster is new until
+/// Gives a new cluster its deletion delay, and the feature level for it, before it serves a request. A cluster is new until
 /// its first node has reported a start, so a founder that crashes here does it again, and an upgraded cluster never does.
 pub async fn protect_new_cluster(ctx: &NodeContext) -> Result<(), RequestError> {
     let state = ctx.control.state();
@@ -77,7 +77,7 @@ impl TrashKeeper {
     }
 
     /// The time that this leader has measured in the present round of the trash. A new round starts a new measurement.
-    fn span(&mut self, state: &State) -> Span {
+    fn measure_span(&mut self, state: &State) -> Span {
         let fresh = Span {
             round: state.deletions.round,
             last_id: state.deletions.last_id,
@@ -92,10 +92,10 @@ impl TrashKeeper {
 
     async fn count_and_erase(&mut self) -> Result<Duration, RequestError> {
         let state = self.ctx.control.state();
-        if let Some(command) = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.span(&state)) {
+        if let Some(command) = trash::plan(&state, self.ctx.tuning.deletion_delay_s, self.measure_span(&state)) {
             submit(&self.ctx.control, Command::Trash(command)).await?;
             // The next span starts now, and not a pause later.
-            self.span(&self.ctx.control.state());
+            self.measure_span(&self.ctx.control.state());
         }
         self.erase(&state).await
     }

@@ -1,4 +1,6 @@
 //! The actor that remembers the agents that ask this node for orders, and the connection strings that they try for it.
+//!
+//! In a *trial*, an agent connects with such a string and reports the result, since a daemon may be unable to reach the source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +20,12 @@ use crate::tree::{ActorRef, ActorSlot, Role, Runner, Supervised};
 
 /// How long the leader waits for the result of a trial: until the agent's next orders, up to 24 s for the trial, and
 /// the orders after that.
-const AGENT_WITHIN: Duration = Duration::from_secs(29);
-/// How long to wait for an agent before concluding that none runs. One asks for orders every second.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(29);
+/// How long to wait for an agent before concluding that none runs. A running agent asks for orders every second.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// How often trials are checked for that.
+/// How often open trials are checked for whether an agent runs that can carry them out.
 const TRIALS_EVERY: Duration = Duration::from_millis(100);
-/// How long a request for orders waits for the registry: a third of what its sender waits for the leader.
+/// How long a request for orders waits for the registry. A node that forwards the request waits 1.5 s for the leader.
 const RECORDED_WITHIN: Duration = Duration::from_millis(500);
 
 /// An agent has asked for orders. The reply comes once that is published.
@@ -31,7 +33,7 @@ const RECORDED_WITHIN: Duration = Duration::from_millis(500);
 #[rtype(result = "()")]
 pub(crate) struct AgentPolled(OrdersRequest, oneshot::Sender<()>);
 
-/// Lets an agent try a connection string. There is no reply if no agent runs that may.
+/// Lets an agent try a connection string. There is no reply if no running agent may serve the deployment.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct TrySource(SourceTrial, oneshot::Sender<SourceTried>);
@@ -60,15 +62,15 @@ impl Agents {
 
     /// Records that an agent asked for orders.
     pub async fn record(&self, request: OrdersRequest) {
-        // The agent asks again within a second.
+        // A timeout is ignored, since the agent asks again within a second.
         self.registry
             .ask(RECORDED_WITHIN, |reply| AgentPolled(request, reply))
             .await;
     }
 
-    /// Lets an agent try a connection string; `None` if no agent runs that may.
+    /// Lets an agent try a connection string; `None` if no running agent may serve the deployment, or none answers in time.
     pub async fn try_source(&self, trial: SourceTrial) -> Option<SourceTried> {
-        self.registry.ask(AGENT_WITHIN, |reply| TrySource(trial, reply)).await
+        self.registry.ask(TRIAL_TIMEOUT, |reply| TrySource(trial, reply)).await
     }
 
     /// See [`KnownAgents::unopened`].

@@ -25,7 +25,7 @@ use crate::tree::{ActorRef, ActorSlot, Role, Runner, Supervised, Wake};
 /// How often the other nodes are pinged: eight times before one counts as lost.
 const PING_EVERY: Duration = Duration::from_millis(250);
 /// How long a node may take to answer a ping.
-const PING_PATIENCE: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between searches for moved nodes, which go on as long as any node is lost.
 const SEARCH_EVERY: Duration = Duration::from_secs(2);
 
@@ -117,7 +117,8 @@ impl Peers {
         let has_leader = control
             .leader()
             .is_some_and(|leader| leader != self.member.ctx.node && !is_lost(&leader));
-        lost > 0 && 2 * lost >= voters.len() && !has_leader && !self.member.is_removed()
+        let is_half_lost = lost > 0 && 2 * lost >= voters.len();
+        is_half_lost && !has_leader && !self.member.is_removed()
     }
 
     /// The time on the leader's clock, or on this node's if that is not known.
@@ -169,7 +170,7 @@ pub(crate) struct FailureDetector {
     /// The one search for moved nodes that may be in progress.
     search: FuturesUnordered<LocalBoxFuture<'static, ()>>,
     /// The nodes that were lost or leaving at the last look.
-    unfit: Vec<NodeId>,
+    lost_or_leaving: Vec<NodeId>,
 }
 
 impl Supervised for FailureDetector {
@@ -186,7 +187,7 @@ impl Supervised for FailureDetector {
             election: FuturesUnordered::new(),
             addresses,
             search: FuturesUnordered::new(),
-            unfit: Vec::new(),
+            lost_or_leaving: Vec::new(),
         })
     }
 }
@@ -220,8 +221,8 @@ impl FailureDetector {
         let mut health = self.peers.health();
         let timeouts = self.peers.member.ctx.tuning.node_timeouts;
         health.retain(|_, node| node.leaving || node.is_lost(timeouts));
-        if !health.keys().eq(&self.unfit) {
-            self.unfit = health.into_keys().collect();
+        if !health.keys().eq(&self.lost_or_leaving) {
+            self.lost_or_leaving = health.into_keys().collect();
             self.leadership.scheduler.hint(Wake);
         }
     }
@@ -230,7 +231,7 @@ impl FailureDetector {
     /// the election may need that address.
     fn search_moved_nodes(&mut self) {
         let before = self.addresses.moved();
-        if !self.search.is_empty() || (self.unfit.is_empty() && before.is_empty()) {
+        if !self.search.is_empty() || (self.lost_or_leaving.is_empty() && before.is_empty()) {
             return;
         }
 
@@ -238,7 +239,7 @@ impl FailureDetector {
         let addresses = self.addresses.clone();
         let search = async move {
             let transport = ctx.control.transport();
-            let ask = |seed: &NodeId| rpc::ask(&*transport, *seed, &PeerRequest::Identify, &[], PING_PATIENCE);
+            let ask = |seed: &NodeId| rpc::ask(&*transport, *seed, &PeerRequest::Identify, &[], PING_TIMEOUT);
             let answers = join_all(ctx.tuning.seeds.iter().map(ask)).await;
 
             let mut moved: BTreeMap<u64, String> = answers.into_iter().flatten().collect();
@@ -259,7 +260,8 @@ impl FailureDetector {
         self.search.push(search.boxed_local());
     }
 
-    /// Stands for election if the leader's port refuses a majority. Only the last node of that majority does so.
+    /// Stands for election if the leader's port refuses the connections of a majority. Only the last node of that majority does
+    /// so, so that the vote is not split.
     fn replace_refusing_leader(&mut self) {
         let member = &self.peers.member;
         let control = self.peers.member.ctx.control.clone();
@@ -297,7 +299,7 @@ impl Work for FailureDetector {
 
         for peer in state.nodes.keys().copied().filter(|peer| *peer != own) {
             let transport = ctx.control.transport();
-            let ping = async move { (peer, rpc::ping(&*transport, own, peer, PING_PATIENCE).await) };
+            let ping = async move { (peer, rpc::ping(&*transport, own, peer, PING_TIMEOUT).await) };
             self.pings.push(ping.boxed_local());
         }
 

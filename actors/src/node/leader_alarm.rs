@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::notifier::Notifier;
 use crate::tree::{ActorSlot, Role, Supervised};
 
-/// A fraction of the shortest `alerts.nodeDown`.
+/// How often the actor looks for a leader: a fraction of the shortest `alerts.nodeDown`.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 pub(crate) struct LeaderAlarm {
@@ -51,6 +51,7 @@ impl Supervised for LeaderAlarm {
 }
 
 impl LeaderAlarm {
+    /// Begins or ends the alert that the alert monitor fails, which that actor cannot send itself.
     fn watch_alert_monitor(&mut self) {
         let ctx = &self.node.ctx;
         let error = self.node.tree.failing_auxiliaries().remove(AlertMonitor::NAME);

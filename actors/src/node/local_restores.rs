@@ -31,17 +31,17 @@ pub struct LocalRestores {
     ctx: NodeContext,
     tree: Arc<ActorSlot>,
     /// The oldest first.
-    all: Mutex<Vec<Local>>,
+    all: Mutex<Vec<LocalRestore>>,
 }
 
-struct Local {
+struct LocalRestore {
     id: u64,
     token: Option<u64>,
     set: Arc<ReplicaSetContext>,
     _actor: Option<Child>,
 }
 
-impl Local {
+impl LocalRestore {
     fn is_running(&self) -> bool {
         let state = self.set.ctx.control.state();
         state
@@ -93,7 +93,7 @@ impl LocalRestores {
         }
 
         let known = Vec::from_iter(all.iter().map(|local| (local.set.id.deployment(), local.is_running())));
-        if let Some(displaced) = room_for(name, &known)? {
+        if let Some(displaced) = choose_eviction(name, &known)? {
             all.remove(displaced);
         }
 
@@ -115,7 +115,7 @@ impl LocalRestores {
                     .supervise::<RestoreActor>(lane, subject, &ActorRef::new(host), set.clone()),
             ),
         };
-        all.push(Local { id, token, set, _actor });
+        all.push(LocalRestore { id, token, set, _actor });
         Ok(id)
     }
 
@@ -145,7 +145,7 @@ impl LocalRestores {
     }
 
     /// The restores, without those of a deployment that was removed: another one may have got its name.
-    fn current(&self) -> MutexGuard<'_, Vec<Local>> {
+    fn current(&self) -> MutexGuard<'_, Vec<LocalRestore>> {
         let mut all = self.all.lock();
         all.retain(|local| {
             let name = local.set.id.deployment();
@@ -160,8 +160,10 @@ fn created_ms(ctx: &NodeContext, name: &DeploymentName) -> Option<i64> {
     state.deployments.get(name).map(|deployment| deployment.created_ms)
 }
 
-/// Which of the `known` restores, each with its deployment and whether it runs, makes room for a new one.
-fn room_for(name: &DeploymentName, known: &[(&DeploymentName, bool)]) -> Result<Option<usize>, RequestError> {
+/// The index of the ended restore that must make room for a new one; `None` if there is room. Fails if too many are running.
+///
+/// `known` has the deployment of each restore, and whether it is running.
+fn choose_eviction(name: &DeploymentName, known: &[(&DeploymentName, bool)]) -> Result<Option<usize>, RequestError> {
     let busy = || {
         let message = "this daemon runs too many restores by itself; wait for one of them, or cancel one";
         RequestError::new(RequestErrorKind::Conflict, message)
@@ -188,11 +190,11 @@ mod tests {
     fn a_deployment_has_a_share_and_no_running_restore_is_displaced() {
         let [busy, other] = ["busy", "other"].map(|name| DeploymentName::new(name).unwrap());
         let mut known = vec![(&busy, true); limits::RESTORES_RUNNING_PER_DEPLOYMENT];
-        assert!(room_for(&busy, &known).is_err());
-        assert_eq!(room_for(&other, &known).unwrap(), None);
+        assert!(choose_eviction(&busy, &known).is_err());
+        assert_eq!(choose_eviction(&other, &known).unwrap(), None);
         known.resize(limits::RESTORES_RUNNING_MAX, (&other, true));
-        assert!(room_for(&other, &known).is_err());
+        assert!(choose_eviction(&other, &known).is_err());
         known[3].1 = false;
-        assert_eq!(room_for(&other, &known).unwrap(), Some(3));
+        assert_eq!(choose_eviction(&other, &known).unwrap(), Some(3));
     }
 }

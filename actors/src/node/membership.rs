@@ -28,6 +28,8 @@ use crate::tree::{ActorRef, ActorSlot, ControlChanged, Role, Runner, Supervised,
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How often the addresses are read without a hint. A node that has moved is unreachable until then.
 const ADDRESSES_EVERY: Duration = Duration::from_secs(1);
+/// How long another node may take to make this one a voter.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// This process as a member of its cluster.
 pub struct Member {
@@ -102,7 +104,7 @@ impl Member {
     /// user has revoked stays so.
     pub async fn join(&self, duties: &Duties) -> Result<(), RequestError> {
         if !self.is_registered() {
-            self.begin().await?;
+            self.register().await?;
             tracing::info!(node = %self.ctx.node, "this node is part of the cluster");
         }
         if !self.has_keys.load(Ordering::SeqCst) {
@@ -113,7 +115,7 @@ impl Member {
     }
 
     /// Registers this process with the leader. Afterwards the control state of this node is at least as new as the leader's was.
-    async fn begin(&self) -> Result<(), RequestError> {
+    async fn register(&self) -> Result<(), RequestError> {
         let control = &self.ctx.control;
         let state = control.state();
         if state.cluster.is_empty() && control.is_leader() {
@@ -179,7 +181,7 @@ impl Member {
         }
     }
 
-    /// Asks every known node for a vote, since a node that has just joined does not know the leader.
+    /// Asks every known node to make this one a voter, since a node that has just joined does not know the leader.
     async fn rejoin(&self) -> Result<(), RequestError> {
         let state = self.ctx.control.state();
         let known = state.nodes.keys().copied().chain(self.ctx.tuning.seeds.iter().copied());
@@ -188,7 +190,7 @@ impl Member {
         for peer in known.filter(|peer| *peer != self.ctx.node) {
             let question = PeerRequest::Enter(self.ctx.node);
             let transport = self.ctx.control.transport();
-            match ask::<Accepted>(transport.as_ref(), peer, &question, &[], Duration::from_secs(20)).await {
+            match ask::<Accepted>(transport.as_ref(), peer, &question, &[], REJOIN_TIMEOUT).await {
                 Ok(Accepted {}) => return Ok(()),
                 Err(error) => last_error = error,
             }

@@ -1,5 +1,5 @@
-//! The actor that shows whether a thread without other actors still runs: one that serves HTTP. Its step needs the runtime's
-//! own threads too.
+//! The actor that shows whether a thread that serves HTTP still runs, since such a thread has no other actors. Its step spawns
+//! a task, and so tests the runtime's worker threads too.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
 //! The actor that checks whether this daemon may still use its store.
 //!
+//! The *claim* is the object in a store that names the cluster which owns it.
+//!
 //! If the store was recovered for another cluster, this cluster is over, and its daemons end. If the claim is gone, it is
 //! written again, provided that the catalogs prove that the store belongs to this cluster.
 
@@ -28,9 +30,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 const RENEW_EVERY: Duration = Duration::from_secs(600);
 /// How long a daemon goes on after a failed fsync: long enough to open the alert and to send it. Then it ends, since only
 /// another process can write to that store again.
-const ENDS_AFTER: Duration = Duration::from_secs(30);
+const EXIT_AFTER: Duration = Duration::from_secs(30);
 
-/// What the store means for every backup on this node.
+/// The problems of the store, as this node sees them. They affect every backup here.
 pub struct StoreStatus {
     ctx: NodeContext,
     /// Since when the store has neither this cluster's claim nor its catalogs.
@@ -58,8 +60,9 @@ impl StoreStatus {
 
 pub(crate) struct StoreGuard {
     status: Arc<StoreStatus>,
-    separate: Vec<Arc<dyn Objects>>,
-    renewed: Instant,
+    /// The stores besides the blockstore. Each has a claim of its own.
+    separate_stores: Vec<Arc<dyn Objects>>,
+    claims_renewed_at: Instant,
 }
 
 impl Supervised for StoreGuard {
@@ -69,12 +72,12 @@ impl Supervised for StoreGuard {
     type Args = (Arc<StoreStatus>, Vec<Arc<dyn Objects>>);
     type Shared = ();
 
-    async fn build((status, separate): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
-        let renewed = Instant::now();
+    async fn build((status, separate_stores): Self::Args, _: &Arc<ActorSlot>) -> Result<Self, WorkError> {
+        let claims_renewed_at = Instant::now();
         Ok(StoreGuard {
             status,
-            separate,
-            renewed,
+            separate_stores,
+            claims_renewed_at,
         })
     }
 
@@ -83,7 +86,7 @@ impl Supervised for StoreGuard {
         // This needs a timer of its own, since a step may wait for the failed store for ever.
         ctx.run_interval(CHECK_EVERY, move |_, _| {
             if let Some((span, StoreProblem::NotDurable(error))) = node.store_health.problem()
-                && span >= ENDS_AFTER
+                && span >= EXIT_AFTER
             {
                 let text = format!("an fsync of the store failed ({error}); check its disk, and restart this daemon");
                 node.host.exit.exit(ExitReason::Storage(text));
@@ -98,13 +101,15 @@ impl StoreGuard {
         match ownership::owner(ctx.objects.as_ref()).await? {
             Some(owner) if owner == cluster => {
                 emptied.send_replace(None);
-                // The history is checked once in advance, so that a failover to this daemon need not wait for that.
+                // `agrees` remembers its result. It runs once in advance, so that a failover to this daemon need not wait for it.
                 if ctx.history_checked.lock().is_none() {
                     history::agrees(ctx, history::RECENT).await?;
                 }
             }
             Some(owner) => {
-                let text = if ownership::cluster_of(&owner) == cluster {
+                // After a move to another store, the claim has this cluster's name followed by a note about the move.
+                let has_moved = ownership::cluster_of(&owner) == cluster;
+                let text = if has_moved {
                     format!("the store is no longer in use: cluster {owner}. Start this daemon with the other store")
                 } else {
                     format!(
@@ -140,10 +145,11 @@ impl StoreGuard {
         Ok(())
     }
 
-    /// A rule that deletes old objects deletes the claim first, and a daemon that starts then would reject the store.
+    /// Renews the claims of the separate stores. A bucket's rule that deletes old objects would delete the claim first, and a
+    /// daemon that starts then would reject the store.
     async fn renew(&mut self, cluster: &str) {
-        self.renewed = Instant::now();
-        for store in &self.separate {
+        self.claims_renewed_at = Instant::now();
+        for store in &self.separate_stores {
             if let Err(error) = ownership::renew_separate_claim(store.as_ref(), cluster).await {
                 tracing::debug!(%error, "the claim on a store could not be renewed");
             }
@@ -158,7 +164,7 @@ impl Work for StoreGuard {
             return Ok(NextStep::After(CHECK_EVERY));
         }
 
-        if self.renewed.elapsed() >= RENEW_EVERY {
+        if self.claims_renewed_at.elapsed() >= RENEW_EVERY {
             self.renew(&cluster).await;
         }
 

@@ -35,7 +35,7 @@ pub(crate) struct NodeSupervisor {
     ownership: Option<OwnershipInputs>,
     _permanent: Vec<Child>,
     membership: ActorRef<Membership>,
-    /// The term that it was started for, and the supervisor of the leader's work.
+    /// The Raft term in which this node leads, and the supervisor of the leader's work in that term.
     leader: Option<(u64, Child)>,
     deployments: BTreeMap<DeploymentName, (ActorRef<DeploymentSupervisor>, Child)>,
 }

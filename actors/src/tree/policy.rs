@@ -13,14 +13,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(15);
 const BLOCKED_PAUSE: Duration = Duration::from_secs(30);
 /// An actor that has succeeded, and then run for this long, starts again with the shortest back-off.
 const STEADY: Duration = Duration::from_secs(60);
-/// So many failures within [`STEADY`] are no coincidence. With the back-off, a lasting one reaches it within two seconds.
+/// So many failures within [`STEADY`] are no coincidence. With the back-off, a lasting failure gets there within two seconds.
 pub(super) const FAILURES_MAX: usize = 5;
 /// An actor shows a sign of life at least after every pause, of which [`BLOCKED_PAUSE`] is the longest. After twice
 /// that, its thread is stuck.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The usual limit of the pause between two steps.
 const SLOW_TIMER: Duration = Duration::from_secs(10);
-/// The steps that all idle actors of a node share. At this rate, the 7000 of 1000 deployments get the longest pause.
+/// How many steps all idle actors of a node take together. 1000 deployments have 7000 actors, which then get the longest pause.
 const IDLE_STEPS_PER_SECOND: u64 = 200;
 
 /// What an actor is for.
@@ -86,7 +86,7 @@ impl Failures {
     }
 
     /// Whether the last failure is worth a line in the log: the 1st, 2nd, 4th and so on, since a failure may last for days.
-    pub fn is_news(&self) -> bool {
+    pub fn is_worth_logging(&self) -> bool {
         self.backoff.failures().is_power_of_two()
     }
 
@@ -99,10 +99,12 @@ impl Failures {
         self.recent.push_back(now);
         let pause = self.backoff.next_pause();
 
+        let is_essential = matches!(self.role, Role::Vital | Role::Background);
+        if is_essential && self.recent.len() >= FAILURES_MAX {
+            return Verdict::EndProcess;
+        }
+
         match error {
-            _ if matches!(self.role, Role::Vital | Role::Background) && self.recent.len() >= FAILURES_MAX => {
-                Verdict::EndProcess
-            }
             WorkError::Fenced(_) if self.role == Role::OfDeployment => Verdict::Leave,
             WorkError::Blocked(_) => Verdict::Rebuild(BLOCKED_PAUSE),
             WorkError::Retry(_) | WorkError::Fenced(_) => Verdict::Rebuild(pause),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::watcher::Watcher;
 use super::{ActorSlot, Role};
 
-/// The pause while background work runs.
+/// The pause after `NextStep::Soon`, with which an actor waits for its background work.
 const SOON: Duration = Duration::from_millis(500);
 
 /// An actor in the tree: its state, its [`Work::step`], and how it is built. Its requests are handlers of its [`Runner`].
@@ -151,9 +151,9 @@ impl<A: Supervised> Runner<A> {
     fn finish_step(&mut self, mut actor: A, mut watcher: Watcher, next: NextStep) -> Duration {
         match &next {
             NextStep::Again | NextStep::Soon => _ = watcher.probe(&self.slot),
-            NextStep::After(_) | NextStep::Idle => self.slot.succeeded(),
+            NextStep::After(_) | NextStep::Idle => self.slot.record_success(),
             NextStep::Retry(_, error) => {
-                let is_new = self.slot.failed(error, None);
+                let is_new = self.slot.record_failure(error, None);
                 if is_new {
                     tracing::warn!("{error}");
                 }

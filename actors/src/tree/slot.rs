@@ -40,6 +40,7 @@ struct SlotState {
     /// When its thread last ran it.
     last_run: Instant,
     restarts: u64,
+    /// The time in Unix milliseconds, and the text. A success does not clear it.
     last_error: Option<(i64, String)>,
     failure: Option<OpenFailure>,
     /// Since when it has made no progress, if it was ended for that. Only progress clears this, and no restart.
@@ -138,7 +139,7 @@ impl ActorSlot {
     }
 
     /// Records that the actor has made no progress for so long.
-    pub(super) fn stalled(&self, span: Duration) {
+    pub(super) fn record_stall(&self, span: Duration) {
         let now = Instant::now();
         self.status
             .lock()
@@ -147,7 +148,7 @@ impl ActorSlot {
     }
 
     /// Records a failure; `fatal` is the error if it ends the actor. Returns whether the failure differs from the open one.
-    pub(super) fn failed(&self, error: &str, fatal: Option<&WorkError>) -> bool {
+    pub(super) fn record_failure(&self, error: &str, fatal: Option<&WorkError>) -> bool {
         self.metrics.failures.inc();
         let mut status = self.status.lock();
         let before = status.failure.take();
@@ -166,14 +167,14 @@ impl ActorSlot {
     }
 
     /// Ends the open failure, because the work is finished.
-    pub(super) fn succeeded(&self) {
+    pub(super) fn record_success(&self) {
         let mut status = self.status.lock();
         status.failure = None;
         status.stalled = None;
     }
 
     /// Ends the open failure, because unfinished work has achieved something.
-    pub(super) fn progressed(&self) {
+    pub(super) fn record_progress(&self) {
         let mut status = self.status.lock();
         status.stalled = None;
         status.failure.take_if(|failure| !failure.is_blocked);

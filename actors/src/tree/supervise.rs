@@ -21,7 +21,7 @@ use super::policy::{Failures, Verdict};
 use super::watcher::Watcher;
 use super::{ActorRef, ActorSlot, Runner, Subject, Supervised};
 
-/// A running actor. Dropping this ends the actor and its children at their next await, which their work must tolerate.
+/// A running actor. Dropping this ends the actor and those below it at their next await, which their work must tolerate.
 #[must_use = "the actor ends when this is dropped"]
 pub struct Child {
     pub(crate) slot: Arc<ActorSlot>,
@@ -78,11 +78,11 @@ async fn keep_alive<A: Supervised>(slot: Arc<ActorSlot>, address: ActorRef<A>, a
 
         let error = ended.unwrap_or_else(|panic| WorkError::Retry(format!("panicked: {}", panic_text(&*panic))));
         let verdict = failures.decide(&error, !slot.is_failing(), Instant::now());
-        slot.failed(&error.to_string(), Some(&error));
+        slot.record_failure(&error.to_string(), Some(&error));
 
         match verdict {
             Verdict::Rebuild(pause) => {
-                if failures.is_news() {
+                if failures.is_worth_logging() {
                     tracing::warn!("{} failed and is retried: {error}", A::NAME);
                 }
                 slot.enter(ActorState::Restarting);

@@ -1,4 +1,6 @@
 //! Watches a step for progress, and ends one that hangs.
+//!
+//! A *gauge* is a function with which an actor shows its counters of progress while a step runs.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -70,7 +72,7 @@ impl Watcher {
         }
 
         let text = format!("it made no progress for {}", readable::seconds(stalled_for.as_secs()));
-        slot.stalled(stalled_for);
+        slot.record_stall(stalled_for);
         Err(WorkError::Retry(text))
     }
 
@@ -83,7 +85,7 @@ impl Watcher {
 
         let before = std::mem::replace(last, gauge());
         if last.achieved != before.achieved {
-            slot.progressed();
+            slot.record_progress();
         }
         *last != before || last.activity.is_none()
     }

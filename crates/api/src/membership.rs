@@ -81,7 +81,7 @@ impl Cluster {
                 .await;
         }
 
-        let _one_at_a_time = self.leadership.voters.lock().await;
+        let _one_at_a_time = self.leadership.voters_lock.lock().await;
         let state = control.state();
         let record = state.nodes.get(&id).ok_or_else(|| not_found("node", id))?;
 
@@ -123,7 +123,7 @@ impl Cluster {
             return Err(RequestError::new(RequestErrorKind::Unavailable, message));
         }
 
-        let _one_at_a_time = self.leadership.voters.lock().await;
+        let _one_at_a_time = self.leadership.voters_lock.lock().await;
         forget(control, id).await?;
         control.remove_voter(id).await.map_err(unavailable)?;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use headwater_actors::leader::lock_keeper::lockable;
+use headwater_actors::leader::lock_keeper::lockable_buckets;
 use headwater_actors::node::{Duties, Node};
 use headwater_actors::tree::Child;
 use headwater_cluster::alerts::Thresholds;
@@ -246,7 +246,7 @@ async fn check_locks_and_copies(
     tuning: &mut Tuning,
 ) -> Result<(), StartError> {
     if settings.extend_locks {
-        let buckets = lockable(&env.host, &env.places, !is_new).await;
+        let buckets = lockable_buckets(&env.host, &env.places, !is_new).await;
         tuning.locked_buckets =
             buckets.map_err(|reason| StartError::Rejected(format!("store.extendLocks is on, but {reason}")))?;
     }
@@ -261,7 +261,7 @@ async fn check_locks_and_copies(
         }
         if copy.extend_locks {
             // The bucket is not asked, since a lost copy must not keep a daemon from starting.
-            let buckets = lockable(&env.host, &StoreUris::one(copy.uri.clone()), true).await;
+            let buckets = lockable_buckets(&env.host, &StoreUris::one(copy.uri.clone()), true).await;
             let buckets = buckets.map_err(|reason| StartError::Rejected(format!("copy {}: {reason}", copy.name)))?;
             tuning.locked_buckets.extend(buckets);
         }
