@@ -15,7 +15,7 @@ impl Run {
         let object = layout::archived(self.set.repository.replica_set());
         let packs = self.set.repository.blocks().archived_packs().await?;
         if packs.is_empty() {
-            return self.sound(&object).await.map(|()| false);
+            return self.record_intact(&object).await.map(|()| false);
         }
 
         let (state, record) = self.set.record()?;
@@ -27,8 +27,8 @@ impl Run {
             some_of(&packs, packs.len())
         );
         tracing::error!("damage: {detail}");
-        self.standing.faults += 1;
-        self.standing.findings.push(detail.clone());
+        self.progress.faults += 1;
+        self.progress.findings.push(detail.clone());
 
         if self.kind == CheckKind::Scrub {
             // The scrub counts as done for today.

@@ -80,13 +80,14 @@ pub(super) async fn repair_or_record(
             ..Affected::default()
         },
         None if finding.lost.is_empty() => Affected::default(),
-        None => affected(set, &finding.lost).await?,
+        None => find_affected(set, &finding.lost).await?,
     };
 
     let (state, record) = set.record()?;
     // An initial sync needs blocks that no image refers to yet.
     let is_needed = head || is_unsure || !snapshots.is_empty() || record.phase != Phase::Complete;
     let store = set.repository.blocks();
+    // If nothing needs the lost blocks, the pack can be repaired without them.
     if !is_needed && !finding.lost.is_empty() && finding.lost.is_subset(&store.blocks_in(&finding.object)) {
         store.give_up(&std::mem::take(&mut finding.lost));
         if let Some(repaired) = try_repair(set, &mut finding).await? {
@@ -94,7 +95,7 @@ pub(super) async fn repair_or_record(
         }
     }
 
-    let ranges = listed(ranges, key_of(&set.ctx, set.id.deployment()).is_some());
+    let ranges = describe_ranges(ranges, key_of(&set.ctx, set.id.deployment()).is_some());
     let known = state
         .integrity_of(&set.id)
         .and_then(|known| known.damage.get(&finding.object));
@@ -236,19 +237,21 @@ struct Affected {
     is_unsure: bool,
 }
 
-async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Result<Affected, WorkError> {
+/// Walks every image that is in use, to find out which of them need the `lost` blocks.
+async fn find_affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Result<Affected, WorkError> {
     let blocks: Arc<dyn Blocks> = Arc::new(set.repository.blocks().read_stored().await?);
     let mut survey = Survey::new(blocks, |id| if lost.contains(&id) { Known::Lost } else { Known::Whole });
     let state = set.state()?;
     let living = living_images(&state, &set.id);
-    // A follower runs for months, mostly on images that are looked at anyway.
-    let is_restored = |restore: &Restore| {
+    // Only images outside `living` count here: a follower is a restore that runs for months, mostly on images that are walked
+    // below.
+    let pins_other_image = |restore: &Restore| {
         let mut pinned = restore.pinned(&set.id);
         restore.state == RestoreState::Running
             && pinned.any(|image| !living.contains_key(&(image.incarnation, image.name.clone())))
     };
     let mut affected = Affected {
-        is_unsure: state.restores.values().any(is_restored) || checkpoints::images(&state, &set.id).is_some(),
+        is_unsure: state.restores.values().any(pins_other_image) || checkpoints::images(&state, &set.id).is_some(),
         ..Affected::default()
     };
 
@@ -275,7 +278,7 @@ async fn affected(set: &Arc<ReplicaSetContext>, lost: &BTreeSet<BlockId>) -> Res
 }
 
 /// The first ranges, as text. Findings and alerts are not encrypted, so they have no `_id` of a deployment that is.
-fn listed(ranges: Vec<LostRange>, is_encrypted: bool) -> Vec<String> {
+fn describe_ranges(ranges: Vec<LostRange>, is_encrypted: bool) -> Vec<String> {
     let line = |range: LostRange| {
         if is_encrypted {
             format!("{}: some documents", range.namespace)

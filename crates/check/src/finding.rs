@@ -21,7 +21,7 @@ pub(super) struct Finding {
     pub detail: String,
     /// The blocks that cannot be read because of it.
     pub lost: BTreeSet<BlockId>,
-    /// The stretch of oplog that cannot be read because of it.
+    /// The stretch of oplog that cannot be read because of it: the entries after the first position, up to the second.
     pub oplog: Option<(Incarnation, Optime, Optime)>,
     /// The snapshots that need it, if they are known already.
     pub needed: Option<ImageUser>,
@@ -32,9 +32,14 @@ pub(super) struct Finding {
 impl Finding {
     /// A finding about the blocks of a pack.
     pub fn blocks(pack: &str, detail: &str) -> Finding {
+        Finding::new(DamageKind::Blocks, pack, detail)
+    }
+
+    /// A finding that does not say yet what is lost.
+    pub fn new(kind: DamageKind, object: &str, detail: &str) -> Finding {
         Finding {
-            object: pack.to_owned(),
-            kind: DamageKind::Blocks,
+            object: object.to_owned(),
+            kind,
             detail: detail.to_owned(),
             lost: BTreeSet::new(),
             oplog: None,

@@ -25,32 +25,33 @@ const RECOVERY_IMAGES_MAX: u32 = 3;
 
 impl Run {
     /// Checks every image that is in use, or only that of the requested snapshot.
-    pub async fn images(&mut self) -> Result<(), WorkError> {
+    pub async fn check_images(&mut self) -> Result<(), WorkError> {
         let store = self.set.repository.blocks().clone();
-        let counts_before = self.standing.counts;
+        let counts_before = self.progress.counts;
 
-        // The blocks of a known pack are healed with that pack. A node that returns may show that its children are lost too.
+        // Only blocks that are in no pack are healed here; the others are healed with their pack. The walk is repeated after
+        // that, since a healed tree node may show that its children are lost too.
         let findings = loop {
             let findings = self.block_findings().await?;
             let lost = findings.iter().flat_map(|finding| &finding.lost).copied();
             let in_no_pack = lost.filter(|id| !store.contains(*id)).collect();
             match heal_blocks(&self.set, &in_no_pack).await {
                 0 => break findings,
-                count => self.healed(&format!("{count} blocks")),
+                count => self.count_healed(&format!("{count} blocks")),
             }
-            self.standing.counts = counts_before;
+            self.progress.counts = counts_before;
         };
 
         for finding in findings {
-            self.find(finding).await?;
+            self.record_finding(finding).await?;
         }
         Ok(())
     }
 
     /// Counts something that a copy has healed.
-    pub fn healed(&mut self, what: &str) {
-        self.standing.repaired += 1;
-        self.standing.findings.push(healed_text(what));
+    pub fn count_healed(&mut self, what: &str) {
+        self.progress.repaired += 1;
+        self.progress.findings.push(healed_text(what));
     }
 
     /// Records anew what the known damage of blocks affects, after some were stored again. Nothing counts as a fault of this
@@ -69,9 +70,8 @@ impl Run {
             if findings.iter().all(|found| found.object != *pack) {
                 let lost = store.blocks_in(pack).intersection(&store.lost()).copied().collect();
                 findings.push(Finding {
-                    kind: damage.kind,
                     lost,
-                    ..Finding::blocks(pack, &damage.detail)
+                    ..Finding::new(damage.kind, pack, &damage.detail)
                 });
             }
         }
@@ -92,7 +92,7 @@ impl Run {
             inspection.read_leaves = true;
         }
 
-        let counts_before = self.standing.counts;
+        let counts_before = self.progress.counts;
         let mut walked = BTreeSet::new();
         let mut recovery_images = 0;
         let mut all_read = true;
@@ -110,7 +110,7 @@ impl Run {
             recovery_images += u32::from(needed.head);
             walked.insert(name.clone());
 
-            let image = self.manifest(&name, &needed).await?;
+            let image = self.check_manifest(&name, &needed).await?;
             all_read &= image.is_some();
             if let Some(image) = image {
                 let known = inspection.faults.len();
@@ -122,7 +122,7 @@ impl Run {
                 }
             }
 
-            let counts = &mut self.standing.counts;
+            let counts = &mut self.progress.counts;
             counts.images = counts_before.images + walked.len() as u64;
             counts.nodes = counts_before.nodes + inspection.nodes;
             counts.leaves = counts_before.leaves + inspection.leaves;
@@ -131,7 +131,7 @@ impl Run {
         }
 
         if self.snapshot.is_none() {
-            self.window_images(&blocks, &mut inspection).await?;
+            self.check_window_images(&blocks, &mut inspection).await?;
         }
         if self.snapshot.is_some() && walked.is_empty() {
             return Err(WorkError::Blocked(
@@ -144,10 +144,10 @@ impl Run {
         store.flush().await?;
 
         // An initial sync needs leaves that no image refers to yet.
-        let is_all = all_read && self.set.record()?.1.phase == Phase::Complete;
+        let knows_all_needed_blocks = all_read && self.set.record()?.1.phase == Phase::Complete;
         let is_partial = self.snapshot.is_some();
-        let is_complete = !is_partial && is_all;
-        let mut findings = by_object(
+        let is_complete = !is_partial && knows_all_needed_blocks;
+        let mut findings = findings_by_pack(
             inspection.faults,
             |id| store.pack_of(&id),
             &store.damaged_packs(),
@@ -164,14 +164,18 @@ impl Run {
         let unlocated = layout::packs::unknown(self.set.repository.replica_set());
         match findings.get_mut(LOST_PACK) {
             Some(finding) => finding.object = unlocated,
-            None if is_complete => self.sound(&unlocated).await?,
+            None if is_complete => self.record_intact(&unlocated).await?,
             None => {}
         }
         Ok(findings.into_values().collect())
     }
 
     /// Drops the window images if one lacks something. That is no finding, since no point in time depends on them.
-    async fn window_images(&self, blocks: &Arc<dyn Blocks>, inspection: &mut Inspection) -> Result<(), WorkError> {
+    async fn check_window_images(
+        &self,
+        blocks: &Arc<dyn Blocks>,
+        inspection: &mut Inspection,
+    ) -> Result<(), WorkError> {
         let known = inspection.faults.len();
         for named in self.set.record()?.1.window_images {
             let image = match self.set.repository.images(named.incarnation).get(&named.name).await {
@@ -192,13 +196,17 @@ impl Run {
     }
 
     /// Reads the manifest of an image, and compares it with the control state.
-    async fn manifest(&mut self, name: &(Incarnation, String), needed: &ImageUser) -> Result<Option<Image>, WorkError> {
+    async fn check_manifest(
+        &mut self,
+        name: &(Incarnation, String),
+        needed: &ImageUser,
+    ) -> Result<Option<Image>, WorkError> {
         let mut read = self.set.repository.images(name.0).get(&name.1).await;
         if matches!(read, Err(StoreError::Damaged { .. } | StoreError::NotFound(_)))
             && living_images(&*self.set.state()?, &self.set.id).contains_key(name)
             && let Some(manifest) = heal_manifest(&self.set, name.0, &name.1).await?
         {
-            self.healed(&format!("the manifest of image {}", name.1));
+            self.count_healed(&format!("the manifest of image {}", name.1));
             read = Ok(manifest);
         }
 
@@ -216,16 +224,15 @@ impl Run {
             Err(detail) => Some(detail.clone()),
         };
         let Some(detail) = problem else {
-            self.sound(&object).await?;
+            self.record_intact(&object).await?;
             return Ok(decoded.ok());
         };
 
         let now = self.set.state()?;
         if living_images(&now, &self.set.id).contains_key(name) {
-            self.find(Finding {
-                kind: DamageKind::Image,
+            self.record_finding(Finding {
                 needed: Some(needed.clone()),
-                ..Finding::blocks(&object, &detail)
+                ..Finding::new(DamageKind::Image, &object, &detail)
             })
             .await?;
         }
@@ -252,7 +259,7 @@ fn mismatch(image: &Image, named: &ImageRef) -> Option<String> {
 
 /// Groups faulty blocks by the pack that should have them. Unless the walk `is_partial`, every pack with an unreadable
 /// index gets a finding. If the walk `is_complete` and no block is missing, no image needs those packs.
-fn by_object(
+fn findings_by_pack(
     faults: Vec<BlockError>,
     pack_of: impl Fn(headwater_model::BlockId) -> Option<String>,
     damaged: &[String],

@@ -44,10 +44,12 @@ pub use source::sides::Reach;
 
 /// How often the fence is looked for: one request, and the damage that its loss shows is reported within a minute.
 const FENCE_EVERY: Duration = Duration::from_secs(30);
-/// The pause between two attempts to read lost ranges from the source. It doubles, since each attempt burdens the source.
+/// The shortest and the longest pause between two attempts to read lost ranges from the source. It doubles, since each attempt
+/// burdens the source.
 const HEALING_PAUSE: Range<Duration> = Duration::from_secs(600)..Duration::from_secs(86_400);
 
-/// The pause after collections were copied. Each copy is a snapshot, so it doubles while an application keeps renaming new ones in.
+/// The shortest and the longest pause after collections that entered the backup were copied. Each copy makes a snapshot, so the
+/// pause doubles while an application keeps renaming collections into the backup.
 const COPY_PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(600);
 
 /// The actor that verifies the backup of a replica set.
@@ -55,13 +57,13 @@ pub struct CheckActor {
     set: Arc<ReplicaSetContext>,
     reach: Reach,
     /// When the definitions of collections were last compared with the source.
-    compared: Instant,
+    last_definitions_comparison: Instant,
     /// When the fence was last looked for.
     fence_seen: Instant,
     /// When this actor last requested a comparison because the head has lost blocks, and the pause after that.
     healing_asked: Option<(Instant, Duration)>,
     /// When collections that had entered the backup were last copied, and the pause after that.
-    copied: Option<(Instant, Duration)>,
+    last_copy: Option<(Instant, Duration)>,
 }
 
 impl CheckActor {
@@ -70,10 +72,10 @@ impl CheckActor {
         CheckActor {
             set,
             reach,
-            compared: Instant::now(),
+            last_definitions_comparison: Instant::now(),
             fence_seen: Instant::now(),
             healing_asked: None,
-            copied: None,
+            last_copy: None,
         }
     }
 
@@ -126,12 +128,14 @@ impl CheckActor {
     /// which they differ may have other documents too, so a full comparison follows, which also repairs them.
     async fn compare_definitions(&mut self) -> Result<(), WorkError> {
         let interval = self.set.ctx.tuning.definitions_interval;
-        if interval.is_zero() || self.compared.elapsed() < interval || !self.set.live_status.last_report().is_streamed()
+        if interval.is_zero()
+            || self.last_definitions_comparison.elapsed() < interval
+            || !self.set.live_status.last_report().is_streamed()
         {
             return Ok(());
         }
 
-        self.compared = Instant::now();
+        self.last_definitions_comparison = Instant::now();
         match source::record_definitions(&self.set, &self.reach).await {
             // The next comparison may succeed, and the state of agent and source is reported elsewhere.
             Err(WorkError::Blocked(reason) | WorkError::Retry(reason)) => {
@@ -147,12 +151,14 @@ impl CheckActor {
     /// Copies the collections that have entered the backup. A failure is returned as text, since it must not hold up checks.
     async fn copy_entered(&mut self) -> Result<Option<String>, WorkError> {
         let live = &self.set.live_status;
-        let is_pausing = self.copied.is_some_and(|(at, pause)| at.elapsed() < pause);
+        let is_pausing = self.last_copy.is_some_and(|(at, pause)| at.elapsed() < pause);
         if live.uncovered().is_none() || !live.last_report().is_streamed() || is_pausing {
             return Ok(None);
         }
 
-        let recent = self.copied.filter(|(at, pause)| at.elapsed() < *pause + COPY_PAUSE.end);
+        let recent = self
+            .last_copy
+            .filter(|(at, pause)| at.elapsed() < *pause + COPY_PAUSE.end);
         let failure = match source::entering::copy_all(&self.set, &self.reach).await {
             Ok(false) => return Ok(None),
             Ok(true) => None,
@@ -163,7 +169,7 @@ impl CheckActor {
         };
 
         let pause = recent.map_or(COPY_PAUSE.start, |(_, pause)| (2 * pause).min(COPY_PAUSE.end));
-        self.copied = Some((Instant::now(), pause));
+        self.last_copy = Some((Instant::now(), pause));
         Ok(failure)
     }
 
@@ -204,7 +210,7 @@ impl CheckActor {
         Ok(())
     }
 
-    /// Waits until the next comparison or replay check is due.
+    /// The wait until the next comparison or replay check is due.
     fn until_next_check(&self, known: Option<&Integrity>) -> NextStep {
         let tuning = &self.set.ctx.tuning;
         let now_ms = self.set.ctx.now_ms();

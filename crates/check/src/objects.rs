@@ -19,7 +19,7 @@ use super::run::Run;
 
 impl Run {
     /// Reads packs: all of them, or those of today's scrub.
-    pub async fn packs(&mut self) -> Result<(), WorkError> {
+    pub async fn check_packs(&mut self) -> Result<(), WorkError> {
         let is_scrub = self.kind == CheckKind::Scrub;
         let store = self.set.repository.blocks().clone();
         store.load_all_packs().await?;
@@ -45,8 +45,8 @@ impl Run {
         let left: Vec<_> = left.collect();
         let expected: u64 = left.iter().map(|pack| pack.size).sum::<u64>().min(budget);
         if !self.cursor.packs_done {
-            self.standing.counts.objects_total = self.standing.counts.objects + left.len() as u64;
-            self.standing.counts.bytes_total = self.standing.counts.bytes + expected;
+            self.progress.counts.objects_total = self.progress.counts.objects + left.len() as u64;
+            self.progress.counts.bytes_total = self.progress.counts.bytes + expected;
         }
 
         let began = Instant::now();
@@ -58,7 +58,7 @@ impl Run {
                 break;
             }
 
-            self.pack(&pack.key).await?;
+            self.check_pack(&pack.key).await?;
             read_bytes += pack.size;
             self.cursor.packs_after = pack.key.clone();
             if let Some(cycle) = &mut self.cycle {
@@ -85,17 +85,17 @@ impl Run {
         tokio::time::sleep_until(began + due).await;
     }
 
-    async fn pack(&mut self, key: &str) -> Result<(), WorkError> {
+    async fn check_pack(&mut self, key: &str) -> Result<(), WorkError> {
         let store = self.set.repository.blocks().clone();
         let Some(verdict) = store.verify_pack(key).await? else {
             // A groom has removed the pack meanwhile. If anything still needs it, the check of the images says so.
             return Ok(());
         };
 
-        self.standing.counts.objects += 1;
-        self.standing.counts.bytes += verdict.bytes;
+        self.progress.counts.objects += 1;
+        self.progress.counts.bytes += verdict.bytes;
         if verdict.is_sound() {
-            return self.sound(key).await;
+            return self.record_intact(key).await;
         }
 
         let wanted = store.blocks_in(key);
@@ -107,9 +107,8 @@ impl Run {
 
         let finding = match verdict.fault {
             Some(detail) => Finding {
-                kind: DamageKind::PackIndex,
                 lost: wanted,
-                ..Finding::blocks(key, &detail)
+                ..Finding::new(DamageKind::PackIndex, key, &detail)
             },
             None => {
                 let lost: BTreeSet<_> = verdict.bad.iter().filter(|id| wanted.contains(id)).copied().collect();
@@ -124,11 +123,11 @@ impl Run {
                 }
             }
         };
-        self.find(finding).await
+        self.record_finding(finding).await
     }
 
-    /// Checks the oplog of every incarnation; with `read`, every byte of it.
-    pub async fn oplog(&mut self, read: bool) -> Result<(), WorkError> {
+    /// Checks the oplog of every incarnation; with `read_entries`, every byte of it.
+    pub async fn check_oplog(&mut self, read_entries: bool) -> Result<(), WorkError> {
         let (state, record) = self.set.record()?;
         let kept = |incarnation: &Incarnation| !retention::is_expired(&state, &self.set.id, *incarnation);
         let incarnations: Vec<_> = (1..=record.incarnation.0).map(Incarnation).filter(kept).collect();
@@ -156,20 +155,20 @@ impl Run {
 
             match structure {
                 Ok((objects, faults)) => {
-                    self.standing.counts.objects_total += objects;
+                    self.progress.counts.objects_total += objects;
                     for fault in faults {
                         self.record_walked(incarnation, fault).await?;
                     }
                 }
                 // If a single slice is damaged, the walk below finds out which one.
-                Err(StoreError::Damaged { key, detail }) if !read || layout::oplog::is_manifest(&key) => {
+                Err(StoreError::Damaged { key, detail }) if !read_entries || layout::oplog::is_manifest(&key) => {
                     self.record_broken(incarnation, key, detail, None).await?;
                 }
                 Err(StoreError::Damaged { .. }) => {}
                 Err(other) => return Err(other.into()),
             }
 
-            if read {
+            if read_entries {
                 self.walk(incarnation, &store).await?;
             }
         }
@@ -185,11 +184,8 @@ impl Run {
         let read_before = self.cycle.as_ref().and_then(|cycle| cycle.oplog);
         let read_before = read_before.filter(|(of, _)| *of == incarnation).map(|(_, at)| at);
         let from = self.cursor.oplog.get(&incarnation.0).copied().or(read_before);
-        if self
-            .cycle
-            .as_ref()
-            .is_some_and(|cycle| cycle.oplog.is_some_and(|(of, _)| of > incarnation))
-        {
+        let scrubbed_until = self.cycle.as_ref().and_then(|cycle| cycle.oplog);
+        if scrubbed_until.is_some_and(|(scrubbed, _)| scrubbed > incarnation) {
             // An ended incarnation was read when it was the current one.
             return Ok(());
         }
@@ -210,7 +206,7 @@ impl Run {
                 let state = self.set.state()?;
                 let known = state.integrity_of(&self.set.id).and_then(|known| known.damage.get(key));
                 if known.is_some_and(|damage| was_read_again(damage.oplog, start, *last)) {
-                    self.sound(key).await?;
+                    self.record_intact(key).await?;
                 }
             }
 
@@ -235,7 +231,7 @@ impl Run {
     async fn record_walked(&mut self, incarnation: Incarnation, walked: Walked) -> Result<(), WorkError> {
         match walked {
             Walked::Sound { entries, bytes, .. } => {
-                let counts = &mut self.standing.counts;
+                let counts = &mut self.progress.counts;
                 counts.entries += entries;
                 counts.bytes += bytes;
                 counts.bytes_total = counts.bytes_total.max(counts.bytes);
@@ -260,8 +256,8 @@ impl Run {
         let Some(healed) = heal_oplog(&self.set, incarnation, *after).await? else {
             return Ok(false);
         };
-        self.healed(&healed);
-        self.sound(key).await?;
+        self.count_healed(&healed);
+        self.record_intact(key).await?;
         Ok(true)
     }
 
@@ -274,14 +270,14 @@ impl Run {
     ) -> Result<(), WorkError> {
         // Retention may have removed these entries while the check ran.
         let floor = retention::oplog_floor(&*self.set.state()?, &self.set.id, incarnation);
-        if floor >= Some(range.map_or(Optime::LAST, |(_, until)| until)) {
+        let last_lost = range.map_or(Optime::LAST, |(_, until)| until);
+        if floor.is_some_and(|floor| floor >= last_lost) {
             return Ok(());
         }
 
-        self.find(Finding {
-            kind: DamageKind::Oplog,
+        self.record_finding(Finding {
             oplog: range.map(|(after, until)| (incarnation, after, until)),
-            ..Finding::blocks(&object, &detail)
+            ..Finding::new(DamageKind::Oplog, &object, &detail)
         })
         .await
     }

@@ -21,7 +21,7 @@ pub(super) async fn confirm_suspected(set: &Arc<ReplicaSetContext>) -> Result<()
     let mut positions = set.ctx.read_damage.take_oplog(&set.id);
     let mut repairs = Vec::new();
     while let Some(&(incarnation, after)) = positions.first() {
-        match confirm(set, incarnation, after).await {
+        match heal_or_record(set, incarnation, after).await {
             Ok(healed) => repairs.extend(healed.iter().map(|key| healed_text(key))),
             Err(error) => {
                 for (incarnation, after) in positions {
@@ -35,26 +35,28 @@ pub(super) async fn confirm_suspected(set: &Arc<ReplicaSetContext>) -> Result<()
     count_repairs(set, repairs).await
 }
 
-/// Returns the keys of the objects that a copy has healed.
-async fn confirm(
+/// Reads the oplog after `suspected` again, heals it from a second copy, and records the damage that remains. Returns the keys of
+/// the healed objects.
+async fn heal_or_record(
     set: &Arc<ReplicaSetContext>,
     incarnation: Incarnation,
-    after: Optime,
+    suspected: Optime,
 ) -> Result<Vec<String>, WorkError> {
-    if let Some(key) = heal_oplog(set, incarnation, after).await? {
+    if let Some(key) = heal_oplog(set, incarnation, suspected).await? {
         return Ok(vec![key]);
     }
 
     let state = set.state()?;
-    // A copy cannot heal a full store. A record would take away the points in time that readers still get through it.
+    // Nothing can be healed while the store is full, but readers still get the entries from the second copy. Recorded damage
+    // would make those points in time unrestorable.
     let awaits_space = set.copies.exist() && set.ctx.store_health.is_full();
-    // A store with another history is read as a whole once it is reclaimed.
-    if awaits_space || history::is_disputed(&state) || state.is_oplog_damaged_after(&set.id, incarnation, after) {
+    // While the history of the store is disputed, nothing is recorded: all its data are checked when the dispute ends.
+    if awaits_space || history::is_disputed(&state) || state.is_oplog_damaged_after(&set.id, incarnation, suspected) {
         return Ok(Vec::new());
     }
 
     let mut healed = Vec::new();
-    for walked in read_again(set, incarnation, after).await? {
+    for walked in read_again(set, incarnation, suspected).await? {
         let Walked::Broken {
             key,
             after,
@@ -64,7 +66,7 @@ async fn confirm(
         else {
             continue;
         };
-        if healed.contains(&key) || has_expired(&set.ctx.control.state(), &set.id, (incarnation, after, until)) {
+        if healed.contains(&key) || has_expired(&set.ctx.control.state(), &set.id, incarnation, after, until) {
             continue;
         }
         if let Some(key) = heal_oplog(set, incarnation, after).await? {
@@ -73,11 +75,12 @@ async fn confirm(
         }
 
         let finding = Finding {
-            kind: DamageKind::Oplog,
             oplog: Some((incarnation, after, until)),
-            ..Finding::blocks(&key, &detail)
+            ..Finding::new(DamageKind::Oplog, &key, &detail)
         };
-        repair_or_record(set, finding, true).await?;
+        // No image was checked, so what is already recorded of this object must stay.
+        let is_partial = true;
+        repair_or_record(set, finding, is_partial).await?;
     }
     Ok(healed)
 }
@@ -113,14 +116,19 @@ pub(super) async fn forget_expired(set: &Arc<ReplicaSetContext>) -> Result<(), W
 }
 
 fn is_obsolete(state: &State, set: &ReplicaSetId, damage: &Damage) -> bool {
-    // Objects beyond the limit share one entry, which may stand for packs and manifests too.
+    // The control state names at most `DAMAGE_KEPT_PER_SET` objects. All further ones share one record, so a record of lost oplog
+    // may stand for packs and manifests too.
     let affects_images = damage.head || damage.blocks > 0 || !damage.snapshots.is_empty();
-    !affects_images && damage.oplog.is_some_and(|stretch| has_expired(state, set, stretch))
+    !affects_images
+        && damage
+            .oplog
+            .is_some_and(|(incarnation, after, until)| has_expired(state, set, incarnation, after, until))
 }
 
-fn has_expired(state: &State, set: &ReplicaSetId, (incarnation, after, until): (Incarnation, Optime, Optime)) -> bool {
+/// Whether retention has given up all entries after `after` up to `until`.
+fn has_expired(state: &State, set: &ReplicaSetId, incarnation: Incarnation, after: Optime, until: Optime) -> bool {
     let mut gaps = retention::oplog_gaps(state, set, incarnation);
-    retention::oplog_floor(state, set, incarnation) >= Some(until)
+    retention::oplog_floor(state, set, incarnation).is_some_and(|floor| floor >= until)
         || gaps.any(|(from, to)| from <= after && until <= to)
 }
 

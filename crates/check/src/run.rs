@@ -41,7 +41,7 @@ pub(super) struct Run {
     pub kind: CheckKind,
     pub snapshot: Option<SnapshotId>,
     /// The progress and the findings so far.
-    pub standing: CheckProgress,
+    pub progress: CheckProgress,
     pub cursor: Cursor,
     /// For a daily scrub: the scrub cycle that it belongs to.
     pub cycle: Option<ScrubCycle>,
@@ -69,7 +69,7 @@ impl Run {
             kind: check.kind.clone(),
             snapshot: check.snapshot.clone(),
             took_before_ms: check.standing.took_ms,
-            standing: check.standing.clone(),
+            progress: check.standing.clone(),
             cursor,
             cycle: None,
             number,
@@ -84,29 +84,29 @@ impl Run {
     pub async fn carry_out(mut self) -> Result<(), WorkError> {
         let outcome = self.inspect().await;
         match outcome {
-            Ok(()) => self.standing.state = CheckState::Finished,
+            Ok(()) => self.progress.state = CheckState::Finished,
             Err(WorkError::Blocked(text)) => {
-                self.standing.state = CheckState::Failed;
-                self.standing.error = Some(text);
+                self.progress.state = CheckState::Failed;
+                self.progress.error = Some(text);
             }
             Err(error) => return Err(error),
         }
 
-        if self.standing.state == CheckState::Finished {
+        if self.progress.state == CheckState::Finished {
             self.clear_repaired().await?;
             self.end_scrub_step().await?;
         }
-        self.standing.ended_ms = Some(self.set.ctx.host.clock.now_ms());
-        self.standing.cursor_json.clear();
+        self.progress.ended_ms = Some(self.set.ctx.host.clock.now_ms());
+        self.progress.cursor_json.clear();
         self.submit().await?;
 
-        let standing = &self.standing;
+        let progress = &self.progress;
         tracing::info!(
             check = self.number,
-            faults = standing.faults,
-            bytes = standing.counts.bytes,
-            seconds = standing.took_ms / 1000,
-            error = standing.error,
+            faults = progress.faults,
+            bytes = progress.counts.bytes,
+            seconds = progress.took_ms / 1000,
+            error = progress.error,
             "a check ended"
         );
         Ok(())
@@ -114,7 +114,7 @@ impl Run {
 
     async fn inspect(&mut self) -> Result<(), WorkError> {
         if let CheckKind::RestoreVerification(at) = self.kind {
-            return self.prove(at).await;
+            return self.check_replay(at).await;
         }
         if let CheckKind::Source { full, dry_run } = self.kind {
             return self.compare(full, dry_run).await;
@@ -124,37 +124,37 @@ impl Run {
             return Ok(());
         }
         if !self.cursor.images_done {
-            self.images().await?;
+            self.check_images().await?;
             self.cursor.images_done = true;
         }
 
         match self.kind {
             // The blocks of a single snapshot were read together with its image.
             CheckKind::Data | CheckKind::Structure if self.snapshot.is_some() => Ok(()),
-            CheckKind::Structure => self.oplog(false).await,
+            CheckKind::Structure => self.check_oplog(false).await,
             CheckKind::Data | CheckKind::Scrub => {
-                self.packs().await?;
-                self.oplog(true).await
+                self.check_packs().await?;
+                self.check_oplog(true).await
             }
             CheckKind::RestoreVerification(_) | CheckKind::Source { .. } | CheckKind::Copy { .. } => Ok(()),
         }
     }
 
     /// Records damage: in the control state, and in the findings of this check.
-    pub async fn find(&mut self, finding: Finding) -> Result<(), WorkError> {
+    pub async fn record_finding(&mut self, finding: Finding) -> Result<(), WorkError> {
         let object = finding.object.clone();
         let is_new = self.cursor.found.insert(object);
         let recorded = super::damage::repair_or_record(&self.set, finding, self.snapshot.is_some()).await?;
         if is_new {
-            self.standing.faults += u64::from(!recorded.repaired);
-            self.standing.repaired += u64::from(recorded.repaired);
-            self.standing.findings.push(recorded.text);
+            self.progress.faults += u64::from(!recorded.repaired);
+            self.progress.repaired += u64::from(recorded.repaired);
+            self.progress.findings.push(recorded.text);
         }
         Ok(())
     }
 
     /// An object was read completely and is whole: clears damage that was recorded for it.
-    pub async fn sound(&mut self, object: &str) -> Result<(), WorkError> {
+    pub async fn record_intact(&mut self, object: &str) -> Result<(), WorkError> {
         let state = self.set.state()?;
         let known = state.integrity_of(&self.set.id);
         if !self.cursor.found.contains(object) && known.is_some_and(|known| known.damage.contains_key(object)) {
@@ -205,7 +205,8 @@ impl Run {
         }
 
         self.last_report = Instant::now();
-        self.standing.cursor_json = serde_json::to_string(&self.cursor).map_err(|error| WorkError::Retry(error.to_string()))?;
+        self.progress.cursor_json =
+            serde_json::to_string(&self.cursor).map_err(|error| WorkError::Retry(error.to_string()))?;
         self.submit_scrub_cycle().await?;
         self.submit().await
     }
@@ -223,13 +224,13 @@ impl Run {
     }
 
     async fn submit(&mut self) -> Result<(), WorkError> {
-        self.standing.took_ms = self.took_before_ms + self.began.elapsed().as_millis() as u64;
+        self.progress.took_ms = self.took_before_ms + self.began.elapsed().as_millis() as u64;
         let (_, record) = self.set.record()?;
         let command = Command::UpdateCheck {
             set: self.set.id.clone(),
             epoch: record.epoch,
             number: self.number,
-            standing: Box::new(self.standing.clone()),
+            standing: Box::new(self.progress.clone()),
         };
         submit(&self.set.ctx.control, command).await?;
         Ok(())

@@ -32,12 +32,12 @@ use comparer::{Comparer, Mode};
 use ranges::{Ranges, has_views};
 use sides::{Reach, Sides};
 
-/// How long ranges are read at one position of the head. A source without reads of the past has the more suspects the
-/// older the position is, and each new position copies the index of the memtable.
+/// How long ranges are read at one position of the head. If the source can only show its present state, more documents seem to
+/// differ as the position gets older. But each new position costs a copy of the memtable's index.
 const POSITION_MAX_AGE: Duration = Duration::from_secs(5);
-/// After so many failures without progress the comparison ends with the last reason…
-const FAILURES: u32 = 4;
-/// …and with this pause after each, they outlast an election at the source, which takes up to 12 s.
+/// After so many failures without progress the comparison ends with the last reason.
+const FAILURES_MAX: u32 = 4;
+/// The pause after each failure. Together the pauses outlast an election at the source, which takes up to 12 s.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// Days in which the daily comparisons read everything once, as the daily scrubs do.
 const CYCLE_DAYS: u64 = 7;
@@ -47,26 +47,26 @@ const DAILY_BYTES: u64 = 1 << 30;
 impl Run {
     /// Compares with the source: everything if `full` is set, otherwise a part, where the last comparison ended.
     pub async fn compare(&mut self, full: bool, dry_run: bool) -> Result<(), WorkError> {
-        if self.standing.comparison.is_none() {
+        if self.progress.comparison.is_none() {
             let state = self.set.state()?;
             let last = state.integrity_of(&self.set.id).and_then(scrub::last_comparison);
-            self.standing.comparison = Some(start(last, full, self.set.ctx.host.clock.now_ms()));
+            self.progress.comparison = Some(start(last, full, self.set.ctx.host.clock.now_ms()));
         }
 
         let mut failures = 0;
         loop {
-            let before = self.standing.comparison.clone();
+            let before = self.progress.comparison.clone();
             let reason = match self.continue_comparison(full, dry_run).await {
                 Err(WorkError::Retry(reason)) => reason,
                 ended => return ended,
             };
 
-            failures = if self.standing.comparison == before {
+            failures = if self.progress.comparison == before {
                 failures + 1
             } else {
                 1
             };
-            if failures >= FAILURES {
+            if failures >= FAILURES_MAX {
                 return Err(WorkError::Blocked(format!("the source cannot be compared: {reason}")));
             }
             tracing::info!("the comparison with the source is interrupted, and continues: {reason}");
@@ -85,8 +85,8 @@ impl Run {
         }
 
         let mode = if dry_run { Mode::Report } else { Mode::Repair };
-        let mut comparer = Comparer::new(Sides::open(&self.set, &self.reach).await?, self.standing.clone(), mode);
-        let total = comparer.sides.head(|head, _| stored_bytes(head)).await?;
+        let mut comparer = Comparer::new(Sides::open(&self.set, &self.reach).await?, self.progress.clone(), mode);
+        let total = comparer.sides.read_head(|head, _| stored_bytes(head)).await?;
         let budget = if full {
             u64::MAX
         } else {
@@ -95,7 +95,7 @@ impl Run {
         comparer.progress.counts.bytes_total = total.min(budget);
 
         if !comparer.position.has_definitions {
-            comparer.definitions().await?;
+            comparer.compare_definitions().await?;
             comparer.position.has_definitions = true;
             self.save(&comparer).await?;
         }
@@ -106,7 +106,7 @@ impl Run {
             let report = self.set.live_status.last_report();
             let ranges = comparer
                 .sides
-                .head(move |head, _| open(head, position, &report))
+                .read_head(move |head, _| open(head, position, &report))
                 .await??;
             is_complete = match ranges {
                 Some(ranges) => self.compare_ranges(&mut comparer, ranges).await?,
@@ -117,7 +117,7 @@ impl Run {
 
         if is_complete {
             // Earlier differences may have disappeared by themselves, with their documents or collections.
-            let recorded = differing(&self.set)?;
+            let recorded = recorded_differences(&self.set)?;
             if !comparer.position.has_differences {
                 for object in &recorded {
                     clear_damage(&self.set, object).await?;
@@ -137,11 +137,11 @@ impl Run {
         let opened = Instant::now();
         loop {
             let range = ranges.next().await?;
-            comparer.range(&ranges, &range).await?;
+            comparer.compare_range(&ranges, &range).await?;
 
             comparer.position.collection = match range.bounds.to {
-                Some(_) => Some(ranges.of.uuid),
-                None => next_uuid(ranges.of.uuid),
+                Some(_) => Some(ranges.collection.uuid),
+                None => next_uuid(ranges.collection.uuid),
             };
             comparer.position.from = range.bounds.to;
             self.save(comparer).await?;
@@ -153,7 +153,7 @@ impl Run {
 
     async fn save(&mut self, comparer: &Comparer) -> Result<(), WorkError> {
         if let Some(progress) = comparer.durable_progress() {
-            self.standing = progress;
+            self.progress = progress;
         }
         self.report_progress().await
     }
@@ -224,7 +224,7 @@ fn open(head: &Head, position: Comparison, report: &AgentReport) -> Result<Optio
 }
 
 /// The names under which differences are recorded as damage.
-fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, WorkError> {
+fn recorded_differences(set: &ReplicaSetContext) -> Result<BTreeSet<String>, WorkError> {
     let state = set.state()?;
     let damage = state.integrity_of(&set.id).into_iter().flat_map(|known| &known.damage);
     let damage = damage.filter(|(_, damage)| damage.kind == DamageKind::Source);
@@ -233,10 +233,10 @@ fn differing(set: &ReplicaSetContext) -> Result<BTreeSet<String>, WorkError> {
 
 /// Compares the definitions and records what differs, without a repair. Returns whether any of it was not known.
 pub(super) async fn record_definitions(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, WorkError> {
-    let known = differing(set)?;
+    let known = recorded_differences(set)?;
     let mut comparer = Comparer::new(Sides::open(set, reach).await?, CheckProgress::default(), Mode::Report);
-    comparer.definitions().await?;
-    Ok(!differing(set)?.is_subset(&known))
+    comparer.compare_definitions().await?;
+    Ok(!recorded_differences(set)?.is_subset(&known))
 }
 
 #[cfg(test)]

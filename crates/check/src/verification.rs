@@ -33,8 +33,8 @@ const OBJECT: &str = "proof";
 
 impl Run {
     /// Verifies the requested point in time, or one chosen at random.
-    pub async fn prove(&mut self, wanted: Option<Ts>) -> Result<(), WorkError> {
-        let mut found = inventory(&self.set).await.map_err(retryable)?;
+    pub async fn check_replay(&mut self, wanted: Option<Ts>) -> Result<(), WorkError> {
+        let mut found = inventory(&self.set).await.map_err(work_error)?;
         found.0.retain(|base| !base.is_damaged());
         let (bases, ranges, current) = &found;
         let at = match wanted {
@@ -45,17 +45,17 @@ impl Run {
             }
         };
 
-        let ways = verification::verification_plans(bases, ranges, *current, at).ok_or_else(only_one_plan)?;
-        let comparison = self.compare_in_task(ways.clone()).await?;
-        self.standing.counts.bytes = comparison.bytes;
+        let plans = verification::verification_plans(bases, ranges, *current, at).ok_or_else(only_one_plan)?;
+        let comparison = self.compare_in_task(plans.clone()).await?;
+        self.progress.counts.bytes = comparison.bytes;
         let differing = comparison.differing;
 
-        self.standing.verification = Some(VerificationResult {
+        self.progress.verification = Some(VerificationResult {
             at,
-            ways: format!("{} and {}", describe_plan(&ways.near), describe_plan(&ways.far)),
+            ways: format!("{} and {}", describe_plan(&plans.near), describe_plan(&plans.far)),
             // A daemon of an older release could not read them.
             bases: if self.set.ctx.control.state().has(Feature::VerificationBases) {
-                vec![base(&ways.near), base(&ways.far)]
+                vec![base(&plans.near), base(&plans.far)]
             } else {
                 Vec::new()
             },
@@ -65,22 +65,19 @@ impl Run {
         });
 
         if differing.is_empty() {
-            self.sound(OBJECT).await
+            self.record_intact(OBJECT).await
         } else {
             let detail = format!(
                 "two independent restores of {at} produce different data: {}",
                 differing.join("; ")
             );
-            self.find(Finding {
-                kind: DamageKind::RestoreVerification,
-                ..Finding::blocks(OBJECT, &detail)
-            })
-            .await
+            self.record_finding(Finding::new(DamageKind::RestoreVerification, OBJECT, &detail))
+                .await
         }
     }
 
     /// Runs [`compare`] in a task of its own, which removes its scratch files however the comparison ends.
-    async fn compare_in_task(&self, ways: VerificationPlans) -> Result<Compared, WorkError> {
+    async fn compare_in_task(&self, plans: VerificationPlans) -> Result<Compared, WorkError> {
         let set = self.set.clone();
         let number = self.set.ctx.host.entropy.number();
         let (mut answer, answered) = oneshot::channel();
@@ -88,10 +85,10 @@ impl Run {
             let comparison = tokio::select! {
                 biased;
                 () = answer.closed() => Err(TaskEnded::Aborted),
-                comparison = caught(compare(&set, &ways, number)) => comparison,
+                comparison = caught(compare(&set, &plans, number)) => comparison,
             };
             for way in [0, 1] {
-                scratch::remove_scratch(&set.ctx, scratch(number, way)).await;
+                scratch::remove_scratch(&set.ctx, scratch_number(number, way)).await;
             }
             let _ = answer.send(comparison);
         };
@@ -109,7 +106,7 @@ fn only_one_plan() -> WorkError {
     ))
 }
 
-fn retryable(error: RequestError) -> WorkError {
+fn work_error(error: RequestError) -> WorkError {
     match error.kind {
         RequestErrorKind::Unavailable | RequestErrorKind::StoreFull => WorkError::Retry(error.message),
         _ => WorkError::Blocked(error.message),
@@ -137,7 +134,7 @@ fn describe_plan(plan: &Plan) -> String {
 
 /// Numbers of temporary directories, in a range that restores do not use.
 /// `number` is random, since each replica set counts its own checks.
-fn scratch(number: u64, way: u64) -> u64 {
+fn scratch_number(number: u64, way: u64) -> u64 {
     (1 << 63) | (number << 1) | way
 }
 
@@ -148,9 +145,9 @@ struct Compared {
     differing: Vec<String>,
 }
 
-async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number: u64) -> Result<Compared, WorkError> {
-    let near = materialize(set, &ways.near, scratch(number, 0)).await?;
-    let far = materialize(set, &ways.far, scratch(number, 1)).await?;
+async fn compare(set: &Arc<ReplicaSetContext>, plans: &VerificationPlans, number: u64) -> Result<Compared, WorkError> {
+    let near = materialize(set, &plans.near, scratch_number(number, 0)).await?;
+    let far = materialize(set, &plans.far, scratch_number(number, 1)).await?;
 
     let mut compared = Compared::default();
     let uuids =
@@ -164,26 +161,28 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
 
     for uuid in all {
         match (near.head().collection(uuid), far.head().collection(uuid)) {
-            (Some(one), Some(other)) => {
+            (Some(in_near), Some(in_far)) => {
                 let shape =
                     |c: &headwater_head::Collection| (c.namespace().clone(), c.options().clone(), c.indexes().to_vec());
-                if shape(one) != shape(other) {
+                if shape(in_near) != shape(in_far) {
                     compared
                         .differing
-                        .push(format!("{} is defined differently", one.namespace()));
+                        .push(format!("{} is defined differently", in_near.namespace()));
                 }
-                if one.layers() == other.layers() || one.is_partial() || other.is_partial() {
+                if in_near.layers() == in_far.layers() || in_near.is_partial() || in_far.is_partial() {
                     continue;
                 }
 
-                let digest = near.head().digest(uuid).await.map_err(damaged)?;
-                let again = far.head().digest(uuid).await.map_err(damaged)?;
+                let digest = near.head().digest(uuid).await.map_err(digest_error)?;
+                let again = far.head().digest(uuid).await.map_err(digest_error)?;
                 compared.documents += digest.documents;
                 compared.bytes += digest.bytes + again.bytes;
                 if digest != again {
-                    compared
-                        .differing
-                        .push(format!("{}: {}", one.namespace(), differing(&digest, &again)));
+                    compared.differing.push(format!(
+                        "{}: {}",
+                        in_near.namespace(),
+                        describe_difference(&digest, &again)
+                    ));
                 }
             }
             (Some(only), None) | (None, Some(only)) => {
@@ -195,7 +194,7 @@ async fn compare(set: &Arc<ReplicaSetContext>, ways: &VerificationPlans, number:
     Ok(compared)
 }
 
-fn differing(one: &Digest, other: &Digest) -> String {
+fn describe_difference(one: &Digest, other: &Digest) -> String {
     if one.documents == other.documents {
         format!("{} documents, some of which differ", one.documents)
     } else {
@@ -205,7 +204,7 @@ fn differing(one: &Digest, other: &Digest) -> String {
 
 /// Damage ends the verification, also if a block is in no pack. What is damaged, and which snapshots need it, is then
 /// found as for any other reader, or by the next check.
-fn damaged(error: HeadError) -> WorkError {
+fn digest_error(error: HeadError) -> WorkError {
     match error {
         HeadError::Store(StoreError::NotFound(missing)) => WorkError::Blocked(format!("{missing} is missing")),
         other => other.into(),
@@ -214,8 +213,8 @@ fn damaged(error: HeadError) -> WorkError {
 
 async fn materialize(set: &Arc<ReplicaSetContext>, plan: &Plan, scratch: u64) -> Result<PointInTimeData, WorkError> {
     let scratch = scratch::scratch(set, scratch).await;
-    let scratch = scratch.map_err(|error| retryable(error.into()))?;
+    let scratch = scratch.map_err(|error| work_error(error.into()))?;
     materialize_as_planned(set, plan, scratch, Extent::Everything)
         .await
-        .map_err(retryable)
+        .map_err(work_error)
 }

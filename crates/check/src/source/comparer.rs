@@ -1,4 +1,7 @@
 //! Decides what becomes of differences: they are confirmed at the primary, reported, and repaired.
+//!
+//! A *suspect* is a document that may differ. It is read at a secondary first, and at the primary only if it still differs. The
+//! primary's version becomes a *correction*. Corrections wait in memory until [`Comparer::repair`] applies them all to the head.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +21,7 @@ use tokio::time::Instant;
 
 use super::definitions;
 use super::documents::{self, Difference, Suspects};
-use super::ranges::{Compared, Range, Ranges, has_views};
+use super::ranges::{ComparedCollection, Range, Ranges, has_views};
 use super::sides::Sides;
 use crate::damage::{clear_damage, repair_or_record};
 use crate::finding::Finding;
@@ -63,7 +66,7 @@ pub(super) struct Comparer {
 }
 
 /// The name under which differences of a collection are recorded as damage.
-fn object(namespace: &Namespace) -> String {
+fn damage_key(namespace: &Namespace) -> String {
     format!("source/{namespace}")
 }
 
@@ -89,19 +92,19 @@ impl Comparer {
     }
 
     /// Compares collections, options, indexes and views.
-    pub async fn definitions(&mut self) -> Result<(), WorkError> {
+    pub async fn compare_definitions(&mut self) -> Result<(), WorkError> {
         let suspects = definitions::compare(&self.sides, Secondary).await?;
         if !suspects.is_empty() {
             let mut confirmed = definitions::compare(&self.sides, Primary).await?;
             for (uuid, suspect) in suspects {
                 match confirmed.remove(&uuid) {
                     Some(found) => {
-                        if self.found(&found.namespace, &found.what, 1, 0).await? {
+                        if self.record_differences(&found.namespace, &found.what, 1, 0).await? {
                             self.sides.repair.correct_definition(uuid, found.source);
                         }
                     }
                     None if self.sides.repair.was_redefined(uuid) => {}
-                    None => self.on_secondary_only(&suspect.namespace, "the definition"),
+                    None => self.warn_secondary_only(&suspect.namespace, "the definition"),
                 }
             }
             // The documents of a missing collection can be compared once the head has that collection.
@@ -116,21 +119,21 @@ impl Comparer {
                 .map(|views| Ranges::open(head, views, None))
                 .collect::<Result<Vec<_>, _>>()
         };
-        for mut views in self.sides.head(open).await?? {
+        for mut views in self.sides.read_head(open).await?? {
             let all = views.next().await?;
-            self.range(&views, &all).await?;
+            self.compare_range(&views, &all).await?;
         }
         Ok(())
     }
 
-    /// Compares a range.
-    pub async fn range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), WorkError> {
-        let namespace = &ranges.of.namespace;
+    /// Compares a range of documents, and handles those that differ.
+    pub async fn compare_range(&mut self, ranges: &Ranges, range: &Range) -> Result<(), WorkError> {
+        let namespace = &ranges.collection.namespace;
         let max_documents = limits::COMPARED_RANGE_MAX_DOCUMENTS as u64;
         // The other half of the limit is for documents that only the source has.
         if range.digest.documents > max_documents / 2 {
             self.position.has_gaps = true;
-            self.sides.left_open();
+            self.sides.mark_unsettled();
             let count = range.digest.documents;
             self.warn(format!(
                 "{namespace}: {count} documents were not compared: the source cannot read them in ranges of _id"
@@ -144,13 +147,15 @@ impl Comparer {
             Some(mut suspects) => {
                 suspects.retain(|_, suspect| !self.may_differ(namespace, &suspect.id));
                 while !suspects.is_empty() {
-                    self.settle(&ranges.of, documents::next_batch(&mut suspects)).await?;
+                    self.settle(&ranges.collection, documents::next_batch(&mut suspects))
+                        .await?;
                     self.repair_if_due().await?;
                 }
             }
             None => {
                 let what = format!("more than {} documents are missing in the backup", max_documents / 2);
-                self.leave(namespace, &what, 1, &self.resync()).await?;
+                self.record_unrepaired(namespace, &what, 1, &self.resync_advice())
+                    .await?;
             }
         }
 
@@ -170,71 +175,79 @@ impl Comparer {
     }
 
     /// Finds out which suspects differ. Only the primary is copied: a secondary may be the one that is wrong.
-    pub async fn settle(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), WorkError> {
+    pub async fn settle(&mut self, collection: &ComparedCollection, mut suspects: Suspects) -> Result<(), WorkError> {
         if self.mode == Mode::Heal {
-            return self.settle_lost(of, suspects).await;
+            return self.settle_lost(collection, suspects).await;
         }
 
         for _ in 0..READ_ATTEMPTS {
-            let first = documents::compare(&self.sides, of, Secondary, suspects).await?;
-            let different = first
+            let at_secondary = documents::compare(&self.sides, collection, Secondary, suspects).await?;
+            let different = at_secondary
                 .different
                 .into_iter()
                 .map(|difference| (difference.key, difference.suspect));
-            let mut second = documents::compare(&self.sides, of, Primary, different.collect()).await?;
-            if let Some(equal) = second.equal.first() {
-                self.on_secondary_only(&of.namespace, &self.document(of, &equal.id));
+            let mut at_primary = documents::compare(&self.sides, collection, Primary, different.collect()).await?;
+            if let Some(equal) = at_primary.equal.first() {
+                self.warn_secondary_only(&collection.namespace, &self.describe_document(collection, &equal.id));
             }
-            self.correct(of, second.different).await?;
-            suspects = first.undecided;
-            suspects.append(&mut second.undecided);
+            self.correct(collection, at_primary.different).await?;
+            suspects = at_secondary.undecided;
+            suspects.append(&mut at_primary.undecided);
         }
 
         if !suspects.is_empty() {
-            self.sides.left_open();
+            self.sides.mark_unsettled();
         }
         Ok(())
     }
 
     /// Copies the suspects that are lost. Any other difference is left to a comparison that reports it and places a hold.
-    async fn settle_lost(&mut self, of: &Compared, mut suspects: Suspects) -> Result<(), WorkError> {
+    async fn settle_lost(&mut self, collection: &ComparedCollection, mut suspects: Suspects) -> Result<(), WorkError> {
         suspects.retain(|key, _| self.lost.iter().any(|range| range.contains(key)));
         for _ in 0..READ_ATTEMPTS {
-            let seen = documents::compare(&self.sides, of, Primary, suspects).await?;
-            self.correct(of, seen.different).await?;
+            let seen = documents::compare(&self.sides, collection, Primary, suspects).await?;
+            self.correct(collection, seen.different).await?;
             suspects = seen.undecided;
         }
         if !suspects.is_empty() {
-            self.sides.left_open();
+            self.sides.mark_unsettled();
         }
         Ok(())
     }
 
-    async fn correct(&mut self, of: &Compared, differences: Vec<Difference>) -> Result<(), WorkError> {
+    async fn correct(
+        &mut self,
+        collection: &ComparedCollection,
+        differences: Vec<Difference>,
+    ) -> Result<(), WorkError> {
         let Some(first) = differences.first() else {
             return Ok(());
         };
-        let what = format!("{} {}", self.document(of, &first.suspect.id), first.what);
+        let what = format!(
+            "{} {}",
+            self.describe_document(collection, &first.suspect.id),
+            first.what
+        );
         let bytes: usize = differences
             .iter()
             .flat_map(|difference| &difference.source)
             .map(|copy| copy.len())
             .sum();
         if self
-            .found(&of.namespace, &what, differences.len() as u64, bytes as u64)
+            .record_differences(&collection.namespace, &what, differences.len() as u64, bytes as u64)
             .await?
         {
             for difference in differences {
                 self.sides
                     .repair
-                    .correct_document(of.uuid, difference.key, difference.source.as_deref());
+                    .correct_document(collection.uuid, difference.key, difference.source.as_deref());
             }
         }
         Ok(())
     }
 
     /// Names a document by its `_id`, unless the deployment is encrypted: findings and alerts are not.
-    fn document(&self, of: &Compared, id: &[u8]) -> String {
+    fn describe_document(&self, collection: &ComparedCollection, id: &[u8]) -> String {
         let set = &self.sides.set;
         let state = self.sides.set.ctx.control.state();
         let is_plain = state
@@ -246,7 +259,11 @@ impl Comparer {
         } else {
             None
         };
-        let kind = if of.layout == Layout::Views { "view" } else { "document" };
+        let kind = if collection.layout == Layout::Views {
+            "view"
+        } else {
+            "document"
+        };
         let Some(id) = id.and_then(|mut id| id.remove("_id")) else {
             return format!("a {kind}");
         };
@@ -257,7 +274,13 @@ impl Comparer {
     }
 
     /// Records differences, of which `what` is the first. Returns whether the caller shall correct them.
-    async fn found(&mut self, namespace: &Namespace, what: &str, count: u64, bytes: u64) -> Result<bool, WorkError> {
+    async fn record_differences(
+        &mut self,
+        namespace: &Namespace,
+        what: &str,
+        count: u64,
+        bytes: u64,
+    ) -> Result<bool, WorkError> {
         if self.mode == Mode::Report || self.position.copied_bytes >= limits::REPAIRED_MAX_BYTES {
             let fix = if self.mode == Mode::Report {
                 format!(
@@ -265,9 +288,9 @@ impl Comparer {
                     self.sides.set.id.deployment()
                 )
             } else {
-                self.resync()
+                self.resync_advice()
             };
-            self.leave(namespace, what, count, &fix).await?;
+            self.record_unrepaired(namespace, what, count, &fix).await?;
             return Ok(false);
         }
 
@@ -292,16 +315,22 @@ impl Comparer {
         Ok(true)
     }
 
-    fn resync(&self) -> String {
+    fn resync_advice(&self) -> String {
         let name = self.sides.set.id.deployment();
         format!("there are too many differences to repair: run `headwater deployment resync {name}`")
     }
 
     /// Records differences that stay.
-    async fn leave(&mut self, namespace: &Namespace, what: &str, count: u64, fix: &str) -> Result<(), WorkError> {
+    async fn record_unrepaired(
+        &mut self,
+        namespace: &Namespace,
+        what: &str,
+        count: u64,
+        fix: &str,
+    ) -> Result<(), WorkError> {
         self.progress.faults += count;
         self.position.has_differences = true;
-        self.sides.left_open();
+        self.sides.mark_unsettled();
         if self.unrepaired.insert(namespace.clone()) {
             if self.mode != Mode::Heal {
                 self.record_damage(namespace, &format!("{what}; {fix}")).await?;
@@ -312,14 +341,11 @@ impl Comparer {
     }
 
     async fn record_damage(&self, namespace: &Namespace, detail: &str) -> Result<(), WorkError> {
-        let finding = Finding {
-            kind: DamageKind::Source,
-            ..Finding::blocks(&object(namespace), detail)
-        };
+        let finding = Finding::new(DamageKind::Source, &damage_key(namespace), detail);
         repair_or_record(&self.sides.set, finding, false).await.map(drop)
     }
 
-    fn on_secondary_only(&mut self, namespace: &Namespace, what: &str) {
+    fn warn_secondary_only(&mut self, namespace: &Namespace, what: &str) {
         self.warn(format!(
             "{namespace}: {what} differed on a secondary only; the backup has what the primary has"
         ));
@@ -360,10 +386,10 @@ impl Comparer {
         if self.progress.repaired == 0 {
             // The backup may have the last copy of what the source has lost. The hold keeps it, and its alert outlasts
             // the repair, so it comes first.
-            let before = self.sides.head(|head, _| head.applied().ts).await?;
+            let before = self.sides.read_head(|head, _| head.applied().ts).await?;
             let reason = format!("the source differed from its oplog ({example}), so the backup copies that again");
             set.place_hold(before, HoldCause::ChangedWithoutOplog, &reason).await?;
-            self.sides.reach(Ts(before.0.saturating_add(1))).await?;
+            self.sides.await_position(Ts(before.0.saturating_add(1))).await?;
         }
 
         let at = self.sides.publish_repair(RepairKind::Difference(example)).await?;
@@ -375,7 +401,7 @@ impl Comparer {
             };
             self.warn(format!("{namespace}: {what}{more}; repaired at {at}"));
             if !self.unrepaired.contains(&namespace) {
-                clear_damage(&set, &object(&namespace)).await?;
+                clear_damage(&set, &damage_key(&namespace)).await?;
             }
         }
         Ok(())

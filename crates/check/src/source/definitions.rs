@@ -35,9 +35,9 @@ pub(super) async fn compare(
             .filter(|collection| collection.namespace().is_backed_up());
         (head.applied().ts, kept.map(definition).collect::<Definitions>())
     };
-    let (at, known) = sides.head(watch).await?;
+    let (at, known) = sides.read_head(watch).await?;
 
-    let answer = sides.source(member, at, CompareRead::Definitions).await?;
+    let answer = sides.read_source(member, at, CompareRead::Definitions).await?;
     let answer = answer.ok_or_else(|| WorkError::Retry("a collection was dropped while it was listed".to_owned()))?;
     let listed = answer.documents.iter().map(|meta| bson::deserialize_from_slice(meta));
     let mut found = differences(known, listed.collect::<Result<_, _>>().map_err(malformed)?);
@@ -46,7 +46,7 @@ pub(super) async fn compare(
     let report = sides.set.live_status.last_report();
     found.retain(|_, redefinition| !report.is_unreadable(&redefinition.namespace));
     if !found.is_empty() {
-        sides.reach(answer.until).await?;
+        sides.await_position(answer.until).await?;
         found.retain(|uuid, _| !sides.repair.was_redefined(*uuid));
     }
     Ok(found)

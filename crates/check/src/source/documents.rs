@@ -14,7 +14,7 @@ use headwater_oplog::key::DocumentKey;
 use headwater_oplog::raw;
 use headwater_protocol::comparison::{ComparedMember, FINGERPRINT, LENGTH, Layout, Wanted, is_view_of_buckets};
 
-use super::ranges::{Compared, Range, Ranges, Summary, id_of};
+use super::ranges::{ComparedCollection, Range, Ranges, Summary, id_of};
 use super::sides::{HeadPosition, Sides, malformed};
 
 /// Documents that may differ.
@@ -27,7 +27,7 @@ pub(super) async fn suspects(
     ranges: &Ranges,
     range: &Range,
 ) -> Result<Option<Suspects>, WorkError> {
-    let read = |wanted: Wanted| sides.source(member, ranges.at.ts, ranges.of.read(wanted));
+    let read = |wanted: Wanted| sides.read_source(member, ranges.at.ts, ranges.collection.read(wanted));
 
     // If the collection is gone, a later entry drops it here too.
     let source = match read(Wanted::Digest(range.bounds.clone())).await? {
@@ -36,8 +36,8 @@ pub(super) async fn suspects(
                 return Ok(None);
             }
             // The source was read later than the head, so a bulk load may explain this. The next attempt has it.
-            sides.reach(source.until).await?;
-            let namespace = &ranges.of.namespace;
+            sides.await_position(source.until).await?;
+            let namespace = &ranges.collection.namespace;
             let name = sides.set.id.deployment();
             return Err(WorkError::Retry(format!(
                 "{namespace} has far more documents there; unless they are being loaded, run `headwater deployment resync {name}`"
@@ -52,7 +52,7 @@ pub(super) async fn suspects(
 
     let source = by_key(source.documents.iter().map(|sent| summary(sent)))?;
     let backup = by_key(range.documents.iter().cloned())?;
-    Ok(Some(unequal(backup, source, ranges.of.awaits_trim)))
+    Ok(Some(unequal(backup, source, ranges.collection.awaits_trim)))
 }
 
 fn summary(sent: &[u8]) -> Summary {
@@ -92,6 +92,7 @@ pub(super) fn next_batch(suspects: &mut Suspects) -> Suspects {
         && bytes < limits::COMPARED_RANGE_BYTES
         && let Some((key, suspect)) = suspects.pop_first()
     {
+        // An order carries the ids in hexadecimal, which doubles their size.
         id_bytes += 2 * suspect.id.len();
         bytes += suspect.length;
         batch.insert(key, suspect);
@@ -121,7 +122,7 @@ pub(super) struct Verdicts {
 /// Reads suspects on both sides.
 pub(super) async fn compare(
     sides: &Sides,
-    of: &Compared,
+    collection: &ComparedCollection,
     member: ComparedMember,
     suspects: Suspects,
 ) -> Result<Verdicts, WorkError> {
@@ -130,25 +131,25 @@ pub(super) async fn compare(
         return Ok(verdicts);
     }
 
-    let uuid = of.uuid;
+    let uuid = collection.uuid;
     let keys = suspects.keys().cloned().collect::<Vec<_>>();
     let watch = move |head: &Head, repair: &Repair| {
         head.collection(uuid).filter(|collection| !collection.is_partial())?;
         Some((HeadPosition::of(head), head.watch(repair, uuid, &keys)))
     };
-    let Some((at, backup)) = sides.head(watch).await? else {
+    let Some((at, backup)) = sides.read_head(watch).await? else {
         return Ok(verdicts);
     };
 
     let backup = backup?;
     let ids = suspects.values().map(|suspect| hex::encode(&suspect.id));
     let Some(answer) = sides
-        .source(member, at.ts, of.read(Wanted::Copies(ids.collect())))
+        .read_source(member, at.ts, collection.read(Wanted::Copies(ids.collect())))
         .await?
     else {
         return Ok(verdicts);
     };
-    sides.reach(answer.until).await?;
+    sides.await_position(answer.until).await?;
 
     let may_lag = at.may_lag(&answer);
     let mut copies = BTreeMap::new();
@@ -158,7 +159,7 @@ pub(super) async fn compare(
 
     for (key, suspect) in suspects {
         let source = copies.remove(&key);
-        match difference(of, backup.get(&key).await?.as_deref(), source.as_deref()) {
+        match difference(collection, backup.get(&key).await?.as_deref(), source.as_deref()) {
             None => verdicts.equal.push(suspect),
             Some(_) if may_lag && sides.repair.was_changed(uuid, &key) => {
                 verdicts.undecided.insert(key, suspect);
@@ -174,15 +175,15 @@ pub(super) async fn compare(
     Ok(verdicts)
 }
 
-fn difference(of: &Compared, backup: Option<&[u8]>, source: Option<&[u8]>) -> Option<&'static str> {
+fn difference(collection: &ComparedCollection, backup: Option<&[u8]>, source: Option<&[u8]>) -> Option<&'static str> {
     match (backup, source) {
         (None, None) => None,
         (None, Some(_)) => Some("is missing in the backup"),
-        (Some(_), None) if of.awaits_trim => None,
+        (Some(_), None) if collection.awaits_trim => None,
         // A listing leaves out the view of a time series that has lost its buckets.
-        (Some(view), None) if of.layout == Layout::Views && is_view_of_buckets(view) => None,
+        (Some(view), None) if collection.layout == Layout::Views && is_view_of_buckets(view) => None,
         (Some(_), None) => Some("does not exist at the source"),
-        (Some(ours), Some(theirs)) => (of.layout.fingerprint(ours) != of.layout.fingerprint(theirs))
+        (Some(ours), Some(theirs)) => (collection.layout.fingerprint(ours) != collection.layout.fingerprint(theirs))
             .then_some("has different contents at the source"),
     }
 }

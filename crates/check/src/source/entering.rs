@@ -16,9 +16,9 @@ use headwater_protocol::comparison::{ComparedMember, Wanted, is_page_full};
 use tokio::time::Instant;
 
 use super::comparer::CORRECTIONS_WAIT;
-use super::ranges::{Compared, id_of};
+use super::ranges::{ComparedCollection, id_of};
 use super::sides::{Reach, Sides};
-use super::{FAILURE_PAUSE, FAILURES};
+use super::{FAILURE_PAUSE, FAILURES_MAX};
 
 /// Copies every collection that the head lacks. Returns whether there were any.
 pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Result<bool, WorkError> {
@@ -30,9 +30,10 @@ pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Res
             .filter(|collection| report.is_expected(collection.namespace()));
         Vec::from_iter(expected.map(Collection::uuid))
     };
-    let all = sides.head(uncopied).await?;
+    let all = sides.read_head(uncopied).await?;
 
-    // A transaction that was prepared before a collection entered is stored without its changes there, so the pages must have those.
+    // A transaction that was prepared before a collection entered the backup is stored without its changes to that collection.
+    // The copy must contain those changes, so it waits for the transaction to end.
     sides.await_prepared().await?;
 
     let mut published = Instant::now();
@@ -41,8 +42,11 @@ pub(crate) async fn copy_all(set: &Arc<ReplicaSetContext>, reach: &Reach) -> Res
     for uuid in &all {
         match copy(&sides, *uuid).await {
             Ok(()) => has_unpublished = true,
-            // A collection that the source does not let the agent read must not keep the others out.
-            Err(error) if sides.reach(Ts::ZERO).await.is_ok() && set.live_status.last_report().is_streamed() => {
+            // If head and agent still work, the failure concerns only this collection, which the agent may not be allowed to
+            // read. It must not keep the others out.
+            Err(error)
+                if sides.await_position(Ts::ZERO).await.is_ok() && set.live_status.last_report().is_streamed() =>
+            {
                 outcome = Err(error)
             }
             Err(error) => return Err(error),
@@ -65,14 +69,14 @@ async fn copy(sides: &Sides, uuid: CollectionUuid) -> Result<(), WorkError> {
     let mut next = NextPage::After(None);
     while let NextPage::After(last) = next {
         let after = last.map(|last| hex::encode(id_of(&last)));
-        next = with_retries(async || page(sides, uuid, after.clone()).await).await?;
+        next = with_retries(async || copy_page(sides, uuid, after.clone()).await).await?;
     }
     Ok(())
 }
 
 /// Repeats a step, so that an election or a long checkpoint does not cost the pages that are there.
 async fn with_retries<T>(step: impl AsyncFn() -> Result<T, WorkError>) -> Result<T, WorkError> {
-    for _ in 0..FAILURES {
+    for _ in 0..FAILURES_MAX {
         match step().await {
             Err(WorkError::Retry(reason)) => {
                 tracing::info!("the copy of a collection is interrupted, and continues: {reason}")
@@ -84,24 +88,25 @@ async fn with_retries<T>(step: impl AsyncFn() -> Result<T, WorkError>) -> Result
     step().await
 }
 
-async fn page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -> Result<NextPage, WorkError> {
+/// Copies the next documents of a collection into the head. `after` is the last `_id` of the previous page, in hexadecimal.
+async fn copy_page(sides: &Sides, uuid: CollectionUuid, after: Option<String>) -> Result<NextPage, WorkError> {
     let begin = move |head: &Head, repair: &Repair| {
         let collection = head.begin_page(repair, uuid)?;
         Some((
             head.applied().ts,
-            Compared::of(head, collection),
+            ComparedCollection::of(head, collection),
             collection.is_capped(),
         ))
     };
-    let Some((at, of, is_capped)) = sides.head(begin).await? else {
+    let Some((at, collection, is_capped)) = sides.read_head(begin).await? else {
         return Ok(NextPage::None);
     };
     if after.is_none() {
-        tracing::info!(collection = %of.namespace, "copying a collection that has entered the backup");
+        tracing::info!(collection = %collection.namespace, "copying a collection that has entered the backup");
     }
 
-    let read = of.read(Wanted::Page { after, is_capped });
-    let Some(answer) = sides.source(ComparedMember::Secondary, at, read).await? else {
+    let read = collection.read(Wanted::Page { after, is_capped });
+    let Some(answer) = sides.read_source(ComparedMember::Secondary, at, read).await? else {
         return Ok(NextPage::None);
     };
 

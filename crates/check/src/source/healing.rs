@@ -23,12 +23,12 @@ use tokio::time::Instant;
 
 use super::comparer::{Comparer, Mode};
 use super::documents::Suspects;
-use super::ranges::{Compared, Ranges, Summary};
+use super::ranges::{ComparedCollection, Ranges, Summary};
 use super::sides::Sides;
 use super::{POSITION_MAX_AGE, is_readable};
 use crate::run::Run;
 
-/// Holes that are compared together: the keys after the first, up to the second. `None` is no bound.
+/// Holes, which are lost subtrees, that are compared together: the keys after `after`, up to `until`. `None` is no bound.
 #[derive(Debug, PartialEq, Eq)]
 struct Span {
     after: Option<DocumentKey>,
@@ -53,7 +53,9 @@ fn spans(holes: &[Hole], is_bound: impl Fn(&DocumentKey) -> bool) -> Vec<Span> {
     all.sort_by(|a, b| a.after.cmp(&b.after));
     all.dedup_by(|next, kept| {
         let has_room = kept.records < limits::COMPARED_RANGE_DOCUMENTS as u64;
-        let joins = kept.until.is_none() || next.after < kept.until || (next.after == kept.until && has_room);
+        let overlaps = kept.until.is_none() || next.after < kept.until;
+        let is_adjacent = next.after == kept.until;
+        let joins = overlaps || (is_adjacent && has_room);
         if joins {
             kept.until = kept.until.take().max(next.until.take());
             kept.records += next.records;
@@ -94,25 +96,26 @@ impl Run {
             CheckProgress::default(),
             Mode::Heal,
         );
-        let stacks = |head: &Head, _: &Repair| -> Vec<(Compared, Vec<Layer>)> {
+        let stacks = |head: &Head, _: &Repair| -> Vec<(ComparedCollection, Vec<Layer>)> {
             let readable = head.collections().filter(|collection| is_readable(collection));
             readable
-                .map(|collection| (Compared::of(head, collection), collection.layers().to_vec()))
+                .map(|collection| (ComparedCollection::of(head, collection), collection.layers().to_vec()))
                 .collect()
         };
 
         let mut survey = lost_blocks::survey(&self.set).await?;
         let mut healed = 0;
-        for (of, layers) in comparer.sides.head(stacks).await? {
+        for (compared, layers) in comparer.sides.read_head(stacks).await? {
             let holes = survey.layers(&layers).await?;
             if holes.is_empty() {
                 continue;
             }
 
-            let namespace = &of.namespace;
+            let namespace = &compared.namespace;
             let name = self.set.id.deployment();
-            if of.awaits_trim {
-                // The head evicts by the order of the documents, which copies do not have.
+            if compared.awaits_trim {
+                // The head trims a capped collection in the order of insertion, which is unknown for documents that are read
+                // again.
                 comparer.warn(format!(
                     "{namespace}: the order of its lost documents cannot be read again; run `headwater deployment resync {name}`"
                 ));
@@ -121,18 +124,18 @@ impl Run {
 
             let lost: BTreeSet<BlockId> = holes.iter().map(|hole| hole.block).collect();
             self.set.repository.blocks().add_lost(lost.iter().copied());
-            comparer.sides.repair.omit(of.uuid, lost.clone());
-            let ranges = holes.iter().map(|hole| LostRange::of(of.uuid, namespace, hole));
+            comparer.sides.repair.omit(compared.uuid, lost.clone());
+            let ranges = holes.iter().map(|hole| LostRange::of(compared.uuid, namespace, hole));
             comparer.lost = LostRange::joined(ranges.collect());
 
             let mut is_settled = true;
-            for span in spans(&holes, |key| of.bound(key).is_some()) {
-                is_settled &= compare_span(&mut comparer, &of, &span).await?;
+            for span in spans(&holes, |key| compared.bound(key).is_some()) {
+                is_settled &= compare_span(&mut comparer, &compared, &span).await?;
             }
 
             // Removing one hole reads its neighbours, so all go at once.
             if is_settled {
-                comparer.sides.repair.replace(of.uuid, lost);
+                comparer.sides.repair.replace(compared.uuid, lost);
                 healed += comparer.lost.len() as u64;
                 comparer.warn(format!(
                     "{namespace}: what the backup had lost was read from the source again"
@@ -145,8 +148,8 @@ impl Run {
             comparer.repair().await?;
         }
 
-        self.standing.repaired += healed;
-        self.standing.findings.append(&mut comparer.progress.findings);
+        self.progress.repaired += healed;
+        self.progress.findings.append(&mut comparer.progress.findings);
         self.reassess_blocks().await?;
         self.replace_damaged_snapshot().await
     }
@@ -164,11 +167,12 @@ impl Run {
 }
 
 /// Compares a span with the source. Returns whether every document in it is settled.
-async fn compare_span(comparer: &mut Comparer, of: &Compared, span: &Span) -> Result<bool, WorkError> {
-    comparer.sides.take_left_open();
-    let mut from = span.after.as_ref().and_then(|key| of.bound(key));
+async fn compare_span(comparer: &mut Comparer, compared: &ComparedCollection, span: &Span) -> Result<bool, WorkError> {
+    // Forget what earlier spans have left unsettled.
+    comparer.sides.take_unsettled();
+    let mut from = span.after.as_ref().and_then(|key| compared.bound(key));
     loop {
-        let uuid = of.uuid;
+        let uuid = compared.uuid;
         let end = span.until.clone();
         let begin = from.take();
         let open = move |head: &Head, _: &Repair| {
@@ -178,20 +182,23 @@ async fn compare_span(comparer: &mut Comparer, of: &Compared, span: &Span) -> Re
                 .map(open)
                 .transpose()
         };
-        let Some(mut ranges) = comparer.sides.head(open).await?? else {
+        let Some(mut ranges) = comparer.sides.read_head(open).await?? else {
             return Ok(false);
         };
 
         let opened = Instant::now();
         while from.is_none() || opened.elapsed() < POSITION_MAX_AGE {
             let range = ranges.next().await?;
-            comparer.range(&ranges, &range).await?;
+            comparer.compare_range(&ranges, &range).await?;
             if ranges.has_ended() {
                 // A range leaves its upper bound out.
                 comparer
-                    .settle(&ranges.of, span.until.iter().filter_map(suspect).collect::<Suspects>())
+                    .settle(
+                        &ranges.collection,
+                        span.until.iter().filter_map(suspect).collect::<Suspects>(),
+                    )
                     .await?;
-                return Ok(!comparer.sides.take_left_open());
+                return Ok(!comparer.sides.take_unsettled());
             }
             from = range.bounds.to;
         }

@@ -12,12 +12,13 @@ use super::sides::HeadPosition;
 
 /// A collection that is compared.
 #[derive(Clone)]
-pub(super) struct Compared {
+pub(super) struct ComparedCollection {
     pub uuid: CollectionUuid,
     pub namespace: Namespace,
     pub layout: Layout,
     /// Whether the head may have documents that the source has removed from a capped collection without an entry.
     pub awaits_trim: bool,
+    /// Whether the source can read this collection as it was at an earlier cluster time.
     has_snapshots: bool,
     order: Order,
 }
@@ -32,8 +33,8 @@ enum Order {
     Unknown,
 }
 
-impl Compared {
-    pub fn of(head: &Head, collection: &Collection) -> Compared {
+impl ComparedCollection {
+    pub fn of(head: &Head, collection: &Collection) -> ComparedCollection {
         let option = |name: &str| raw::find(collection.options(), name).ok().flatten();
         let (layout, order) = if has_views(collection) {
             (Layout::Views, Order::Unknown)
@@ -46,7 +47,7 @@ impl Compared {
         } else {
             (Layout::Indexed, Order::Same)
         };
-        Compared {
+        ComparedCollection {
             uuid: collection.uuid(),
             namespace: collection.namespace().clone(),
             layout,
@@ -128,7 +129,7 @@ pub(super) struct Range {
 
 /// The ranges of a collection at one position of the head.
 pub(super) struct Ranges {
-    pub of: Compared,
+    pub collection: ComparedCollection,
     pub at: HeadPosition,
     from: Option<String>,
     /// The key before which the last range ends; `None` for the end of the collection.
@@ -139,12 +140,12 @@ pub(super) struct Ranges {
 }
 
 impl Ranges {
-    /// Begins at this bound, as [`IdRange`] has it.
+    /// Begins at `from`, which is `{_id: …}` in hexadecimal, or else at the first document.
     pub fn open(head: &Head, collection: &Collection, from: Option<String>) -> Result<Ranges, HeadError> {
         let id = from.as_ref().and_then(|id| hex::decode(id).ok());
         let key = id.and_then(|id| DocumentKey::of_document(&id).ok());
         Ok(Ranges {
-            of: Compared::of(head, collection),
+            collection: ComparedCollection::of(head, collection),
             at: HeadPosition::of(head),
             from,
             end: None,
@@ -153,7 +154,7 @@ impl Ranges {
         })
     }
 
-    /// Ends before this key, which must be a [`Compared::bound`].
+    /// Ends before this key, which must be a [`ComparedCollection::bound`].
     pub fn ending(self, end: Option<DocumentKey>) -> Ranges {
         Ranges { end, ..self }
     }
@@ -173,19 +174,19 @@ impl Ranges {
             }
             let next = self.ahead.front();
             let Some((_, document, _)) = next.filter(|(key, ..)| self.end.as_ref().is_none_or(|end| key < end)) else {
-                range.bounds.to = self.end.as_ref().and_then(|end| self.of.bound(end));
+                range.bounds.to = self.end.as_ref().and_then(|end| self.collection.bound(end));
                 return Ok(range);
             };
 
             let is_full = range.bytes >= limits::COMPARED_RANGE_BYTES
                 || range.documents.len() >= limits::COMPARED_RANGE_DOCUMENTS;
-            if is_full && may_begin_range(self.of.order, document) {
+            if is_full && may_begin_range(self.collection.order, document) {
                 self.from = Some(hex::encode(id_of(document)));
                 range.bounds.to.clone_from(&self.from);
                 return Ok(range);
             }
 
-            let fingerprint = self.of.layout.fingerprint(document);
+            let fingerprint = self.collection.layout.fingerprint(document);
             let length = document.len() as u64;
             range.digest.add(fingerprint);
             range.bytes += length;

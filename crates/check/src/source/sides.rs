@@ -26,7 +26,7 @@ const HEAD_WITHIN: Duration = Duration::from_secs(60);
 pub(super) struct SourceAnswer {
     pub documents: Vec<Bytes>,
     pub digest: ContentDigest,
-    /// No later entry had an effect on it.
+    /// No oplog entry after this time had an effect on the answer.
     pub until: Ts,
 }
 
@@ -47,7 +47,7 @@ impl HeadPosition {
         }
     }
 
-    /// Whether the answer may show later entries. [`Sides::reach`] of its `until` waits for all of those.
+    /// Whether the answer may show later entries. [`Sides::await_position`] of its `until` waits for all of those.
     pub fn may_lag(self, answer: &SourceAnswer) -> bool {
         self.has_undecided || answer.until > self.ts
     }
@@ -82,8 +82,8 @@ pub(super) struct Sides {
     reach: Reach,
     /// The latest position of the source that an answer shows.
     read_until: Mutex<Ts>,
-    /// See [`Sides::take_left_open`].
-    left_open: AtomicBool,
+    /// See [`Sides::take_unsettled`].
+    has_unsettled: AtomicBool,
 }
 
 async fn await_head<T>(
@@ -92,13 +92,13 @@ async fn await_head<T>(
     answer: oneshot::Receiver<T>,
 ) -> Result<T, WorkError> {
     match tokio::time::timeout(HEAD_WITHIN, request.then(|()| answer)).await {
-        Ok(answer) => answer.map_err(|_| interrupted()),
-        Err(_) => Err(late(set.live_status.undecided_from())),
+        Ok(answer) => answer.map_err(|_| interrupted_error()),
+        Err(_) => Err(head_timeout_error(set.live_status.undecided_from())),
     }
 }
 
 /// Why the head has not answered. It waits while a transaction is undecided.
-fn late(undecided_from: Option<Ts>) -> WorkError {
+fn head_timeout_error(undecided_from: Option<Ts>) -> WorkError {
     WorkError::Retry(match undecided_from {
         Some(prepared) => format!(
             "the transaction that was prepared at {prepared} is neither committed nor aborted; its coordinator may be down"
@@ -107,7 +107,7 @@ fn late(undecided_from: Option<Ts>) -> WorkError {
     })
 }
 
-fn interrupted() -> WorkError {
+fn interrupted_error() -> WorkError {
     WorkError::Retry("the head was opened again, or a collection was altered while it was repaired".to_owned())
 }
 
@@ -119,7 +119,7 @@ impl Sides {
             reach: reach.clone(),
             repair,
             read_until: Mutex::new(Ts::ZERO),
-            left_open: AtomicBool::new(false),
+            has_unsettled: AtomicBool::new(false),
         };
 
         // A transaction that never ends would block the agent's reads, whose error would not name it.
@@ -128,25 +128,25 @@ impl Sides {
     }
 
     /// Runs a quick read on the head.
-    pub async fn head<T: Send + 'static>(
+    pub async fn read_head<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
     ) -> Result<T, WorkError> {
-        self.head_from(Ts::ZERO, read).await
+        self.read_head_from(Ts::ZERO, read).await
     }
 
     /// Waits until the repair has followed all entries up to this position, and the ends of the transactions that they prepare.
-    pub async fn reach(&self, at: Ts) -> Result<(), WorkError> {
-        self.head_from(at, |_, _| ()).await
+    pub async fn await_position(&self, at: Ts) -> Result<(), WorkError> {
+        self.read_head_from(at, |_, _| ()).await
     }
 
     /// Waits for the ends of the transactions that are prepared now.
     pub async fn await_prepared(&self) -> Result<(), WorkError> {
-        let now = self.head(|head, _| head.applied().ts).await?;
-        self.reach(now).await
+        let now = self.read_head(|head, _| head.applied().ts).await?;
+        self.await_position(now).await
     }
 
-    async fn head_from<T: Send + 'static>(
+    async fn read_head_from<T: Send + 'static>(
         &self,
         at_least: Ts,
         read: impl FnOnce(&Head, &Repair) -> T + Send + 'static,
@@ -168,7 +168,7 @@ impl Sides {
         self.reach
             .read(&self.set, at_least, checked)
             .await?
-            .ok_or_else(interrupted)
+            .ok_or_else(interrupted_error)
     }
 
     /// Lets the corrections take effect, and returns at which position.
@@ -186,24 +186,26 @@ impl Sides {
     /// Lets corrections take effect that only add what the head lacks.
     pub async fn publish_additions(&self, kind: RepairKind) -> Result<(), WorkError> {
         // The image must be newer than all others, and than every deletion that the answers have shown.
-        let next = self.head(|head, _| Ts(head.applied().ts.0.saturating_add(1))).await?;
+        let next = self
+            .read_head(|head, _| Ts(head.applied().ts.0.saturating_add(1)))
+            .await?;
         let read_until = *self.read_until.lock();
-        self.reach(next.max(read_until)).await?;
+        self.await_position(next.max(read_until)).await?;
         self.publish_repair(kind).await.map(drop)
     }
 
     /// Records that a document was neither found equal nor corrected.
-    pub fn left_open(&self) {
-        self.left_open.store(true, Ordering::Relaxed);
+    pub fn mark_unsettled(&self) {
+        self.has_unsettled.store(true, Ordering::Relaxed);
     }
 
-    /// Whether that has happened since the last call.
-    pub fn take_left_open(&self) -> bool {
-        self.left_open.swap(false, Ordering::Relaxed)
+    /// Whether a document was marked as unsettled since the last call.
+    pub fn take_unsettled(&self) -> bool {
+        self.has_unsettled.swap(false, Ordering::Relaxed)
     }
 
     /// Lets the agent read the state at this position or a later one; `None` if the collection was dropped.
-    pub async fn source(
+    pub async fn read_source(
         &self,
         member: ComparedMember,
         at: Ts,
@@ -229,20 +231,22 @@ impl Sides {
                 }))
             }
             Some((CompareOutcome::Gone, _)) => {
-                self.left_open();
+                self.mark_unsettled();
                 Ok(None)
             }
             Some((CompareOutcome::Failed { why }, _)) if member == ComparedMember::Primary => Err(WorkError::Retry(
                 format!("a difference is neither confirmed nor repaired: {why}"),
             )),
             Some((CompareOutcome::Failed { why }, _)) => Err(WorkError::Retry(why)),
-            Some((CompareOutcome::Reading, _)) | None => Err(unanswered(self.set.live_status.last_report().fault)),
+            Some((CompareOutcome::Reading, _)) | None => {
+                Err(agent_timeout_error(self.set.live_status.last_report().fault))
+            }
         }
     }
 }
 
 /// Why an order got no report. An agent that has lost its source takes no orders, and reports that fault instead.
-fn unanswered(reported: Option<StreamProblem>) -> WorkError {
+fn agent_timeout_error(reported: Option<StreamProblem>) -> WorkError {
     WorkError::Retry(match reported {
         Some(problem) => problem.to_string(),
         None => format!(
@@ -263,15 +267,19 @@ mod tests {
 
     #[test]
     fn an_undecided_transaction_is_not_taken_for_a_slow_head() {
-        assert!(late(Some(Ts::new(7, 1))).to_string().contains("prepared at 7,1"));
-        assert!(late(None).to_string().contains("does not keep up"));
+        assert!(
+            head_timeout_error(Some(Ts::new(7, 1)))
+                .to_string()
+                .contains("prepared at 7,1")
+        );
+        assert!(head_timeout_error(None).to_string().contains("does not keep up"));
     }
 
     #[test]
     fn an_agent_without_its_source_is_not_called_absent() {
         let detail = "connection refused".to_owned();
-        let lost = unanswered(Some(StreamProblem::Unreachable { detail }));
+        let lost = agent_timeout_error(Some(StreamProblem::Unreachable { detail }));
         assert_eq!(lost.to_string(), "source not reachable: connection refused");
-        assert!(unanswered(None).to_string().starts_with("no agent"));
+        assert!(agent_timeout_error(None).to_string().starts_with("no agent"));
     }
 }
