@@ -30,7 +30,7 @@ impl LiveBlockMarker for Missing<'_> {
         Ok(())
     }
 
-    /// After an interruption a node may be there without its children.
+    /// Always descends, since after an interrupted transfer the store may have a node without its children.
     fn node(&mut self, id: BlockId) -> Result<bool, StoreError> {
         self.leaf(id).map(|()| true)
     }
@@ -63,7 +63,7 @@ pub struct Maintained {
     pub counts: Counts,
 }
 
-/// The share of the stored objects that a scrub reads.
+/// The share of the stored objects that a scrub reads. The name of an object gives it a *turn*: one day of each cycle.
 #[derive(Clone)]
 pub struct Share {
     turns: BTreeSet<u64>,
@@ -143,6 +143,8 @@ impl Pair {
                 pack = pack.key,
                 "a pack of a copy is damaged, and is healed from the primary store"
             );
+            // The first repair moves the blocks that the copy can still read. The second one confirms that none is left in the
+            // pack.
             let lost = Vec::from_iter(store.repair(&store.plan_repair(&pack.key).await?).await?);
             let lost_in_both = store.take_from(self.first.blocks(), &lost).await?;
             store.give_up(&lost_in_both);
@@ -176,11 +178,15 @@ impl Pair {
         done.counts.images = images.len() as u64;
         for image in images {
             let marked = match self.mark(image, &mut scan).await {
-                Err(error) if is_damage(&error) => self
-                    .transfer(image, |_| {})
-                    .await
-                    .map(|()| done.healed.push(format!("a part of its snapshot at {}", image.at.ts)))
-                    .map_err(|other| if is_damage(&other) { error } else { other }),
+                Err(error) if is_damage(&error) => match self.transfer(image, |_| {}).await {
+                    Ok(()) => {
+                        done.healed.push(format!("a part of its snapshot at {}", image.at.ts));
+                        Ok(())
+                    }
+                    // The image cannot be healed, so the original damage is reported.
+                    Err(transfer_error) if is_damage(&transfer_error) => Err(error),
+                    Err(transfer_error) => Err(transfer_error),
+                },
                 marked => marked,
             };
             match marked {

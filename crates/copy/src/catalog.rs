@@ -33,7 +33,8 @@ pub struct CopyCatalog {
     sealed: BTreeMap<DeploymentName, Part>,
     fence: Arc<Fence>,
     marking: Marking,
-    /// The recoveries in the name of the newest catalog, which a drill may have raised. Later names must sort after it.
+    /// The count of recoveries in the name of the newest catalog. A trial recovery from this copy may have raised it, and the
+    /// names of later catalogs must sort after that one.
     recoveries: u64,
     attempts: u32,
     /// The newest catalog, if this leader knows which that is.
@@ -41,11 +42,11 @@ pub struct CopyCatalog {
 }
 
 /// An error after which the copy must be claimed again.
-pub(super) fn rejected(reason: &str) -> StoreError {
+pub(super) fn claim_error(reason: &str) -> StoreError {
     StoreError::refused(layout::CLAIM, reason)
 }
 
-/// A store without room for a marker may still have some for the catalog that gives up old backups.
+/// Ignores that a marker did not fit: the store may still have room for the catalog that gives up old backups.
 pub(super) fn unless_full(marked: Result<(), StoreError>) -> Result<(), StoreError> {
     match marked {
         Err(StoreError::Full(_)) => Ok(()),
@@ -132,7 +133,7 @@ impl CopyCatalog {
         if ownership::owner(self.objects.as_ref()).await? == Some(ownership::copy_of(cluster)) {
             Ok(())
         } else {
-            Err(rejected(
+            Err(claim_error(
                 "the claim on the copy is gone, or another cluster has taken it over",
             ))
         }

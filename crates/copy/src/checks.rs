@@ -20,7 +20,7 @@ pub struct AskedCheck {
 }
 
 /// The checks that wait or run, for all copies.
-pub fn asked(state: &State) -> impl Iterator<Item = AskedCheck> {
+pub fn running(state: &State) -> impl Iterator<Item = AskedCheck> {
     state.integrity.iter().flat_map(|(set, known)| {
         let running = known.checks.iter().filter(|(_, check)| check.is_running());
         running.filter_map(|(number, check)| match &check.kind {
@@ -93,7 +93,7 @@ impl AskedCheck {
 
 /// Fails the checks of the copies for which there is a reason.
 pub async fn fail(ctx: &NodeContext, reason: impl Fn(&str) -> Option<String>) -> Result<(), StoreError> {
-    for check in Vec::from_iter(asked(&ctx.control.state())) {
+    for check in Vec::from_iter(running(&ctx.control.state())) {
         if let Some(reason) = reason(&check.copy) {
             check.end(ctx, Err(&reason)).await?;
         }

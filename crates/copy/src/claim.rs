@@ -18,7 +18,7 @@ use headwater_store::markers::{self, KNOCK_ANSWERED_WITHIN};
 use headwater_store::objects::{self, Objects, StoreError};
 use headwater_store::{ownership, release};
 
-use super::catalog::{newest, rejected, unless_full};
+use super::catalog::{claim_error, newest, unless_full};
 
 /// Daemons whose first store was recovered end within five seconds, and their last requests within as many more.
 const FENCED_WITHIN: Duration = Duration::from_secs(10);
@@ -58,10 +58,10 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
     release::check(objects, Level::OWN.0, &Version::OWN.to_string()).await?;
     let own = ownership::copy_of(&state.cluster);
     let stored = newest(objects).await?;
-    let foreign = || rejected("the store is not a copy of this cluster: give the copy an empty store");
+    let foreign = || claim_error("the store is not a copy of this cluster: give the copy an empty store");
 
     match (ownership::owner(objects).await?, stored) {
-        (None, None) if had_backups => Err(rejected(
+        (None, None) if had_backups => Err(claim_error(
             "the copy is empty, although it had backups: check its uri and its volume. To start it again, give it another name",
         )),
         (_, None)
@@ -70,7 +70,7 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
                 .await?
                 .is_empty() =>
         {
-            Err(rejected(
+            Err(claim_error(
                 "the store has backups but no readable catalog: give the copy an empty store",
             ))
         }
@@ -84,7 +84,7 @@ async fn inspect(objects: &dyn Objects, state: &State, had_backups: bool) -> Res
         (Some(claim), Some(stored)) if is_related(state, &stored) => match ownership::is_copy(&claim) {
             true if state.recoveries > stored.plain.recoveries => Ok(Claim::OfPredecessor),
             true => Ok(Claim::OfRelative),
-            false if stored.plain.recoveries > state.recoveries => Err(rejected(&format!(
+            false if stored.plain.recoveries > state.recoveries => Err(claim_error(&format!(
                 "cluster {claim} was recovered from this copy, and has all its backups there. Leave that store as it is: \
                  stop this cluster if the other one replaces it, or give this one another copy"
             ))),
@@ -119,7 +119,7 @@ pub(super) async fn dispute(ctx: &NodeContext, marking: &Marking, kind: Disagree
     {
         return error;
     }
-    rejected(&describe(&state, marking.store(), kind))
+    claim_error(&describe(&state, marking.store(), kind))
 }
 
 /// Makes the copy this cluster's, with a new marker, or fails with the reason.
@@ -137,10 +137,11 @@ pub(super) async fn claim(ctx: &NodeContext, target: &CopyTarget, had_backups: b
     match found {
         _ if is_reclaimed => {}
         Claim::Missing => ownership::write_owner(objects, &own).await?,
-        // A clone has the same claim, and knows the same markers. It does not know the one with which the original answers.
+        // A clone of this cluster has the same claim and knows the same markers. Only the knock matters here: a cluster that
+        // still runs answers it with a new marker, which the check below then finds to be unknown.
         Claim::Own if !is_disputed && state.history.written(&store) > 0 => _ = has_writer(ctx, target).await?,
         Claim::Own => {}
-        // A cluster that ran once is not taken for dead when it pauses.
+        // Once the predecessor was seen writing, the copy is disputed, and a later silence is not taken for its end.
         Claim::OfPredecessor if !is_disputed => {
             tokio::time::sleep(FENCED_WITHIN).await;
             if has_writer(ctx, target).await? {

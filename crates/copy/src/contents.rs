@@ -1,6 +1,10 @@
 //! Decides what a copy contains. Pure.
 //!
 //! The contents of a store have the form of a control state, so that the planners of retention serve the copy too.
+//!
+//! In most methods `self` is the copy, whose state is called `own`, and `first` is the first store, whose state is called
+//! `theirs`. The `follow…` methods take settings over from the first store. [`Contents::wanted`] chooses the snapshots to
+//! transfer, [`Contents::admit`] adds them afterwards, and [`Contents::expire`] removes them by the copy's own retention.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +32,7 @@ pub struct Group {
     pub members: BTreeMap<ReplicaSetId, Snapshot>,
 }
 
-/// Gives a snapshot of a copy the later of the end of its tiers there and the date that a user has chosen.
+/// Lets a snapshot expire at the later of two times: `own_ms` by the retention of the copy, and `chosen_ms` by a user's choice.
 fn set_expiry(snapshot: &mut Snapshot, own_ms: Option<i64>, chosen_ms: Option<i64>) {
     snapshot.expires_ms = own_ms.max(chosen_ms);
     snapshot.tiers_end_ms = if chosen_ms > own_ms { own_ms } else { None };
@@ -119,7 +123,8 @@ impl Contents {
         own.deletions.delay_s = control.deletions.delay_s;
         own.revoked_keys.clone_from(&control.revoked_keys);
 
-        // The planner keeps the last point in time of a former filter by its entry.
+        // Retention keeps the last point in time before a change of the filter for as long as that change has an entry in the
+        // trash.
         own.trash.clone_from(&first.state.trash);
         let known = own.deployments.clone();
         own.trash.retain(|_, entry| known.contains_key(&entry.directory));
@@ -237,8 +242,10 @@ impl Contents {
             };
             let theirs = theirs.snapshots.get(&key);
             let mut own_ms = snapshot.tiers_end_ms.or(snapshot.expires_ms);
-            // No release was seen, so the first store may have lost it.
-            if lost_a_hold || snapshot.keep && theirs.is_none() {
+            // A hold or a kept snapshot has vanished without a release. The first store may have lost it, so the copy keeps it
+            // longer.
+            let kept_snapshot_vanished = snapshot.keep && theirs.is_none();
+            if lost_a_hold || kept_snapshot_vanished {
                 own_ms = own_ms.max(Some(now_ms + limits::COPY_ORPHAN_KEPT_MS));
             }
 
@@ -251,8 +258,9 @@ impl Contents {
         }
     }
 
-    /// Whether the stores have different deployments in a directory, or the copy a later incarnation, as after a recovery from an earlier state.
-    pub fn has_another(&self, first: &Contents, directory: &DeploymentName) -> bool {
+    /// Whether the stores have different deployments in a directory, or the copy has a later incarnation. Both happen after a
+    /// recovery from an earlier state.
+    pub fn conflicts_with(&self, first: &Contents, directory: &DeploymentName) -> bool {
         let both = self
             .state
             .deployments
@@ -295,7 +303,8 @@ impl Contents {
         later.sort();
 
         if newest.is_none() {
-            // A shard that was added begins where the other members are.
+            // A shard that was added begins after the newest copied snapshot of the other members. Its own newest one is never
+            // skipped.
             let others = self
                 .state
                 .sets_of(set.deployment())
@@ -319,7 +328,7 @@ impl Contents {
         later.into_iter().map(group).collect()
     }
 
-    /// Whether a member waits for an earlier snapshot, which it would no longer want after these.
+    /// Whether a member of `group` still waits for an earlier snapshot, which it would never get once `group` is copied.
     pub fn would_overtake(&self, first: &Contents, group: &Group) -> bool {
         group
             .members
@@ -419,13 +428,12 @@ impl Contents {
         };
         let window_ms = i64::from(deployment.schedule.retention.point_in_time_window_hours) * 3_600_000;
         let has_expired = |snapshot: &Snapshot| snapshot.expires_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        if first.state.deployments.contains_key(directory)
-            || now_ms <= i64::from(end.seconds()) * 1000 + window_ms
-            || !self
-                .state
-                .snapshots_of_deployment(directory)
-                .all(|(_, snapshot)| has_expired(snapshot))
-        {
+        let is_in_window = now_ms <= i64::from(end.seconds()) * 1000 + window_ms;
+        let all_expired = self
+            .state
+            .snapshots_of_deployment(directory)
+            .all(|(_, snapshot)| has_expired(snapshot));
+        if first.state.deployments.contains_key(directory) || is_in_window || !all_expired {
             return;
         }
 
@@ -452,8 +460,10 @@ impl Contents {
             .into_iter()
             .find(|part| part.start <= at && at <= part.tip);
 
-        let gaps = gaps.iter().filter(|(_, until)| *until > at).map(|(after, _)| *after);
-        Some(gaps.fold(own.map_or(at, |part| part.tip), Optime::min).max(at).ts)
+        let undamaged_until = own.map_or(at, |part| part.tip);
+        let gap_starts = gaps.iter().filter(|(_, until)| *until > at).map(|(after, _)| *after);
+        let end = gap_starts.fold(undamaged_until, Optime::min);
+        Some(end.max(at).ts)
     }
 }
 

@@ -10,7 +10,7 @@ use headwater_node::eraser::Eraser;
 use headwater_store::objects::{Objects, StoreError};
 use tokio::time::Instant;
 
-const REST: Duration = Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
+const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
 
 /// Remembers where the copy has rejected deletions, and until when no more are tried there.
 #[derive(Default)]
@@ -43,7 +43,8 @@ impl Deletions {
                 break;
             }
             if !condemned.is_empty() {
-                self.resting_sets.insert(set.clone(), Instant::now() + REST);
+                self.resting_sets
+                    .insert(set.clone(), Instant::now() + PAUSE_AFTER_REJECTION);
             }
         }
         Ok(())
@@ -66,7 +67,8 @@ impl Deletions {
             }
             Ok(false) => {}
             Err(StoreError::Immutable { .. }) => {
-                self.resting_deployments.insert(eraser.directory, Instant::now() + REST);
+                self.resting_deployments
+                    .insert(eraser.directory, Instant::now() + PAUSE_AFTER_REJECTION);
             }
             Err(error) => return Err(error),
         }
@@ -145,7 +147,7 @@ mod tests {
         assert_eq!(objects.calls(), requests);
 
         objects.clear_hook();
-        tokio::time::advance(REST).await;
+        tokio::time::advance(PAUSE_AFTER_REJECTION).await;
         take_turns().await;
         assert!(objects.contents().is_empty());
     }

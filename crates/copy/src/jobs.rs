@@ -42,7 +42,7 @@ pub struct Job {
 }
 
 /// Opens a replica set in one of the two stores, without a fence and without a request.
-pub async fn unfenced(
+pub async fn open_unfenced(
     ctx: &NodeContext,
     store: &Arc<dyn Objects>,
     state: &State,
@@ -68,7 +68,7 @@ impl Job {
 
         let fence = Fence::claim(objects.clone(), &layout::prefix(set), self.epoch).await?;
         Ok(Pair {
-            first: unfenced(ctx, &ctx.objects, state, set).await?,
+            first: open_unfenced(ctx, &ctx.objects, state, set).await?,
             copy: Repository::open_fenced(objects, &ctx.host, set, fence, &condemned, PackSettings::default()).await?,
         })
     }

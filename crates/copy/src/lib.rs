@@ -52,8 +52,8 @@ async fn record_all(ctx: &NodeContext, commands: Vec<CopyCommand>) -> Result<(),
     Ok(())
 }
 
-/// The record of a failure, which keeps the time of the one before it.
-fn failing(known: Option<&(i64, String)>, reason: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
+/// Since when something fails, and the latest reason. The time of a `known` failure is kept. `None` without a `reason`.
+fn failure_record(known: Option<&(i64, String)>, reason: Option<&str>, now_ms: i64) -> Option<(i64, String)> {
     let reason = headwater_model::redact::text(reason?);
     let short = &reason[..reason.floor_char_boundary(limits::FINDING_MAX_BYTES)];
     Some((known.map_or(now_ms, |(since_ms, _)| *since_ms), short.to_owned()))
@@ -117,7 +117,7 @@ impl Copier {
     async fn round(&mut self, target: &CopyTarget) -> Result<(), StoreError> {
         if !history::agrees(&self.ctx, Duration::MAX).await? {
             // The copy would follow a control state that lacks holds and snapshots.
-            return Err(catalog::rejected(
+            return Err(catalog::claim_error(
                 "it is not written while the control state and the store differ in their history",
             ));
         }
@@ -134,6 +134,7 @@ impl Copier {
             self.job = writer.round(true).await?.map_or(MaybeDone::Gone, maybe_done);
             return Ok(());
         }
+        // Drive the running job during the round. If it ends first, its result waits in `self.job` for the next round.
         match select(pin!(writer.round(false)), &mut self.job).await {
             Either::Left((outcome, _)) => outcome.map(drop),
             Either::Right(((), round)) => round.await.map(drop),
@@ -143,7 +144,7 @@ impl Copier {
     /// Runs a round, records whether it has failed, and gives the pause after it to the job.
     async fn tend(&mut self, target: &CopyTarget) -> Result<NextStep, StoreError> {
         let error = self.round(target).await.err();
-        // After any other error the job goes on, so that a bad line does not start hours of work again.
+        // After any other error the job goes on, so that a network fault does not restart hours of work.
         if matches!(&error, Some(StoreError::Fenced { .. }))
             || matches!(&error, Some(StoreError::Refused { key, .. }) if key == layout::CLAIM)
         {
@@ -161,7 +162,7 @@ impl Copier {
             .copies
             .get(&copy)
             .and_then(|known| known.problem.clone());
-        let problem = failing(known.as_ref(), reason.as_deref(), self.ctx.now_ms());
+        let problem = failure_record(known.as_ref(), reason.as_deref(), self.ctx.now_ms());
         if problem != known {
             record_all(&self.ctx, vec![CopyCommand::SetProblem { copy, problem }]).await?;
         }

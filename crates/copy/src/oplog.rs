@@ -98,13 +98,13 @@ impl Oplogs {
         })
     }
 
-    /// Like [`Oplogs::tips`], with the first position for an oplog that offers nothing.
+    /// Like [`Oplogs::tips`], with `Optime::ZERO` for an oplog that is empty or cannot be opened.
     pub fn ends(&self) -> BTreeMap<Incarnation, Optime> {
         let empty = self.unexpired.iter().map(|incarnation| (*incarnation, Optime::ZERO));
         empty.chain(self.tips()).collect()
     }
 
-    /// The last entry of each.
+    /// The last entry of each oplog that has any.
     pub fn tips(&self) -> BTreeMap<Incarnation, Optime> {
         self.open
             .iter()

@@ -1,4 +1,8 @@
 //! Brings one copy up to date, in rounds: oplog, finished snapshots, expiry, the catalog, and then deletions.
+//!
+//! A snapshot takes several rounds. One round starts a *job* (`jobs.rs`), which copies its blocks in the background.
+//! [`Writer::finish`] then puts it into `arrived`. A later round transfers the oplog of all its members, admits it, and
+//! publishes a catalog. Only then does the control state get the new [`Reach`], which says what the copy can restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,15 +27,31 @@ use super::checks::{self, AskedCheck};
 use super::claim::claim;
 use super::contents::{Contents, Group};
 use super::deletions::Deletions;
-use super::jobs::{DAY_MS, Done, Job, unfenced};
+use super::jobs::{DAY_MS, Done, Job, open_unfenced};
 use super::oplog::{Oplogs, Transfer};
-use super::{failing, record_all};
+use super::{failure_record, record_all};
 
 /// The pause before a failed job is repeated. Each attempt reads the indexes of all packs.
 const JOB_PAUSE: Duration = Duration::from_secs(30);
 
 /// A job that runs, and the replica set for which it does.
 pub type Running = LocalBoxFuture<'static, (ReplicaSetId, Done)>;
+
+/// The end of a job. These sort by time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct EndedJob {
+    at: Instant,
+    error: Option<String>,
+}
+
+impl EndedJob {
+    fn now(error: Option<String>) -> EndedJob {
+        EndedJob {
+            at: Instant::now(),
+            error,
+        }
+    }
+}
 
 /// What the leader remembers of a replica set.
 #[derive(Default)]
@@ -41,9 +61,8 @@ struct Progress {
     due: Option<Instant>,
     /// Why the last transfer of oplog has failed.
     oplog_error: Option<String>,
-    /// When its last job has ended, and why it has failed.
-    last_job: Option<(Instant, Option<String>)>,
-    /// Whether that job was to copy a snapshot, and has failed.
+    last_job: Option<EndedJob>,
+    /// Whether the last job was to copy a snapshot, and has failed.
     copy_failed: bool,
     /// Whether a snapshot has entered or left since the last groom.
     has_changed: bool,
@@ -188,7 +207,7 @@ impl Writer {
         }
         for (set, transfer) in transfers {
             match transfer {
-                Ok((oplogs, transfer)) => self.settle(&first, &set, &oplogs, transfer, began_ms),
+                Ok((oplogs, transfer)) => self.record_transfer(&first, &set, &oplogs, transfer, began_ms),
                 Err(error) => self.postpone(&set, &error),
             }
         }
@@ -261,7 +280,7 @@ impl Writer {
             .unseal(ctx, directory, theirs.and_then(|theirs| theirs.key.as_ref()))
             .await?;
         let contents = &mut self.catalog.contents;
-        if contents.has_another(first, directory) {
+        if contents.conflicts_with(first, directory) {
             let detail = "the copy has another deployment of this name, or a later initial sync of it: give the copy an empty store";
             return Err(StoreError::refused(directory.as_str(), detail));
         }
@@ -308,9 +327,9 @@ impl Writer {
         let images: Vec<_> = contents.images(set).chain(coming).cloned().collect();
         let newest = images.iter().map(|image| image.incarnation).max().unwrap_or_default();
 
-        let copy = unfenced(ctx, &self.catalog.objects, &contents.state, set).await?;
+        let copy = open_unfenced(ctx, &self.catalog.objects, &contents.state, set).await?;
         let oplogs = Oplogs::open(&copy, &contents.state, newest).await?;
-        let source = unfenced(ctx, &ctx.objects, &contents.state, set).await?;
+        let source = open_unfenced(ctx, &ctx.objects, &contents.state, set).await?;
         let transfer = if first.state.replica_sets.contains_key(set) {
             oplogs.transfer(ctx, set, &source, &images).await?
         } else {
@@ -333,7 +352,14 @@ impl Writer {
     }
 
     /// Applies the retention to a replica set after a transfer that began at `began_ms`, and works out how far it reaches.
-    fn settle(&mut self, first: &Contents, set: &ReplicaSetId, oplogs: &Oplogs, transfer: Transfer, began_ms: i64) {
+    fn record_transfer(
+        &mut self,
+        first: &Contents,
+        set: &ReplicaSetId,
+        oplogs: &Oplogs,
+        transfer: Transfer,
+        began_ms: i64,
+    ) {
         let contents = &mut self.catalog.contents;
         let progress = self.sets.entry(set.clone()).or_default();
         progress.due = (transfer != Transfer::Unfinished).then(|| Instant::now() + self.target.interval);
@@ -358,7 +384,7 @@ impl Writer {
             reach.lacking = contents.lacking(first, set, began_ms);
         }
 
-        // With an oplog that ends earlier than the next snapshot, or is of an earlier incarnation, that snapshot is missed.
+        // The copy is current only if it reaches the newest snapshot of the first store. Incarnations compare before times.
         let reached = incarnation.zip(reach.restorable_to);
         if transfer == Transfer::Complete
             && reached.is_some()
@@ -376,7 +402,9 @@ impl Writer {
                 let reach = &self.sets.get(set)?.reach;
                 Some((reach.restorable_to.unwrap_or(Ts::ZERO), reach.aged_ms?))
             });
-            if let Some((end, aged_ms)) = times.collect::<Option<Vec<_>>>().into_iter().flatten().max() {
+            // A deployment stays until the retention was applied to each of its replica sets.
+            let times: Option<Vec<_>> = times.collect();
+            if let Some((end, aged_ms)) = times.into_iter().flatten().max() {
                 contents.end_if_over(first, directory, end, aged_ms);
             }
         }
@@ -415,8 +443,8 @@ impl Writer {
             let error = progress
                 .oplog_error
                 .as_deref()
-                .or_else(|| progress.last_job.as_ref()?.1.as_deref());
-            progress.reach.problem = failing(progress.reach.problem.as_ref(), error, self.ctx.now_ms());
+                .or_else(|| progress.last_job.as_ref()?.error.as_deref());
+            progress.reach.problem = failure_record(progress.reach.problem.as_ref(), error, self.ctx.now_ms());
             if known.get(set) != Some(&progress.reach) {
                 changed.push((set, Some(Box::new(progress.reach.clone()))));
             }
@@ -434,7 +462,7 @@ impl Writer {
     async fn asked_checks(&self) -> Result<BTreeMap<ReplicaSetId, AskedCheck>, StoreError> {
         let state = self.ctx.control.state();
         let mut next = BTreeMap::new();
-        for check in checks::asked(&state).filter(|check| check.copy == self.target.name) {
+        for check in checks::running(&state).filter(|check| check.copy == self.target.name) {
             let id = Location::of(&state, &check.set)?.id;
             match self.sets.get(&id) {
                 Some(progress) if progress.reach.snapshots == 0 => {
@@ -463,11 +491,11 @@ impl Writer {
         waiting.sort_by_key(|(_, progress)| &progress.last_job);
 
         for (set, progress) in waiting {
-            let failed = progress.last_job.as_ref().filter(|(_, error)| error.is_some());
+            let failed = progress.last_job.as_ref().filter(|job| job.error.is_some());
             let mut arrived = self.arrived.iter().flat_map(|group| group.members.keys());
-            if failed.is_some_and(|(at, _)| at.elapsed() < JOB_PAUSE)
+            if failed.is_some_and(|job| job.at.elapsed() < JOB_PAUSE)
                 || arrived.any(|other| other.deployment() == set.deployment())
-                || contents.has_another(first, set.deployment())
+                || contents.conflicts_with(first, set.deployment())
             {
                 continue;
             }
@@ -520,17 +548,17 @@ impl Writer {
         let now_ms = self.ctx.now_ms();
         let progress = self.progress(set);
         progress.copy_failed = matches!(done, Done::Copied(Err(_)));
-        progress.last_job = Some((Instant::now(), None));
+        progress.last_job = Some(EndedJob::now(None));
 
         match done {
             Done::Copied(Err(reason)) | Done::Maintained(Err(reason)) => {
-                progress.last_job = Some((Instant::now(), Some(reason)))
+                progress.last_job = Some(EndedJob::now(Some(reason)))
             }
             Done::Copied(Ok(group)) => {
                 for member in group.members.keys() {
                     let progress = self.progress(member);
                     progress.due = None;
-                    progress.last_job = Some((Instant::now(), None));
+                    progress.last_job = Some(EndedJob::now(None));
                     progress.copy_failed = false;
                 }
                 self.arrived.push(group);

@@ -130,9 +130,9 @@ fn a_cluster_that_returned_to_an_earlier_incarnation_does_not_continue_the_copy(
     let (mut first, mut copy, set) = (Contents::default(), Contents::default(), set("a"));
     take(&mut first, &["a"], 1, false);
     catch_up(&mut copy, &first, &["a"], 1);
-    assert!(!copy.has_another(&first, set.deployment()));
+    assert!(!copy.conflicts_with(&first, set.deployment()));
     first.state.replica_sets.get_mut(&set).unwrap().incarnation = Incarnation(0);
-    assert!(copy.has_another(&first, set.deployment()));
+    assert!(copy.conflicts_with(&first, set.deployment()));
 }
 
 #[test]
