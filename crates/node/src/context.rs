@@ -31,7 +31,8 @@ pub struct NodeContext {
     pub control: Control,
     /// The backing store. The objects of a deployment must be reached through [`crate::encryption`], since they may be encrypted.
     pub objects: Arc<dyn Objects>,
-    /// The objects that the control state names, if only this process has that state. They end with it.
+    /// Set if the control state is private to this process. Objects that only that state refers to are then kept here, in memory,
+    /// so that they end with it.
     pub private_objects: Option<MemoryObjects>,
     /// Whether the store answers and has space, judging by this node's requests.
     pub store_health: Arc<StoreHealth>,

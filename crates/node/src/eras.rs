@@ -8,7 +8,7 @@ use headwater_model::{Incarnation, ReplicaSetId, Ts};
 use headwater_point::routing::Shards;
 use parking_lot::Mutex;
 
-/// How many ranges are kept. A cluster has one with oplog, and one for each snapshot that is held outside it.
+/// How many ranges of adjacent eras are kept. A cluster needs one for its oplog, and one for each held snapshot outside of that.
 const RANGES_MAX: usize = 256;
 
 /// Points in time at which a cluster has the same shards.
@@ -91,7 +91,7 @@ impl Eras {
         all.iter().find(|(known_key, _)| known_key == key).map(|(_, at)| *at)
     }
 
-    /// Keeps that point in time.
+    /// Keeps the answer for [`Eras::resumption`].
     pub fn keep_resumption(&self, key: MemberStart, at: Ts) {
         let mut all = self.resumptions.lock();
         all.push_front((key, at));

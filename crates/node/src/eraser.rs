@@ -7,7 +7,7 @@ use headwater_store::layout;
 use headwater_store::objects::{Objects, Part, StoreError};
 use headwater_store::sealed::record;
 
-/// Objects that one step deletes, in a few seconds on a bucket. Delays are counted between two steps.
+/// How many objects one step deletes. It takes a few seconds on a bucket, so the caller's other work does not wait long.
 const DELETED_PER_STEP: usize = 512;
 /// Deletions in flight: few enough to leave the store's connections to the backups.
 const DELETED_AT_ONCE: usize = 8;
@@ -18,7 +18,8 @@ pub struct Eraser {
     pub directory: DeploymentName,
     remains: Remains,
     listed: Vec<String>,
-    /// Whether the manifests and segments of the oplogs are being deleted, which show a bucket where the slices begin.
+    /// Whether only the manifests and segments of the oplogs are left. They go last, since the listing of a bucket needs them to
+    /// find where the slices begin.
     is_last_round: bool,
 }
 

@@ -1,5 +1,7 @@
 //! Checks whether the control state and a store share one history. The same cluster id does not prove that: either may have been
 //! set back, or cloned.
+//! The proof is a *marker*: a random token that the leader records in the control state, and then writes to the store. An unknown
+//! marker shows that the store is ahead, and a missing one that it was set back.
 //!
 //! Every daemon asks [`agrees`] before it deletes anything, and [`require_writable`] before it opens a replica set. The leader
 //! writes the markers that make the check possible ([`marking`]), and records what it finds in the first store ([`first_store`]).
@@ -24,7 +26,7 @@ use crate::work::WorkError;
 /// How old a check may be for deletions that follow from the control state alone. It spares a daemon with many replica sets a
 /// listing for each.
 pub const RECENT: Duration = Duration::from_secs(10);
-/// How long a follower waits for the commands that explain what it found: many heartbeats.
+/// How long a node that may lag behind the leader waits for the commands that explain what it found: many Raft heartbeats.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 const COMPARE_EVERY: Duration = Duration::from_millis(100);
 

@@ -24,7 +24,7 @@ pub struct ProbedStore {
     pub uri: StoreUri,
     kind: Kind,
     finding: Mutex<Finding>,
-    /// When the last regular probe began, or else the process. It outlasts a term, so elections put no probe off.
+    /// When the last regular probe began, or else when the process did. It outlasts a leader's term, so elections delay no probe.
     last_turn: Mutex<Instant>,
 }
 
@@ -93,7 +93,7 @@ impl ProbedStore {
 
     /// Probes it, and records the verdict. A store that does not answer keeps its former one.
     pub async fn probe(&self, depth: Depth, host: &Host) -> Result<Verdict, StoreError> {
-        let objects = self.claimed(host).await?;
+        let objects = self.open_if_claimed(host).await?;
         let mut verdict = probe::run(objects.as_ref(), depth, host).await?;
         if let Kind::Primary { accepted, .. } = &self.kind {
             verdict.fault = accepted.or(verdict.fault);
@@ -109,7 +109,7 @@ impl ProbedStore {
     }
 
     /// Its objects. Nothing is written to a store without a claim, which may be a bare mount point.
-    async fn claimed(&self, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
+    async fn open_if_claimed(&self, host: &Host) -> Result<Arc<dyn Objects>, StoreError> {
         if let Kind::Primary { objects, .. } = &self.kind {
             require_claim(objects.as_ref()).await?;
             return Ok(objects.clone());

@@ -33,7 +33,8 @@ impl ReadDamage {
         self.oplog.lock().remove(set).unwrap_or_default()
     }
 
-    /// Counts a request for a check, unless an earlier one suffices.
+    /// Whether a check may be requested for `object` now; if so, the request is remembered. Any request is followed by a pause,
+    /// and another pause applies to the same object.
     fn admit(&self, set: &ReplicaSetId, object: &str, now: Instant) -> bool {
         let mut requests = self.requests.lock();
         let recent = requests.entry(set.clone()).or_default();

@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 /// How long a repository is kept after it was opened. Its index only grows, so it is not kept longer for being used.
 const KEPT_FOR: Duration = Duration::from_secs(900);
 
-/// The name of a copy, or `None` for the first store. A deployment that is removed and added again has another data key.
+/// The name of the copy (`None` for the first store), the replica set, and its data key. The data key tells a deployment from a
+/// removed one of the same name.
 type Key = (Option<String>, ReplicaSetId, Option<DataKeyId>);
 
 /// The repositories, the oldest first. Cheap to clone.

@@ -42,6 +42,7 @@ impl ScratchSpace {
         host.blocking(move || std::fs::remove_dir_all(path).ok()).await;
     }
 
+    /// Counts `bytes` more for a directory, unless its deployment would then hold too much compared with the `free` disk space.
     fn take(&self, key: &(DeploymentName, PathBuf), bytes: u64, free: u64) -> Result<(), StoreError> {
         let (name, path) = key;
         let mut all = self.0.lock();
@@ -68,6 +69,7 @@ impl ScratchSpace {
     }
 }
 
+/// A temporary directory whose writes count against the share of its deployment.
 struct Counted {
     inner: DirectoryObjects,
     space: ScratchSpace,
@@ -76,7 +78,7 @@ struct Counted {
 }
 
 impl Counted {
-    async fn admitted(&self, bytes: Bytes) -> Result<Bytes, StoreError> {
+    async fn reserve_space(&self, bytes: Bytes) -> Result<Bytes, StoreError> {
         let path = self.key.1.clone();
         let free = self
             .host
@@ -90,17 +92,17 @@ impl Counted {
 #[async_trait]
 impl Objects for Counted {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
-        self.inner.put_new(key, self.admitted(bytes).await?).await
+        self.inner.put_new(key, self.reserve_space(bytes).await?).await
     }
 
     async fn put_new_uncached(&self, key: &str, bytes: Bytes, room: Room) -> Result<Put, StoreError> {
         self.inner
-            .put_new_uncached(key, self.admitted(bytes).await?, room)
+            .put_new_uncached(key, self.reserve_space(bytes).await?, room)
             .await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.inner.put(key, self.admitted(bytes).await?).await
+        self.inner.put(key, self.reserve_space(bytes).await?).await
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {

@@ -21,7 +21,8 @@ use crate::machine::Machine;
 use crate::metrics::Metrics;
 use crate::probed_store::ProbedStore;
 
-/// The settings that an operator chooses and the actors need.
+/// All that the program passes to a node at its start: the operator's settings, and handles such as keyring, metrics and
+/// channels.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     /// Bytes of changes that a head holds in memory before it flushes them.
@@ -104,7 +105,8 @@ pub struct Tuning {
 }
 
 impl Tuning {
-    /// The memory for one kind of buffer of all replica sets. It holds at least one whose size the operator has raised.
+    /// The memory that all replica sets share for one kind of buffer. If the operator has raised the size of that buffer above
+    /// its default, the pool is large enough for at least one.
     pub(crate) fn pool_bytes(&self, chosen_bytes: usize, default_bytes: usize) -> usize {
         let part = self.memory_bytes.unwrap_or(usize::MAX) / limits::memory::DAEMON_POOL_PART;
         if chosen_bytes > default_bytes {

@@ -1,4 +1,4 @@
-//! What the store means for the state of every backup on this node.
+//! Turns a full, unreachable or emptied store into problems that the status of every backup on this node shows.
 
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ pub fn submit(control: &Control, command: Command) -> BoxFuture<'_, Result<Respo
             .submit_to_leader(command)
             .await
             .map_err(|error| request_error(&error))?;
-        accepted(response)
+        require_accepted(response)
     })
 }
 
@@ -69,10 +69,10 @@ pub async fn ask_checks(ctx: &NodeContext, kind: CheckKind) {
 /// The control state as it would be after a command. The command is not submitted.
 pub fn attempt(control: &Control, command: &Command) -> Result<State, RequestError> {
     let (state, response) = control.attempt(command).map_err(|error| request_error(&error))?;
-    accepted(response).map(|_| state)
+    require_accepted(response).map(|_| state)
 }
 
-fn accepted(response: Response) -> Result<Response, RequestError> {
+fn require_accepted(response: Response) -> Result<Response, RequestError> {
     match response {
         Response::Refused { kind, message } => Err(RequestError::new(kind_of(kind), message)),
         done => Ok(done),

@@ -47,7 +47,7 @@ pub enum WorkError {
 /// Figures that show from outside how a long step is doing. Only their changes matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Changes when the work has achieved something that lasts. That ends its trouble.
+    /// Changes when the work has achieved something that lasts. That clears its last failure.
     pub achieved: u64,
     /// Changes while the work does anything at all. `None` if it may wait for any time, and says so itself.
     pub activity: Option<u64>,

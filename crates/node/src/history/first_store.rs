@@ -86,9 +86,11 @@ impl FirstStoreHistory {
         let finding = self.marking.check(ctx, objects).await?;
         let known = state.history.disagreement(&StoreName::First).map(|known| known.kind);
         match (finding.difference, known) {
-            // The log has grown since, which hides the proof in a store without markers.
+            // Without markers, the proof was a catalog with an index beyond the Raft log. The log may merely have grown past it
+            // since.
             (None, Some(DisagreementKind::StoreAhead)) if finding.markers.is_empty() => return Ok(false),
             (None, _) => {}
+            // The recorded other writer explains why the store is ahead.
             (Some(DisagreementKind::StoreAhead), Some(DisagreementKind::OtherWriter)) => return Ok(false),
             (Some(kind), _) if Some(kind) == known => return Ok(false),
             (Some(kind), _) => return self.dispute(ctx, kind).await.map(|()| false),
@@ -105,6 +107,7 @@ impl FirstStoreHistory {
         Ok(true)
     }
 
+    /// Records a disagreement. A store that is ahead may have another cluster at work, so that is asked first.
     async fn dispute(&self, ctx: &NodeContext, kind: DisagreementKind) -> Result<(), StoreError> {
         *ctx.history_checked.lock() = None;
         let objects = ctx.objects.as_ref();

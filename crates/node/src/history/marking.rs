@@ -54,7 +54,8 @@ impl Marking {
         }
     }
 
-    /// Whether the last marker is old, or somebody has knocked.
+    /// Whether the last marker is old, or another process has *knocked*: it has written an object to ask whether this cluster
+    /// runs, and a new marker is the answer.
     pub async fn is_due(&mut self, objects: &dyn Objects) -> Result<bool, StoreError> {
         if self
             .last_knock_check
