@@ -42,8 +42,10 @@ pub async fn check_store(
 
         for (incarnation, contents) in &mut found_set.incarnations {
             for (name, described) in contents.images.iter_mut().filter(|(_, described)| described.is_ok()) {
+                // An error of the store ends the check. Damage becomes the description of this image.
                 let manifest = separate_damage(repository.images(*incarnation).get(name).await)?;
-                let loss = match manifest.and_then(|bytes| Image::decode(&bytes).map_err(|error| error.to_string())) {
+                let decoded = manifest.and_then(|bytes| Image::decode(&bytes).map_err(|error| error.to_string()));
+                let loss = match decoded {
                     Ok(image) => survey.image(&image).await.map_err(store_error)?,
                     Err(detail) => {
                         *described = Err(detail);
@@ -55,7 +57,9 @@ pub async fn check_store(
                         *described = Err("the block that lists its collections is lost".to_owned())
                     }
                     ImageLoss::Ranges(ranges) if ranges.is_empty() => {}
-                    ImageLoss::Ranges(ranges) => _ = contents.lost.insert(name.clone(), ranges),
+                    ImageLoss::Ranges(ranges) => {
+                        contents.lost.insert(name.clone(), ranges);
+                    }
                 }
             }
 

@@ -12,7 +12,7 @@ use headwater_store::oplog_store::Walked;
 use crate::scan::FoundReplicaSet;
 
 /// The damage of a replica set by the key of its object, for the images and the oplog that are recovered.
-pub(super) fn found(
+pub(super) fn collect(
     set: &ReplicaSetId,
     record: &ReplicaSet,
     snapshots: &BTreeMap<(ReplicaSetId, SnapshotId), Snapshot>,
@@ -36,11 +36,11 @@ pub(super) fn found(
         found_set.incarnations.get(&image.incarnation)?.lost.get(&image.name)
     };
     let own = snapshots.iter().filter(|((of, _), _)| of == set);
-    let partial: BTreeMap<_, _> = own
+    let incomplete_snapshots: BTreeMap<_, _> = own
         .filter_map(|((_, id), snapshot)| Some((id, lost(&snapshot.image)?)))
         .collect();
-    let of_head = lost(&record.recovery_image);
-    let names = partial.values().copied().chain(of_head).flatten();
+    let lost_by_head = lost(&record.recovery_image);
+    let names = incomplete_snapshots.values().copied().chain(lost_by_head).flatten();
     let names: BTreeSet<String> = names.map(|range| range.namespace.to_string()).collect();
 
     let mut all = Vec::new();
@@ -50,8 +50,8 @@ pub(super) fn found(
             more => format!(" and of {more} more collections"),
         };
         let blocks = Damage {
-            snapshots: partial.into_keys().cloned().collect(),
-            head: of_head.is_some(),
+            snapshots: incomplete_snapshots.into_keys().cloned().collect(),
+            head: lost_by_head.is_some(),
             ..damage(
                 DamageKind::Blocks,
                 format!("some blocks of {first}{others} are in no pack"),
@@ -84,7 +84,7 @@ pub(super) fn found(
 }
 
 /// What a piece says of damage, for users.
-pub(super) fn described(piece: &CatalogEntry) -> Option<String> {
+pub(super) fn describe(piece: &CatalogEntry) -> Option<String> {
     let CatalogEntry::Damage { object, damage, .. } = piece else {
         return None;
     };

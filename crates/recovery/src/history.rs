@@ -57,7 +57,7 @@ pub async fn catalogs(
 
     let mut found = Vec::new();
     for (_, version, removed) in newest {
-        let counts = counted(&version, &bucket.read(&version).await?, keyring).await;
+        let counts = count_backups(&version, &bucket.read(&version).await?, keyring).await;
         let (deployments, snapshots) = counts.as_ref().ok().copied().unzip();
         found.push(PastCatalog {
             catalog: version.key,
@@ -75,7 +75,7 @@ pub async fn catalogs(
 }
 
 /// The numbers of deployments and of snapshots in a catalog, without the deployments in the trash.
-async fn counted(version: &Version, bytes: &[u8], keyring: &Keyring) -> Result<(usize, usize), StoreError> {
+async fn count_backups(version: &Version, bytes: &[u8], keyring: &Keyring) -> Result<(usize, usize), StoreError> {
     let StoredCatalog { plain, sealed } = catalog::open(&version.key, bytes)?;
     let mut pieces = plain.pieces;
     for (name, part) in sealed {

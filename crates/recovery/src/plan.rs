@@ -134,7 +134,8 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
     let last_epoch = Epoch(epochs.fold(base.last_epoch, Epoch::max).0.saturating_add(EPOCH_GAP));
 
     let mut known = ParsedCatalog::of(&base);
-    // Daemons that disagree with their store write no catalog, and raise their epochs by this gap.
+    // Daemons that disagree with their store write no catalog, and raise their epochs by `EPOCH_GAP`. So an image with such an
+    // epoch shows that the catalog is out of date.
     let images = found
         .sets
         .values()
@@ -155,11 +156,11 @@ pub fn plan_recovery(found: &StoreContents, now_ms: i64) -> Result<RecoveryPlan,
         });
     }
 
-    known.settle_snapshots(found, &mut losses);
-    known.settle_trash(found, &mut losses);
+    known.drop_lost_snapshots(found, &mut losses);
+    known.drop_lost_trash(found, &mut losses);
     known.add_gaps(found);
     known.add_damage(found, now_ms);
-    losses.extend(known.rest.iter().filter_map(damage::described));
+    losses.extend(known.rest.iter().filter_map(damage::describe));
     for (name, deployment) in &mut known.deployments {
         deployment.key = found.keys.get(name).cloned().or(deployment.key.take());
         deployment.active &= !redact::is_withheld(&deployment.uri);
@@ -232,7 +233,8 @@ impl ParsedCatalog {
     /// Adds replica sets and snapshots that no catalog names, but images show. What users removed stays removed.
     fn add_evidence(&mut self, found: &StoreContents, now_ms: i64, losses: &mut Vec<String>) {
         for (set, found_set) in &found.sets {
-            if self.retired.contains(set) && !self.sets.contains_key(set) || found_set.incarnations.is_empty() {
+            let was_removed = self.retired.contains(set) && !self.sets.contains_key(set);
+            if was_removed || found_set.incarnations.is_empty() {
                 continue;
             }
             if !self.sets.contains_key(set) {
@@ -269,7 +271,7 @@ impl ParsedCatalog {
     fn add_damage(&mut self, found: &StoreContents, now_ms: i64) {
         for (set, record) in &self.sets {
             let found_set = found.sets.get(set).into_iter();
-            let all = found_set.flat_map(|found_set| damage::found(set, record, &self.snapshots, found_set, now_ms));
+            let all = found_set.flat_map(|found_set| damage::collect(set, record, &self.snapshots, found_set, now_ms));
             self.rest.extend(all.map(|(object, damage)| CatalogEntry::Damage {
                 set: set.clone(),
                 object,
@@ -278,6 +280,7 @@ impl ParsedCatalog {
         }
     }
 
+    /// Makes a kept snapshot of every consistent image that no snapshot names.
     fn add_images(&mut self, set: &ReplicaSetId, found_set: &FoundReplicaSet) {
         let own = self.snapshots.iter().filter(|((of, _), _)| of == set);
         let named: BTreeSet<(Incarnation, String)> = own
@@ -285,7 +288,7 @@ impl ParsedCatalog {
             .map(|image| (image.incarnation, image.name.clone()))
             .collect();
 
-        for image in found_set.incarnations.values().flat_map(consistent) {
+        for image in found_set.incarnations.values().flat_map(consistent_images) {
             if named.contains(&(image.incarnation, image.name.clone())) {
                 continue;
             }
@@ -314,9 +317,9 @@ impl ParsedCatalog {
     }
 
     /// Drops snapshots whose image is missing, and requested snapshots that cannot be taken any more.
-    fn settle_snapshots(&mut self, found: &StoreContents, losses: &mut Vec<String>) {
+    fn drop_lost_snapshots(&mut self, found: &StoreContents, losses: &mut Vec<String>) {
         let sets = &self.sets;
-        let mut torn = BTreeSet::new();
+        let mut lost_snapshots = BTreeSet::new();
         self.snapshots.retain(|(set, id), snapshot| match &snapshot.image {
             None => sets
                 .get(set)
@@ -325,7 +328,7 @@ impl ParsedCatalog {
                 Ok(()) => true,
                 Err(reason) => {
                     losses.push(format!("snapshot {id} of {set} is lost: {reason}"));
-                    torn.insert((set.deployment().clone(), id.clone()));
+                    lost_snapshots.insert((set.deployment().clone(), id.clone()));
                     false
                 }
             },
@@ -333,14 +336,14 @@ impl ParsedCatalog {
 
         // If a member of a checkpoint is missing, the rest become snapshots of single replica sets.
         for ((set, id), snapshot) in &mut self.snapshots {
-            if torn.contains(&(set.deployment().clone(), id.clone())) {
+            if lost_snapshots.contains(&(set.deployment().clone(), id.clone())) {
                 snapshot.checkpoint = None;
             }
         }
     }
 
     /// Drops the snapshots in the trash of which an image is missing.
-    fn settle_trash(&mut self, found: &StoreContents, losses: &mut Vec<String>) {
+    fn drop_lost_trash(&mut self, found: &StoreContents, losses: &mut Vec<String>) {
         let lost = |piece: &CatalogEntry| {
             let CatalogEntry::Trash { id, entry } = piece else {
                 return None;
@@ -437,7 +440,7 @@ fn found_incarnation(found_set: Option<&FoundReplicaSet>, incarnation: Incarnati
 
 /// The images of an incarnation that may be restored, the newest last. If several show one point in time, the one of the last
 /// owner counts.
-fn consistent(contents: &FoundIncarnation) -> Vec<&ImageRef> {
+fn consistent_images(contents: &FoundIncarnation) -> Vec<&ImageRef> {
     let whole = contents.images.values().filter_map(|image| image.as_ref().ok());
     let usable = whole.filter(|image| is_consistent(image));
     let by_instant: BTreeMap<_, _> = usable.map(|found| (found.image.at, &found.image)).collect();
@@ -460,7 +463,7 @@ fn require_image(found_set: Option<&FoundReplicaSet>, image: &ImageRef) -> Resul
 fn record_by_evidence(found_set: &FoundReplicaSet) -> ReplicaSet {
     let newest = found_set.incarnations.last_key_value();
     let incarnation = newest.map_or(Incarnation(1), |(incarnation, _)| *incarnation);
-    let image = newest.and_then(|(_, contents)| consistent(contents).pop());
+    let image = newest.and_then(|(_, contents)| consistent_images(contents).pop());
     let described = image.and_then(|image| newest?.1.images.get(&image.name)?.as_ref().ok());
 
     ReplicaSet {
@@ -516,8 +519,8 @@ fn continued_record(
         losses.push(format!("nothing of {set} is in the store: it needs a new initial sync"));
         return new_incarnation(record, record.incarnation);
     };
-    let stored = match (&contents.oplog, &contents.oplog_fault) {
-        (Some(range), None) => range,
+    let oplog_start = match (&contents.oplog, &contents.oplog_fault) {
+        (Some((start, _)), None) => *start,
         (_, reason) => {
             let reason = reason.clone().unwrap_or_else(|| "there is none".to_owned());
             losses.push(format!(
@@ -529,8 +532,8 @@ fn continued_record(
 
     let named = record.recovery_image.as_ref();
     let whole = |image: &&ImageRef| require_image(Some(found_set), image).is_ok();
-    let newest = || consistent(contents).into_iter().next_back();
-    let unbroken_from = contents.oplog_gaps.last().map_or(stored.0, |(_, until)| *until);
+    let newest = || consistent_images(contents).into_iter().next_back();
+    let unbroken_from = contents.oplog_gaps.last().map_or(oplog_start, |(_, until)| *until);
     let image = named.filter(whole).or_else(newest);
     match image.filter(|image| image.at >= unbroken_from) {
         Some(image) => ReplicaSet {

@@ -100,7 +100,7 @@ pub async fn scan_store(
 
     for name in catalog::list(objects.as_ref()).await? {
         let read = match separate_damage(catalog::read::<StoredCatalog>(objects.as_ref(), name).await)? {
-            Ok(stored) => opened(objects.as_ref(), keyring, limited(stored, only)).await?,
+            Ok(stored) => decrypt_catalog(objects.as_ref(), keyring, limit_to_deployment(stored, only)).await?,
             Err(detail) => Err(detail),
         };
         let is_whole = read.is_ok();
@@ -117,11 +117,10 @@ pub async fn scan_store(
         |name| layout::deployment(Directories::of(pieces).directory(name)),
     );
     let outline = objects.list_part(&directory, Part::Outline).await?;
-    let with_saved_listing = Vec::from_iter(
-        outline
-            .iter()
-            .filter_map(|object| record_object(&mut found.sets, &object.key)),
-    );
+    let mut with_saved_listing = Vec::new();
+    for object in &outline {
+        with_saved_listing.extend(record_object(&mut found.sets, &object.key));
+    }
 
     for piece in pieces {
         if let CatalogEntry::Erasing { directory, .. } = piece {
@@ -182,7 +181,7 @@ async fn add_listed_images(
         if !contents.images.contains_key(name) {
             match images.get(name).await {
                 Err(StoreError::NotFound(_)) => {}
-                read => _ = contents.images.insert(name.to_owned(), described(name, read)?),
+                read => _ = contents.images.insert(name.to_owned(), decode_image(name, read)?),
             }
         }
     }
@@ -205,7 +204,7 @@ pub(super) async fn objects_of(
 }
 
 /// A catalog without the other deployments.
-fn limited(mut stored: StoredCatalog, only: Option<&DeploymentName>) -> StoredCatalog {
+fn limit_to_deployment(mut stored: StoredCatalog, only: Option<&DeploymentName>) -> StoredCatalog {
     if let Some(only) = only {
         let only = &Directories::of(&stored.plain.pieces).directory(only).clone();
         stored
@@ -218,7 +217,7 @@ fn limited(mut stored: StoredCatalog, only: Option<&DeploymentName>) -> StoredCa
 }
 
 /// Decrypts a catalog; the inner error says what is wrong with it.
-async fn opened(
+async fn decrypt_catalog(
     objects: &dyn Objects,
     keyring: &Keyring,
     stored: StoredCatalog,
@@ -259,7 +258,9 @@ async fn key_of(
 
     let mut written = separate_damage(record::read(objects, name).await)?.unwrap_or_default();
     Ok(match named {
+        // No catalog names the deployment.
         None => written.pop(),
+        // The catalog says that it is not encrypted.
         Some(None) => None,
         Some(Some(key)) => Some(newest_wrapping(key, written)),
     })
@@ -303,7 +304,7 @@ async fn read_incarnation(
     contents: &mut FoundIncarnation,
 ) -> Result<(), StoreError> {
     for (name, image) in &mut contents.images {
-        *image = described(name, images.get(name).await)?;
+        *image = decode_image(name, images.get(name).await)?;
     }
 
     let oplog = OplogStore::open(objects.clone(), &prefix(set), set, incarnation).await;
@@ -319,7 +320,7 @@ async fn read_incarnation(
 }
 
 /// What a manifest says; the inner error says what is wrong with it.
-fn described(name: &str, manifest: Result<Bytes, StoreError>) -> Result<Result<FoundImage, String>, StoreError> {
+fn decode_image(name: &str, manifest: Result<Bytes, StoreError>) -> Result<Result<FoundImage, String>, StoreError> {
     let image =
         separate_damage(manifest)?.and_then(|manifest| Image::decode(&manifest).map_err(|error| error.to_string()));
     Ok(image.map(|image| FoundImage {

@@ -36,7 +36,7 @@ impl StoredCatalog {
         keyring: &Keyring,
         entropy: &dyn Entropy,
     ) -> Result<StoredCatalog, StoreError> {
-        let (plain, encrypted) = parted(catalog);
+        let (plain, encrypted) = split_by_encryption(catalog);
         let mut sealed = BTreeMap::new();
         for (name, (wrapped, pieces)) in encrypted {
             let key = keyring.open(&name, &wrapped).await?;
@@ -89,7 +89,7 @@ impl Part {
 }
 
 /// Splits a catalog: into all that is not encrypted, and one part for each encrypted deployment, with its key.
-pub fn parted(catalog: &Catalog) -> (Catalog, BTreeMap<DeploymentName, (WrappedKey, Vec<CatalogEntry>)>) {
+pub fn split_by_encryption(catalog: &Catalog) -> (Catalog, BTreeMap<DeploymentName, (WrappedKey, Vec<CatalogEntry>)>) {
     let key_of = |piece: &CatalogEntry| match piece {
         CatalogEntry::Deployment { name, deployment } => Some((name.clone(), (deployment.key.clone()?, Vec::new()))),
         _ => None,
@@ -152,7 +152,7 @@ mod tests {
             pieces: [open.clone(), hidden.clone()].concat(),
             ..Catalog::default()
         };
-        let (plain, encrypted) = parted(&catalog);
+        let (plain, encrypted) = split_by_encryption(&catalog);
         assert_eq!(plain.pieces, open);
         let (wrapped, own) = &encrypted[&named("hidden")];
         assert_eq!((encrypted.len(), own.as_slice()), (1, hidden.as_slice()));
@@ -178,7 +178,7 @@ mod tests {
             pieces: pieces("open", None).to_vec(),
             ..Catalog::default()
         };
-        let (plain, encrypted) = parted(&catalog);
+        let (plain, encrypted) = split_by_encryption(&catalog);
         assert!(encrypted.is_empty());
         let stored = StoredCatalog {
             plain,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use headwater_cluster::State;
 use headwater_cluster::catalog::{Catalog, CatalogEntry, Change};
-use headwater_model::DeploymentName;
+use headwater_model::{DeploymentName, WrappedKey};
 use headwater_node::context::NodeContext;
 use headwater_node::encryption;
 use headwater_node::history::first_store::FirstStoreHistory;
@@ -20,7 +20,7 @@ use headwater_store::objects::{Objects, Put, StoreError};
 use headwater_store::ownership;
 use tokio::time::Instant;
 
-use super::format::{Part, StoredCatalog, parted};
+use super::format::{Part, StoredCatalog, split_by_encryption};
 
 /// How long recovery images may be newer than the catalog: a recovery finds the newest image by itself.
 const RECOVERY_IMAGES_WAIT: Duration = Duration::from_secs(30);
@@ -91,33 +91,48 @@ impl WrittenCatalog {
     /// The catalog with the parts of encrypted deployments sealed. If this node lacks a master key, the part that was
     /// written last is used again.
     async fn sealed_catalog(&mut self, ctx: &NodeContext, current: &Catalog) -> Result<StoredCatalog, StoreError> {
-        let (plain, encrypted) = parted(current);
+        let (plain, encrypted) = split_by_encryption(current);
         self.sealed.retain(|name, _| encrypted.contains_key(name));
 
         let mut sealed = BTreeMap::new();
         for (name, (wrapped, pieces)) in encrypted {
-            let known = self.sealed.get(&name);
-            let same = known.filter(|(of, part)| *of == pieces && part.key == wrapped);
-            let part = match same {
-                Some((_, part)) => Some(part.clone()),
-                None => match encryption::open(ctx, &name, &wrapped).await {
-                    Ok(key) => {
-                        let part = Part::seal(&name, &wrapped, &key, ctx.host.entropy.as_ref(), &pieces)?;
-                        self.sealed.insert(name.clone(), (pieces, part.clone()));
-                        Some(part)
-                    }
-                    Err(error) => {
-                        tracing::warn!(deployment = %name, %error, "the catalog keeps its previous entry for a deployment");
-                        match known {
-                            Some((_, part)) => Some(part.clone()),
-                            None => newest_part(ctx, &name).await?,
-                        }
-                    }
-                },
-            };
-            sealed.extend(part.map(|part| (name, part)));
+            if let Some(part) = self.seal_part(ctx, &name, &wrapped, pieces).await? {
+                sealed.insert(name, part);
+            }
         }
         Ok(StoredCatalog { plain, sealed })
+    }
+
+    /// Seals the pieces of one deployment, unless they are unchanged. `None` if there is neither a master key nor an earlier
+    /// part.
+    async fn seal_part(
+        &mut self,
+        ctx: &NodeContext,
+        name: &DeploymentName,
+        wrapped: &WrappedKey,
+        pieces: Vec<CatalogEntry>,
+    ) -> Result<Option<Part>, StoreError> {
+        if let Some((sealed_pieces, part)) = self.sealed.get(name)
+            && *sealed_pieces == pieces
+            && part.key == *wrapped
+        {
+            return Ok(Some(part.clone()));
+        }
+
+        match encryption::open(ctx, name, wrapped).await {
+            Ok(key) => {
+                let part = Part::seal(name, wrapped, &key, ctx.host.entropy.as_ref(), &pieces)?;
+                self.sealed.insert(name.clone(), (pieces, part.clone()));
+                Ok(Some(part))
+            }
+            Err(error) => {
+                tracing::warn!(deployment = %name, %error, "the catalog keeps its previous entry for a deployment");
+                match self.sealed.get(name) {
+                    Some((_, part)) => Ok(Some(part.clone())),
+                    None => newest_part(ctx, name).await,
+                }
+            }
+        }
     }
 }
 
