@@ -1,16 +1,16 @@
-//! Buffers that a disk can read by itself, for direct writes.
+//! Buffers for direct writes (`O_DIRECT`), which must begin at a sector boundary in memory.
 
 use bytes::{Buf, BytesMut};
 
-/// What address, offset and length of a direct write are multiples of: the largest usual sector.
+/// Address, offset and length of a direct write must be multiples of this: the largest usual sector.
 pub const ALIGNMENT: usize = 4096;
 
 /// An empty buffer that begins at a multiple of [`ALIGNMENT`], and stays there for up to `capacity` bytes.
 pub fn buffer(capacity: usize) -> BytesMut {
     let mut buffer = BytesMut::with_capacity(capacity + ALIGNMENT);
-    let before = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-    buffer.resize(before, 0);
-    buffer.advance(before);
+    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    buffer.resize(padding, 0);
+    buffer.advance(padding);
     buffer
 }
 

@@ -20,7 +20,8 @@ use crate::objects::{ObjectMeta, Objects, Part, Put, StoreError, list_recent, ti
 
 /// How many catalogs are kept.
 pub const KEPT: usize = 8;
-/// How many of 256 deleted catalogs become a floor. A listing then passes about 64 markers, and 45 a day of former floors.
+/// How many of 256 deleted catalogs become a floor. A listing then passes about 64 delete markers of catalogs. More floors would
+/// not help, since replaced floors leave delete markers too: about 45 a day.
 const FLOORS_IN_256: u8 = 4;
 const KIND: &str = "catalog";
 const VERSION: u32 = 1;
@@ -138,7 +139,7 @@ async fn remove(objects: &dyn Objects, names: &[CatalogName]) -> Result<(), Stor
         objects.delete(&name.key()).await?;
     }
 
-    // Indexes may advance in regular steps, so they are hashed.
+    // Floors are chosen by a hash of the name: indexes may advance in regular steps, and so never reach a given remainder.
     let is_floor = |name: &&CatalogName| blake3::hash(name.key().as_bytes()).as_bytes()[0] < FLOORS_IN_256;
     match names.iter().find(is_floor) {
         Some(floor) if objects.bills_requests(CATALOGS) => raise_floor(objects, *floor).await,

@@ -94,8 +94,8 @@ impl ImageStore {
         Ok(layout::images::key(&self.directory, name))
     }
 
-    /// The key and the bytes of an image that is about to be written.
-    async fn framed(&self, name: &str, manifest: &[u8]) -> Result<(String, Bytes), StoreError> {
+    /// Checks the fence, and returns the key and the bytes of an image that is about to be written.
+    async fn prepare_write(&self, name: &str, manifest: &[u8]) -> Result<(String, Bytes), StoreError> {
         let key = self.key(name)?;
         let header = Header {
             replica_set: self.replica_set.clone(),
@@ -109,13 +109,13 @@ impl ImageStore {
 
     /// Stores an image that was read from another store, also in the place of a damaged one.
     pub async fn replace(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
-        let (key, bytes) = self.framed(name, manifest).await?;
+        let (key, bytes) = self.prepare_write(name, manifest).await?;
         put_unless_same(self.objects.as_ref(), &key, bytes).await
     }
 
     /// Stores an image, durably. If another image has this name, the call is rejected.
     pub async fn put(&self, name: &str, manifest: &[u8]) -> Result<(), StoreError> {
-        let (key, bytes) = self.framed(name, manifest).await?;
+        let (key, bytes) = self.prepare_write(name, manifest).await?;
         match self.objects.put_new(&key, bytes.clone()).await? {
             Put::Created => Ok(()),
             // A repeated request: the first attempt took effect, and its answer was lost.

@@ -17,7 +17,7 @@ pub mod sync;
 use std::fmt::Display;
 
 pub use replica_set::{Evidence, REPLICA_SETS, archived, deployment, evidence, prefix};
-pub(crate) use replica_set::{StoreSelector, is_in_one_store, is_of_part, saved_listing};
+pub(crate) use replica_set::{StoreSelector, is_in_one_store, is_in_part, saved_listing};
 
 /// The record that names the cluster of a store.
 pub const CLAIM: &str = "cluster";
@@ -52,7 +52,7 @@ pub(crate) fn is_probe(key: &str) -> bool {
 }
 
 /// The record that says where a part, `oplog` or `sync`, was moved.
-pub(crate) fn left(part: &str) -> String {
+pub(crate) fn moved_part(part: &str) -> String {
     format!("{LEFT}{part}")
 }
 
@@ -78,22 +78,20 @@ pub(crate) fn describes_store(key: &str) -> bool {
 /// Whether an object is one of the few small records that a daemon needs to start, to restore and to delete.
 pub(crate) fn is_bookkeeping(key: &str) -> bool {
     if !key.starts_with(REPLICA_SETS) {
-        // A probe stands for the backups.
+        // A probe must fail where a backup would, so it may not use the space that is reserved for bookkeeping.
         return !is_probe(key);
     }
 
-    is_of_part(key, fences::NAME)
-        || is_of_part(key, cursors::NAME)
-        || oplog::is_manifest(key)
-        || is_of_part(key, sync::NAME) && key.ends_with(sync::REMOVED)
+    let is_removal_mark = is_in_part(key, sync::NAME) && key.ends_with(sync::REMOVED);
+    is_in_part(key, fences::NAME) || is_in_part(key, cursors::NAME) || oplog::is_manifest(key) || is_removal_mark
 }
 
 /// Whether an object can change without changing its length. Almost all keys are written only once.
 pub(crate) fn may_change(key: &str) -> bool {
     is_revision_of(RELEASE, key)
         || key.starts_with(data_keys::ALL)
-        || is_of_part(key, cursors::NAME)
-        || is_of_part(key, replica_set::LISTINGS)
+        || is_in_part(key, cursors::NAME)
+        || is_in_part(key, replica_set::LISTINGS)
 }
 
 pub(crate) fn catalog(recoveries: u64, index: u64) -> String {

@@ -56,8 +56,8 @@ pub async fn list(objects: &dyn Objects) -> Result<Vec<Marker>, StoreError> {
     Ok(listed.iter().filter_map(|object| Marker::parse(&object.key)).collect())
 }
 
-/// Like [`list`]. It has all markers of `cluster` from `number` on, and may lack others while that cluster has as many as
-/// it keeps.
+/// Like [`list`], but cheaper in a bucket. The result has all markers of `cluster` from `number` on. It lacks other markers only
+/// if it has as many of that cluster as are kept.
 pub async fn list_from(objects: &dyn Objects, cluster: &str, number: u64) -> Result<Vec<Marker>, StoreError> {
     let key_of = |number| layout::markers_from(cluster, number);
     let listed = list_recent(objects, MARKERS, number, key_of, KEPT).await?;
@@ -90,8 +90,8 @@ pub async fn last_knock(objects: &dyn Objects) -> Result<Option<Bytes>, StoreErr
     }
 }
 
-/// Knocks, and runs `watch` meanwhile, which gets the time by which an answer may be later than usual: where the last knock
-/// cannot be replaced, only the next regular marker shows a leader.
+/// Knocks, and runs `watch` meanwhile. `watch` gets the extra time that it must wait for an answer: if the store forbids
+/// replacing an old knock, a leader shows itself only by its next regular marker.
 pub async fn while_knocking<T, F: Future<Output = T>>(
     objects: &dyn Objects,
     token: u64,

@@ -8,6 +8,12 @@
 //! acknowledges. A manifest is durable before any slice is removed, so a writer that could use a freed name sees it.
 //! Where listings are billed, the writer instead checks whether the slice that would be removed first still exists
 //! ([`freed`]).
+//!
+//! ```text
+//! origin ··trimmed·· start [segment][segment] floor [slice][slice][slice] tip
+//! ```
+//!
+//! The *manifest* records the origin, the start and the segments. The slices after the *floor* are found by a listing.
 
 mod append;
 mod copy;
@@ -203,7 +209,7 @@ impl OplogStore {
             sizes.push((segment.previous, segment.end.after, segment.size));
         }
         for (previous, size) in &index.slices {
-            sizes.push((*previous, index.after_slice(*previous), *size));
+            sizes.push((*previous, index.end_of_slice(*previous), *size));
         }
         sizes
     }
@@ -213,16 +219,16 @@ impl OplogStore {
     }
 
     fn read_index<T>(&self, read: impl FnOnce(&Index) -> T) -> Result<T, StoreError> {
-        self.index().as_ref().map(read).ok_or_else(|| self.not_begun())
+        self.index().as_ref().map(read).ok_or_else(|| self.not_begun_error())
     }
 
-    fn not_begun(&self) -> StoreError {
+    fn not_begun_error(&self) -> StoreError {
         let detail = "the oplog has not begun: an agent must start the initial sync of this incarnation";
         StoreError::refused(&self.directory, detail)
     }
 
     /// The error for a chain that is intact up to `after` and does not continue.
-    fn broken(&self, after: Optime, detail: impl std::fmt::Display) -> StoreError {
+    fn broken_chain_error(&self, after: Optime, detail: impl std::fmt::Display) -> StoreError {
         let detail = format!(
             "the oplog is broken after {after}: {detail}; later points in time need a newer snapshot, or else a resync"
         );

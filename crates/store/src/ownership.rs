@@ -179,12 +179,17 @@ pub fn cluster_of(claim: &str) -> &str {
 
 /// Records that a part, `oplog` or `sync`, is stored at `to` from now on.
 pub async fn mark_moved(objects: &dyn Objects, part: &str, to: &str) -> Result<(), StoreError> {
-    put_unless_same(objects, &layout::left(part), json_record::seal(MOVED_PART_KIND, &to)?).await
+    put_unless_same(
+        objects,
+        &layout::moved_part(part),
+        json_record::seal(MOVED_PART_KIND, &to)?,
+    )
+    .await
 }
 
 /// Where a part was moved, if it is no longer stored here.
 pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<String>, StoreError> {
-    let key = layout::left(part);
+    let key = layout::moved_part(part);
     match objects.get(&key).await {
         Err(StoreError::NotFound(_)) => Ok(None),
         read => json_record::open(MOVED_PART_KIND, &key, &read?).map(Some),
@@ -193,7 +198,7 @@ pub async fn moved_away(objects: &dyn Objects, part: &str) -> Result<Option<Stri
 
 /// Records that the part is stored here again.
 pub async fn reclaim_part(objects: &dyn Objects, part: &str) -> Result<(), StoreError> {
-    objects.delete(&layout::left(part)).await
+    objects.delete(&layout::moved_part(part)).await
 }
 
 /// The error for a store that belongs to another cluster, or that is not in use.

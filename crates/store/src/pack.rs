@@ -117,7 +117,8 @@ pub struct PackStore {
     in_flight: tokio::sync::Mutex<FuturesUnordered<Task<()>>>,
     /// Locked while indexes are read, so that several requests do not read the same ones.
     loading: tokio::sync::Mutex<()>,
-    /// Read-locked while a pack is written whose blocks are not pending, since the state does not know its sequence number.
+    /// Read-locked while [`PackStore::put_packed`] writes a pack. The state does not track the sequence number of such a pack, so
+    /// [`PackStore::save_listing`] takes the write lock to wait for it.
     writing_alone: tokio::sync::RwLock<()>,
 }
 
@@ -355,8 +356,9 @@ impl PackStore {
         blocks.retain(|(id, _)| {
             let mut state = self.inner.state();
             state.forget_lost_block(id);
-            // A block that is only pending is not durable.
-            seen.insert(*id) && !(state.contains(id) && state.table.number(id).is_some())
+            // A block that is only pending is not durable. `contains` also marks it as alive for a running groom.
+            let mut is_durable = || state.contains(id) && state.table.number(id).is_some();
+            seen.insert(*id) && !is_durable()
         });
 
         if !blocks.is_empty() {
@@ -395,11 +397,11 @@ impl PackStore {
         }
     }
 
-    /// Writes the packs of grooms alone. A full store may have room for these, and none for those of the head.
+    /// Writes only the packs of grooms. A full store may have room for these, and none for those of the head.
     async fn flush_moved(&self) -> Result<(), StoreError> {
         let _no_other_flush = self.in_flight.lock().await;
         let mut closed = self.inner.state().closed_numbers();
-        closed.retain(|number| self.inner.state().is_of_groom(*number));
+        closed.retain(|number| self.inner.state().is_groom_pack(*number));
         for number in closed {
             write::write(&self.inner, number).await?;
         }

@@ -57,7 +57,7 @@ impl SavedListing {
         }
     }
 
-    /// Only buckets keep markers.
+    /// Whether the store is a bucket. No other store keeps delete markers.
     pub fn is_useful(&self) -> bool {
         self.objects.bills_requests(&self.directory)
     }

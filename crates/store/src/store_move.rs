@@ -11,6 +11,9 @@
 //! The same command continues after a crash or an error. The claims on the old and the new store of blocks show how far the
 //! move was: the old one names these new stores from step 3 on, and step 6 ends with the last claim. In between no daemon can
 //! start with either, so every step can be repeated.
+//!
+//! A *part* is the oplog slices or the sync slices, each of which can have a store of its own. `crate::ownership` explains
+//! claims.
 
 mod past;
 
@@ -36,7 +39,7 @@ pub use past::PastCopy;
 
 /// Copying beside the daemons ends after a round that copied no more than this, or after so many rounds.
 const SMALL_ROUND_BYTES: u64 = 32 << 20;
-const ROUNDS: usize = 6;
+const ROUNDS_MAX: usize = 6;
 /// Nothing may change in the old stores for so long. Daemons check every five seconds whether the store is still theirs.
 const QUIET: Duration = Duration::from_secs(12);
 /// How long daemons may take to end.
@@ -240,7 +243,7 @@ impl Move {
 
     async fn list_part_of_backups(&self, objects: &Arc<dyn Objects>, part: &str) -> Outcome<Vec<ObjectMeta>> {
         let mut all = objects.list_part(layout::REPLICA_SETS, Part::Live).await?;
-        all.retain(|object| layout::is_of_part(&object.key, part));
+        all.retain(|object| layout::is_in_part(&object.key, part));
         Ok(all)
     }
 
@@ -282,8 +285,8 @@ impl Move {
             }
         }
 
-        // A part that returns finds outdated objects, which are deleted. The record is written first, so that after a crash
-        // the next run knows that the objects there are its own.
+        // A part may return to a store that it once left, and its outdated objects there are deleted. The record that the part is
+        // elsewhere is written first, so that after a crash `require_empty` accepts the objects that this move has copied.
         for (part, from, to) in self.parts().filter(|(_, _, to)| self.from.has(to)) {
             if self.has_left(part, from, to).await? {
                 continue;
@@ -296,7 +299,7 @@ impl Move {
         }
 
         let mut bytes = 0;
-        for _ in 0..ROUNDS {
+        for _ in 0..ROUNDS_MAX {
             let plan = self.plan().await?;
             self.carry_out(&plan).await?;
             bytes += plan.bytes();
@@ -313,7 +316,7 @@ impl Move {
         let new = &self.to.uris.blocks;
         self.from.claim_all(&self.moved_claim(), old).await?;
         errln!("the daemons stop now; agents wait for them");
-        let bytes = self.until_quiet().await?;
+        let bytes = self.copy_until_quiet().await?;
 
         for (part, from, to) in self.parts() {
             ownership::mark_moved(self.from.opened.at(from).as_ref(), part, &to.to_string()).await?;
@@ -324,7 +327,7 @@ impl Move {
         Ok(bytes)
     }
 
-    async fn until_quiet(&self) -> Outcome<u64> {
+    async fn copy_until_quiet(&self) -> Outcome<u64> {
         let begin = Instant::now();
         let mut changed = Instant::now();
         let mut bytes = 0;
@@ -355,23 +358,23 @@ impl Move {
     }
 
     /// The old stores whose addresses are not among the new ones, each once.
-    fn leaving(&self) -> Vec<&StoreUri> {
+    fn stores_to_leave(&self) -> Vec<&StoreUri> {
         let old = self.from.opened.stores.iter().map(|(uri, _)| uri);
-        let mut leaving: Vec<_> = old.filter(|uri| !self.to.has(uri)).collect();
-        leaving.dedup();
-        leaving
+        let mut stores_to_leave: Vec<_> = old.filter(|uri| !self.to.has(uri)).collect();
+        stores_to_leave.dedup();
+        stores_to_leave
     }
 
     /// The stores that the move is expected to leave.
     pub fn planned_to_leave(&self) -> Vec<String> {
-        self.leaving().iter().map(ToString::to_string).collect()
+        self.stores_to_leave().iter().map(ToString::to_string).collect()
     }
 
     /// The stores that a finished move has left, and that a user may remove. Their claim proves it: an old address may be another
     /// way to a store that stays in use.
     pub async fn left_behind(&self) -> Vec<String> {
         let mut left = Vec::new();
-        for uri in self.leaving() {
+        for uri in self.stores_to_leave() {
             let claim = ownership::owner(self.from.opened.at(uri).as_ref()).await;
             if claim.is_ok_and(|claim| claim == Some(self.moved_claim())) {
                 left.push(uri.to_string());

@@ -268,7 +268,7 @@ impl SyncStore {
     pub async fn end(&self, end: SyncEnd) -> Result<SyncEnd, SliceError> {
         self.reject_if_removed()?;
         if end.incarnation != self.incarnation {
-            return Err(self.stale(end.incarnation));
+            return Err(self.stale_error(end.incarnation));
         }
 
         {
@@ -316,13 +316,13 @@ impl SyncStore {
 
     fn reject_if_removed(&self) -> Result<(), SliceError> {
         if self.state().removed {
-            Err(self.stale(self.incarnation))
+            Err(self.stale_error(self.incarnation))
         } else {
             Ok(())
         }
     }
 
-    fn stale(&self, found: Incarnation) -> SliceError {
+    fn stale_error(&self, found: Incarnation) -> SliceError {
         SliceError::Stale {
             detail: format!("the initial sync of incarnation {found} is over; open the stream again"),
         }

@@ -57,7 +57,7 @@ pub struct BucketObjects {
     takes_offsets: bool,
     /// Whether `put_new` checks for the object and then writes, for a service without conditions: safe only with a
     /// single daemon.
-    looks_first: bool,
+    emulates_conditions: bool,
     /// For a bucket that is read as of a time: the version and the length of each object that it had then.
     past: Option<BTreeMap<String, (String, u64)>>,
 }
@@ -68,7 +68,7 @@ impl BucketObjects {
             store: Arc::new(store),
             prefix,
             takes_offsets: true,
-            looks_first: false,
+            emulates_conditions: false,
             past: None,
         }
     }
@@ -159,7 +159,7 @@ impl BucketObjects {
 impl Objects for BucketObjects {
     async fn put_new(&self, key: &str, bytes: Bytes) -> Result<Put, StoreError> {
         let path = self.path(key)?;
-        if self.looks_first {
+        if self.emulates_conditions {
             return match self.head(key, &path).await {
                 Ok(_) => Ok(Put::Exists),
                 Err(StoreError::NotFound(_)) => self.put(key, bytes).await.map(|()| Put::Created),

@@ -122,7 +122,7 @@ impl MemoryObjects {
     }
 }
 
-fn found<'a>(objects: &'a BTreeMap<String, Bytes>, key: &str) -> Result<&'a Bytes, StoreError> {
+fn require_object<'a>(objects: &'a BTreeMap<String, Bytes>, key: &str) -> Result<&'a Bytes, StoreError> {
     objects.get(key).ok_or_else(|| StoreError::NotFound(key.to_owned()))
 }
 
@@ -149,13 +149,13 @@ impl Objects for MemoryObjects {
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
         check_key(key)?;
-        self.call(Method::Get, key, |objects| found(objects, key).cloned())
+        self.call(Method::Get, key, |objects| require_object(objects, key).cloned())
     }
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         check_key(key)?;
         self.call(Method::GetRange, key, |objects| {
-            let whole = found(objects, key)?;
+            let whole = require_object(objects, key)?;
             check_range(key, &range, whole.len() as u64)?;
             Ok(whole.slice(range.start as usize..range.end as usize))
         })

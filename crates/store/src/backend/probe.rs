@@ -202,6 +202,7 @@ async fn rejects_late_writer(objects: &dyn Objects, key: &str) -> Result<bool, S
     Ok(objects.put_new(key, vec![WRITERS; 16].into()).await? == Put::Exists)
 }
 
+/// Lets several writers race to create `key`, each with its number as the content. Returns whether the condition has held.
 async fn has_one_winner(objects: &dyn Objects, key: &str) -> Result<bool, StoreError> {
     let writers = (0..WRITERS).map(|n| objects.put_new(key, vec![n; 16].into()));
     let outcomes = join_all(writers).await.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -212,12 +213,12 @@ async fn has_one_winner(objects: &dyn Objects, key: &str) -> Result<bool, StoreE
 
     let stored = objects.get(key).await?;
     // There may be no winner: its answer was lost, and the repeated request found its own object. That is no fault.
-    let is_of_winner = match winners.as_slice() {
+    let has_winners_bytes = match winners.as_slice() {
         [] => stored.first() != Some(&WRITERS),
         [winner] => stored == vec![*winner; 16],
         _ => false,
     };
-    Ok(is_of_winner && is_late_rejected)
+    Ok(has_winners_bytes && is_late_rejected)
 }
 
 #[cfg(test)]

@@ -13,18 +13,18 @@ use crate::objects::{ObjectMeta, Objects, Part, Put, Room, StoreError};
 pub struct ReadOnly(pub Arc<dyn Objects>);
 
 /// The error for a change of a store that was opened to read.
-pub(super) fn rejected(key: &str) -> StoreError {
+pub(super) fn read_only_error(key: &str) -> StoreError {
     StoreError::refused(key, "it was opened read-only")
 }
 
 #[async_trait]
 impl Objects for ReadOnly {
     async fn put_new(&self, key: &str, _: Bytes) -> Result<Put, StoreError> {
-        Err(rejected(key))
+        Err(read_only_error(key))
     }
 
     async fn put(&self, key: &str, _: Bytes) -> Result<(), StoreError> {
-        Err(rejected(key))
+        Err(read_only_error(key))
     }
 
     async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
@@ -40,7 +40,7 @@ impl Objects for ReadOnly {
     }
 
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        Err(rejected(key))
+        Err(read_only_error(key))
     }
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
@@ -60,7 +60,8 @@ impl Objects for ReadOnly {
     }
 
     async fn make_durable(&self, _key: &str) -> Result<(), StoreError> {
-        // A directory would write the object again, and a reader acknowledges nothing that must last.
+        // Not passed on, because a directory store makes an object durable by writing it again. Only writers depend on
+        // durability.
         Ok(())
     }
 

@@ -32,7 +32,7 @@ struct Lane {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenRequest {
     lane: Lane,
     begun: Instant,
     bytes: u64,
@@ -60,13 +60,13 @@ pub enum End {
 #[derive(Debug, Default)]
 pub struct Answers {
     last_number: u64,
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenRequest>,
     answered: BTreeMap<Lane, Instant>,
     failures: BTreeMap<Lane, Failures>,
 }
 
 impl Answers {
-    /// Records the begin of a request that moves so many bytes; returns its number.
+    /// Records the start of a request that moves so many bytes; returns its number.
     pub fn begin(&mut self, key: &str, kind: Kind, bytes: u64) -> u64 {
         let lane = Lane {
             store: StoreSelector::of(key),
@@ -80,7 +80,7 @@ impl Answers {
 
         let begun = Instant::now();
         self.last_number += 1;
-        self.open.insert(self.last_number, Open { lane, begun, bytes });
+        self.open.insert(self.last_number, OpenRequest { lane, begun, bytes });
         self.last_number
     }
 
@@ -114,7 +114,7 @@ impl Answers {
     /// For how long a store has given no answer, if that is [`STORE_SILENT_S`] or more, and its last error if it gave one.
     pub fn silence(&self) -> Option<(Duration, Option<String>)> {
         // One write that hangs holds up the oplog. A read may take long while others are answered.
-        let since = |open: &Open| {
+        let since = |open: &OpenRequest| {
             if open.lane.kind == Kind::Write {
                 self.due(open)
             } else {
@@ -133,13 +133,13 @@ impl Answers {
         longest.filter(|(span, _)| span.as_secs() >= STORE_SILENT_S)
     }
 
-    fn unanswered_since(&self, open: &Open) -> Instant {
+    fn unanswered_since(&self, open: &OpenRequest) -> Instant {
         let due = self.due(open);
         self.answered.get(&open.lane).map_or(due, |at| due.max(*at))
     }
 
     /// When a request should have ended even on the slowest supported link, which it shares with the others of its lane.
-    fn due(&self, open: &Open) -> Instant {
+    fn due(&self, open: &OpenRequest) -> Instant {
         if open.lane.kind == Kind::List {
             return open.begun + LISTING_TAKES;
         }

@@ -16,6 +16,8 @@ use headwater_model::{Incarnation, Optime, Ts};
 use crate::objects::ObjectMeta;
 
 pub(crate) const NAME: &str = "oplog";
+/// The length of a [`position`]: two numbers and a hyphen.
+const POSITION_CHARS: usize = 16 + 1 + 16;
 
 /// The directory of an incarnation.
 pub fn directory(prefix: &str, incarnation: Incarnation) -> String {
@@ -55,13 +57,15 @@ pub fn slices_from(directory: &str, second: u32) -> String {
 
 /// A name that sorts after all slices of a directory, and before its manifests and segments.
 pub fn after_all_slices(directory: &str) -> String {
+    // `g` sorts after every hexadecimal digit, and before `manifest/` and `segment/`.
     format!("{directory}g")
 }
 
-/// A name before all slices that still exist, by the keys of the manifests and segments of an oplog, so without its data key.
+/// A name that sorts before all slices that still exist. It needs only the keys of the manifests and segments, so it also works
+/// for an encrypted oplog that cannot be read.
 ///
-/// The slices before the floor of the oldest manifest are gone. A segment for that manifest, or an earlier one, begins
-/// before that floor.
+/// The slices that the oldest remaining manifest has merged are deleted. So no slice is left before the start of a segment that
+/// was made for that manifest, or for an earlier one.
 pub fn before_live_slices<'a>(directory: &str, keys: impl Iterator<Item = &'a str> + Clone) -> String {
     let manifests = keys.clone().filter_map(|key| match parse(directory, key)? {
         Kind::Manifest(number) => Some(number),
@@ -72,7 +76,7 @@ pub fn before_live_slices<'a>(directory: &str, keys: impl Iterator<Item = &'a st
     let segment_start = |key: &str| match parse(directory, key)? {
         Kind::Segment(number) if Some(number) <= oldest => {
             let (_, positions) = key.rsplit('/').next()?.split_once('-')?;
-            parse_position(positions.get(..33)?)
+            parse_position(positions.get(..POSITION_CHARS)?)
         }
         _ => None,
     };

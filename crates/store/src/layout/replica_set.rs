@@ -40,7 +40,7 @@ fn part_of(key: &str) -> Option<&str> {
 }
 
 /// Whether a key lies in this part of a replica set, such as [`oplog::NAME`].
-pub(crate) fn is_of_part(key: &str, part: &str) -> bool {
+pub(crate) fn is_in_part(key: &str, part: &str) -> bool {
     part_of(key) == Some(part)
 }
 

@@ -71,25 +71,25 @@ impl OplogStore {
     ) -> Result<Option<TailOrder>, StoreError> {
         // Read these before the write: another task may load a newer manifest meanwhile, and the comparison below would
         // miss it.
-        let (known, oldest) = self.read_index(|index| (index.manifest.number, index.oldest_slice()))?;
+        let (known_manifest, oldest_slice) = self.read_index(|index| (index.manifest.number, index.oldest_slice()))?;
         let put = self.objects.put_new(key, frame.bytes().clone()).await?;
         let advanced = ChainPosition {
             after: header.last,
             slice: hex::encode(frame.checksum()),
         };
 
-        if put == Put::Created && self.no_name_was_freed(oldest).await? {
+        if put == Put::Created && self.no_name_was_freed(oldest_slice).await? {
             return self.advance(frame.bytes().len() as u64, advanced).map(Some);
         }
 
         let Some(newest) = self.newest_manifest().await? else {
             // Another process removed the oplog: the incarnation has ended, and nothing can follow.
             *self.index() = None;
-            return Err(self.not_begun());
+            return Err(self.not_begun_error());
         };
         self.record_listing();
 
-        if newest > known {
+        if newest > known_manifest {
             // The name may have been free only because its slice was merged away. Compare again before anything is
             // acknowledged; in that case the object just written lies before the end of the segments and never counts.
             self.refresh().await?;
@@ -136,6 +136,7 @@ impl OplogStore {
         Ok(header)
     }
 
+    /// How a slice relates to the known chain, and the tip of that chain.
     fn relate(&self, header: &OplogSliceHeader) -> Result<(Relation, ChainPosition), StoreError> {
         self.read_index(|index| {
             let relation = if header.previous == index.tip.after && header.previous_slice == index.tip.slice {
@@ -167,9 +168,10 @@ impl OplogStore {
         Ok(())
     }
 
+    /// Moves the tip behind a durable slice of `size` bytes.
     fn advance(&self, size: u64, tip: ChainPosition) -> Result<TailOrder, StoreError> {
         let mut index = self.index();
-        let index = index.as_mut().ok_or_else(|| self.not_begun())?;
+        let index = index.as_mut().ok_or_else(|| self.not_begun_error())?;
         *self.durable.lock() = tip.after;
         // A refresh by a reader may have found the slice already.
         if index.tip.after < tip.after {
@@ -194,17 +196,17 @@ impl OplogStore {
     /// error.
     async fn adopt(&self, tip: &ChainPosition) -> Result<(), StoreError> {
         let found = self.open_slice(tip.after).await.map_err(|error| match error {
-            StoreError::Damaged { detail, .. } => self.broken(tip.after, detail),
+            StoreError::Damaged { detail, .. } => self.broken_chain_error(tip.after, detail),
             other => other,
         })?;
         if found.header.previous_slice != tip.slice {
-            return Err(self.broken(tip.after, "its successor follows another slice"));
+            return Err(self.broken_chain_error(tip.after, "its successor follows another slice"));
         }
 
         self.objects
             .make_durable(&keys::slice(&self.directory, tip.after))
             .await?;
-        self.advance(found.frame.bytes().len() as u64, found.anchor())?;
+        self.advance(found.frame.bytes().len() as u64, found.end())?;
         Ok(())
     }
 

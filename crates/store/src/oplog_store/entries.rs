@@ -13,7 +13,7 @@ use crate::objects::StoreError;
 pub struct SliceEntries(Bytes);
 
 impl SliceEntries {
-    /// The size of those that are left.
+    /// The size of the entries that are left.
     pub fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -81,7 +81,7 @@ impl OplogReader {
 }
 
 impl Entries {
-    /// Those of the next slice; `None` at the end, or at the tip of the oplog.
+    /// The entries of the next slice; `None` at the end, or at the tip of the oplog.
     pub async fn next(&mut self) -> Result<Option<SliceEntries>, StoreError> {
         if self.early_end().is_none() {
             return Ok(None);

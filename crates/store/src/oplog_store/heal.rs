@@ -62,7 +62,8 @@ impl OplogStore {
         }
     }
 
-    /// The slice with the entry after `after` from the first other store that has it. `link` is the checksum before it.
+    /// The slice with the entry after `after` from the first other store that has it. `link` is the checksum that its
+    /// predecessor must have, if that is known.
     pub(super) async fn detour(&self, after: Optime, link: Option<&str>) -> Option<(OplogSlice, Detour)> {
         let until = self.read_index(|index| index.locate(after)).ok()??.last();
         for other in self.open_others().await {
@@ -105,7 +106,8 @@ impl OplogStore {
         Ok(healed)
     }
 
-    /// Passes the slices between two positions on. Returns whether they are complete, and another store gave one of them.
+    /// Calls `each` with the slices between two positions. Returns whether there is something to heal with: all of them could be
+    /// read, and at least one came from another store.
     async fn gather(
         self: &Arc<Self>,
         previous: Optime,
@@ -160,7 +162,7 @@ impl OplogStore {
         Ok(Some(key))
     }
 
-    /// More than one slice lies between the positions if some are missing.
+    /// Stores the unmerged slices between two neighbours in the index again. That is more than one slice if some are missing.
     async fn heal_slices(self: &Arc<Self>, previous: Optime, last: Optime) -> Result<Option<String>, StoreError> {
         let mut frames = Vec::new();
         let keep = |slice: OplogSlice| frames.push((slice.header.previous, slice.frame, slice.checksum));

@@ -144,7 +144,7 @@ impl Index {
         }
 
         let (previous, size) = self.slices.range(..=after).next_back()?;
-        let last = self.after_slice(*previous);
+        let last = self.end_of_slice(*previous);
         Some(SliceLocation::Slice {
             previous: *previous,
             last,
@@ -172,7 +172,7 @@ impl Index {
     }
 
     /// The last position of the slice that follows `previous`.
-    pub fn after_slice(&self, previous: Optime) -> Optime {
+    pub fn end_of_slice(&self, previous: Optime) -> Optime {
         let beyond = (std::ops::Bound::Excluded(previous), std::ops::Bound::Unbounded);
         self.slices
             .range(beyond)
@@ -183,7 +183,7 @@ impl Index {
     /// Whether a complete slice or segment lies before `keep_after`.
     pub fn can_trim(&self, keep_after: Optime) -> bool {
         let first = self.manifest.segments.first().map(|segment| segment.end.after);
-        let first = first.or_else(|| Some(self.after_slice(self.oldest_slice()?.0)));
+        let first = first.or_else(|| Some(self.end_of_slice(self.oldest_slice()?.0)));
         first.is_some_and(|end| end <= keep_after)
     }
 
@@ -222,7 +222,7 @@ impl Index {
             .filter(|segment| segment.end.after > from && segment.previous < to);
         let slices = self.slices.range(..to).rev();
         let slices = slices
-            .take_while(|(previous, _)| self.after_slice(**previous) > from)
+            .take_while(|(previous, _)| self.end_of_slice(**previous) > from)
             .map(|(_, size)| (1, *size));
         segments
             .map(|segment| (segment.slices, segment.size))

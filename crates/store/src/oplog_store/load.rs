@@ -64,12 +64,19 @@ pub struct Opened {
 
 impl Opened {
     /// The end of the chain if this is its last slice.
-    pub fn anchor(&self) -> ChainPosition {
+    pub fn end(&self) -> ChainPosition {
         ChainPosition {
             after: self.header.last,
             slice: hex::encode(self.frame.checksum()),
         }
     }
+}
+
+/// What one attempt to load the index has found wrong.
+#[derive(PartialEq)]
+enum Damage {
+    BrokenSlices(Vec<Walked>),
+    Unreadable(String),
 }
 
 impl OplogStore {
@@ -94,9 +101,9 @@ impl OplogStore {
                 // replaced meanwhile. If the next look shows the same, the damage is real.
                 let damage = match &loaded {
                     Ok(index) if index.broken.is_empty() => None,
-                    Ok(index) => Some((newest, Ok(index.broken.clone()))),
+                    Ok(index) => Some((newest, Damage::BrokenSlices(index.broken.clone()))),
                     Err(error @ (StoreError::NotFound(_) | StoreError::Damaged { .. })) => {
-                        Some((newest, Err(error.to_string())))
+                        Some((newest, Damage::Unreadable(error.to_string())))
                     }
                     Err(_) => None,
                 };
@@ -202,6 +209,7 @@ impl OplogStore {
         Ok(manifest)
     }
 
+    /// Builds the index from the manifest of this number and the listed slices. Only the two ends of the slices are checked.
     async fn load(&self, number: u64, mut slices: BTreeMap<Optime, u64>) -> Result<Index, StoreError> {
         let manifest = self.manifest(number).await?;
         let floor = manifest.floor().clone();
@@ -236,7 +244,7 @@ impl OplogStore {
                 Err(other) => return Err(other),
             }
         };
-        index.tip = opened.anchor();
+        index.tip = opened.end();
 
         // The last slice must link to the one before it, or else to the end of the segments.
         let last = opened.header.previous;
@@ -255,13 +263,13 @@ impl OplogStore {
                 }
             }
             None if last == floor.after && link != floor.slice => {
-                return Err(self.broken(last, "its successor follows another slice"));
+                return Err(self.broken_chain_error(last, "its successor follows another slice"));
             }
             None => {}
         }
 
         if first != floor.after {
-            // With its place in the index, a reader finds it missing, like any later one.
+            // The first slice is missing. It still gets an entry in the index, so that a reader tries it and reports the damage.
             index.slices.insert(floor.after, 0);
             index.broken.push(lost(floor.after, first, "it is missing"));
         }
@@ -282,7 +290,7 @@ impl OplogStore {
     /// Fails if the oplog has a [broken end](Self::broken_end).
     pub fn require_intact_end(&self) -> Result<(), StoreError> {
         match self.range().zip(self.broken_end()) {
-            Some(((_, tip), detail)) => Err(self.broken(tip, detail)),
+            Some(((_, tip), detail)) => Err(self.broken_chain_error(tip, detail)),
             None => Ok(()),
         }
     }

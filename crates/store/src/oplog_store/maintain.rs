@@ -116,7 +116,7 @@ impl SegmentBuilder {
         };
         let Ok(entries) = entries else { return false };
 
-        self.add(slice.frame.bytes().clone(), &entries, slice.anchor());
+        self.add(slice.frame.bytes().clone(), &entries, slice.end());
         true
     }
 
@@ -169,7 +169,9 @@ impl OplogStore {
             (index.manifest.clone(), run, bytes >= settings.segment_bytes)
         })?;
 
-        if run.len() < settings.min_slices.max(1) && !(fills_segment && run.len() > 1) {
+        let has_enough_slices = run.len() >= settings.min_slices.max(1);
+        let has_enough_bytes = fills_segment && run.len() > 1;
+        if !has_enough_slices && !has_enough_bytes {
             *self.found_idle.lock() = Some(Instant::now());
             return Ok(Merged::default());
         }
@@ -292,7 +294,8 @@ impl OplogStore {
                     after: previous,
                     slice: opened.header.previous_slice,
                 },
-                // Only that slice has the checksum before it, so only the segments can go for now.
+                // The new start needs the checksum of its predecessor, which is in the lost slice. So only the segments can go
+                // for now.
                 None => {
                     self.note_damage(previous);
                     manifest.floor().clone()
@@ -314,7 +317,7 @@ impl OplogStore {
             if let Some(first) = manifest.segments.first_mut().filter(|first| first.follows_gap) {
                 first.follows_gap = false;
                 let previous = first.previous;
-                let Some(slice) = unless_lost(self.slice_before(first).await)? else {
+                let Some(slice) = unless_lost(self.checksum_before(first).await)? else {
                     // The trim waits until it passes this segment too.
                     self.note_damage(previous);
                     return self.read_index(|index| index.manifest.start.after);
@@ -329,7 +332,7 @@ impl OplogStore {
     }
 
     /// The checksum of the slice before a segment, which the segment's first slice contains.
-    async fn slice_before(&self, segment: &SegmentRef) -> Result<String, StoreError> {
+    async fn checksum_before(&self, segment: &SegmentRef) -> Result<String, StoreError> {
         let key = self.segment_key(segment);
         let parts = self.segment_parts(segment).await?;
         let first = parts

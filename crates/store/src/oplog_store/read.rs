@@ -1,4 +1,10 @@
 //! Reading slices in order, several ahead; each is verified, and must follow the one before.
+//!
+//! A slice passes three queues of the [`OplogReader`]: `planned` says where it is stored, `ahead` has the running requests, and
+//! `arrived` the bytes that are not decoded yet. One request reads a *run*: adjacent slices of one segment.
+//!
+//! Three functions call each other: `next` reports damage, `next_anywhere` turns to a second copy after damage, and `next_stored`
+//! plans again if a merge has moved a slice meanwhile.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -56,14 +62,15 @@ pub struct Verified {
 
 /// A slice to read: where it is stored and where it must end.
 #[derive(Clone)]
-pub(super) struct Step {
+pub(super) struct PlannedSlice {
     pub(super) previous: Optime,
     pub(super) last: Optime,
     size: u64,
+    /// The key of its segment and its position there; `None` if it is not merged yet.
     within: Option<(String, Part)>,
 }
 
-impl Step {
+impl PlannedSlice {
     /// The object that contains it.
     pub(super) fn key(&self, directory: &str) -> String {
         match &self.within {
@@ -73,7 +80,7 @@ impl Step {
     }
 
     /// Whether `next` lies directly behind it in one segment.
-    fn adjoins(&self, next: &Step) -> bool {
+    fn adjoins(&self, next: &PlannedSlice) -> bool {
         match (&self.within, &next.within) {
             (Some((key, part)), Some((other, behind))) => key == other && part.range().end == behind.range().start,
             _ => false,
@@ -82,15 +89,16 @@ impl Step {
 }
 
 /// Adjacent slices with their stored bytes. Nothing follows an error.
-type Run = VecDeque<Result<(Step, Bytes), StoreError>>;
+type Run = VecDeque<Result<(PlannedSlice, Bytes), StoreError>>;
 
 /// Returns slices one by one. After the tip was reached, another call finds what was appended since.
 pub struct OplogReader {
     store: Arc<OplogStore>,
     /// The end of the last slice that was returned; at first, the position asked for.
     position: Optime,
+    /// The checksum of the last slice that was returned, to which the next one must link.
     checksum: Option<String>,
-    planned: VecDeque<Step>,
+    planned: VecDeque<PlannedSlice>,
     ahead: FuturesOrdered<BoxFuture<'static, Run>>,
     /// Sizes of the requests in `ahead`.
     sizes: VecDeque<u64>,
@@ -99,9 +107,9 @@ pub struct OplogReader {
     /// The most bytes of the next request; see [`RUN_BYTES`].
     run_bytes: u64,
     /// The most requests in `ahead`; see [`AHEAD_REQUESTS`].
-    requests: usize,
+    max_requests: usize,
     /// The end of the last slice in `ahead`.
-    started: Optime,
+    requested_until: Optime,
     skips: Skips,
     detour: Option<Detour>,
 }
@@ -120,8 +128,8 @@ impl OplogStore {
             sizes: VecDeque::new(),
             arrived: Run::new(),
             run_bytes: RUN_BYTES.start,
-            requests: AHEAD_REQUESTS.start,
-            started: after,
+            max_requests: AHEAD_REQUESTS.start,
+            requested_until: after,
             skips: Skips::default(),
             detour: None,
         }
@@ -194,13 +202,13 @@ impl OplogStore {
             return Ok(parts);
         }
 
-        let parts = Arc::new(self.segment_end(&key, segment).await?);
+        let parts = Arc::new(self.read_segment_index(&key, segment).await?);
         *self.segment.lock() = Some((key, parts.clone()));
         Ok(parts)
     }
 
     /// Reads the index of a segment from the store.
-    pub(super) async fn segment_end(&self, key: &str, segment: &SegmentRef) -> Result<Vec<Part>, StoreError> {
+    pub(super) async fn read_segment_index(&self, key: &str, segment: &SegmentRef) -> Result<Vec<Part>, StoreError> {
         if segment.is_lost {
             return Err(StoreError::damaged(
                 key,
@@ -214,7 +222,7 @@ impl OplogStore {
     }
 
     /// What to read for the entries after `after`: one slice, or the remaining slices of a segment.
-    pub(super) async fn plan(&self, after: Optime, skips: &Skips) -> Result<Vec<Step>, StoreError> {
+    pub(super) async fn plan(&self, after: Optime, skips: &Skips) -> Result<Vec<PlannedSlice>, StoreError> {
         let (start, tip, location, is_in_gap) = self.read_index(|index| {
             let is_in_gap = index.end_of_gap(after).is_some();
             (
@@ -231,7 +239,7 @@ impl OplogStore {
 
         match location {
             None => Ok(Vec::new()),
-            Some(SliceLocation::Slice { previous, last, size }) => Ok(vec![Step {
+            Some(SliceLocation::Slice { previous, last, size }) => Ok(vec![PlannedSlice {
                 previous,
                 last,
                 size,
@@ -244,7 +252,7 @@ impl OplogStore {
                     known => Arc::new(known.to_vec()),
                 };
                 let rest = parts.iter().filter(|part| part.last > after);
-                let step = |part: &Part| Step {
+                let step = |part: &Part| PlannedSlice {
                     previous: part.previous,
                     last: part.last,
                     size: u64::from(part.len),
@@ -255,12 +263,12 @@ impl OplogStore {
         }
     }
 
-    pub(super) async fn fetch(self: Arc<Self>, step: Step) -> Result<OplogSlice, StoreError> {
-        let bytes = self.stored(&step).await?;
+    pub(super) async fn fetch(self: Arc<Self>, step: PlannedSlice) -> Result<OplogSlice, StoreError> {
+        let bytes = self.read_stored_bytes(&step).await?;
         self.decode(&step, bytes)
     }
 
-    async fn stored(&self, step: &Step) -> Result<Bytes, StoreError> {
+    async fn read_stored_bytes(&self, step: &PlannedSlice) -> Result<Bytes, StoreError> {
         match &step.within {
             None => self.objects.get(&step.key(&self.directory)).await,
             Some((key, part)) => self.objects.get_range(key, part.range()).await,
@@ -269,7 +277,7 @@ impl OplogStore {
 
     /// Reads adjacent slices with one request. If that meets damage, it reads them one by one, so that those before the
     /// damage are not lost.
-    async fn fetch_run(self: Arc<Self>, steps: Vec<Step>) -> Run {
+    async fn fetch_run(self: Arc<Self>, steps: Vec<PlannedSlice>) -> Run {
         if steps.len() > 1
             && let Some((key, first)) = &steps[0].within
         {
@@ -277,7 +285,7 @@ impl OplogStore {
             let size: u64 = steps.iter().map(|step| step.size).sum();
             match self.objects.get_range(key, start..start + size).await {
                 Ok(mut all) => {
-                    let part = |step: Step| {
+                    let part = |step: PlannedSlice| {
                         let bytes = all.split_to(all.len().min(step.size as usize));
                         Ok((step, bytes))
                     };
@@ -290,7 +298,7 @@ impl OplogStore {
 
         let mut run = Run::new();
         for step in steps {
-            let stored = self.stored(&step).await;
+            let stored = self.read_stored_bytes(&step).await;
             run.push_back(stored.map(|bytes| (step, bytes)));
             if run.back().is_some_and(Result::is_err) {
                 break;
@@ -299,12 +307,12 @@ impl OplogStore {
         run
     }
 
-    fn decode(&self, step: &Step, bytes: Bytes) -> Result<OplogSlice, StoreError> {
+    fn decode(&self, step: &PlannedSlice, bytes: Bytes) -> Result<OplogSlice, StoreError> {
         let opened = self.verify_slice(&step.key(&self.directory), step.previous, bytes)?;
         if opened.header.last != step.last {
             let last = opened.header.last;
             let expected = step.last;
-            return Err(self.broken(
+            return Err(self.broken_chain_error(
                 step.previous,
                 format!("the slice ends at {last}, but the next one follows {expected}"),
             ));
@@ -314,7 +322,7 @@ impl OplogStore {
             payload: opened
                 .frame
                 .payload()
-                .map_err(|error| self.broken(step.previous, error))?,
+                .map_err(|error| self.broken_chain_error(step.previous, error))?,
             checksum: hex::encode(opened.frame.checksum()),
             frame: opened.frame.bytes().clone(),
             header: opened.header,
@@ -379,7 +387,7 @@ impl OplogReader {
         };
 
         self.position = slice.header.last;
-        self.started = slice.header.last;
+        self.requested_until = slice.header.last;
         self.checksum = Some(slice.checksum.clone());
         Ok(Some(slice))
     }
@@ -388,7 +396,7 @@ impl OplogReader {
     pub(super) async fn next_stored(&mut self) -> Result<Option<OplogSlice>, StoreError> {
         let mut missing = None;
         for _ in 0..ATTEMPTS {
-            let error = match self.step().await {
+            let error = match self.try_next().await {
                 Ok(slice) => return Ok(slice),
                 Err(error) => error,
             };
@@ -398,14 +406,16 @@ impl OplogReader {
             self.ahead = FuturesOrdered::new();
             self.sizes.clear();
             self.arrived.clear();
-            self.started = self.position;
+            self.requested_until = self.position;
 
             let StoreError::NotFound(key) = error else {
                 return Err(error);
             };
-            // It was probably merged since it was planned, and is in a segment now.
+            // It was probably merged since it was planned. Only if it is not found again after a refresh is it missing.
             if missing.as_ref() == Some(&key) {
-                return Err(self.store.broken(self.position, format!("{key} is missing")));
+                return Err(self
+                    .store
+                    .broken_chain_error(self.position, format!("{key} is missing")));
             }
             missing = Some(key);
             self.store.refresh().await?;
@@ -417,13 +427,13 @@ impl OplogReader {
         ))
     }
 
-    async fn step(&mut self) -> Result<Option<OplogSlice>, StoreError> {
+    async fn try_next(&mut self) -> Result<Option<OplogSlice>, StoreError> {
         if self.arrived.is_empty() {
             self.read_ahead().await?;
             self.arrived = self.ahead.next().await.unwrap_or_default();
             self.sizes.pop_front();
             self.run_bytes = RUN_BYTES.end.min(2 * self.run_bytes);
-            self.requests = AHEAD_REQUESTS.end.min(self.requests + 1);
+            self.max_requests = AHEAD_REQUESTS.end.min(self.max_requests + 1);
         }
 
         let Some((step, bytes)) = self.arrived.pop_front().transpose()? else {
@@ -436,7 +446,9 @@ impl OplogReader {
             && let Some(checksum) = &self.checksum
             && *checksum != slice.header.previous_slice
         {
-            return Err(self.store.broken(self.position, "its successor follows another slice"));
+            return Err(self
+                .store
+                .broken_chain_error(self.position, "its successor follows another slice"));
         }
 
         self.position = slice.header.last;
@@ -446,12 +458,12 @@ impl OplogReader {
 
     /// Starts reads until enough of them are running.
     async fn read_ahead(&mut self) -> Result<(), StoreError> {
-        while self.sizes.len() < self.requests && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
-            self.started = self.skips.continues_after(self.started);
+        while self.sizes.len() < self.max_requests && self.sizes.iter().sum::<u64>() < AHEAD_BYTES {
+            self.requested_until = self.skips.continues_after(self.requested_until);
             self.planned
-                .drain(..self.planned.partition_point(|step| step.last <= self.started));
+                .drain(..self.planned.partition_point(|step| step.last <= self.requested_until));
             if self.planned.is_empty() {
-                match self.store.plan(self.started, &self.skips).await {
+                match self.store.plan(self.requested_until, &self.skips).await {
                     Ok(steps) => self.planned.extend(steps),
                     // Return the slices before it first; then the same error occurs again.
                     Err(_) if !self.sizes.is_empty() => break,
@@ -461,7 +473,7 @@ impl OplogReader {
 
             let run = self.next_run();
             let Some(last) = run.last() else { break };
-            self.started = last.last;
+            self.requested_until = last.last;
             self.sizes.push_back(run.iter().map(|step| step.size).sum());
             self.ahead.push_back(self.store.clone().fetch_run(run).boxed());
         }
@@ -469,12 +481,12 @@ impl OplogReader {
     }
 
     /// Takes the planned slices that one request reads.
-    fn next_run(&mut self) -> Vec<Step> {
-        let mut run = Vec::<Step>::new();
+    fn next_run(&mut self) -> Vec<PlannedSlice> {
+        let mut run = Vec::<PlannedSlice>::new();
         let mut bytes = 0;
         while let Some(next) = self.planned.front() {
             bytes += next.size;
-            let joins = |last: &Step| {
+            let joins = |last: &PlannedSlice| {
                 bytes <= self.run_bytes && last.adjoins(next) && self.skips.continues_after(last.last) == last.last
             };
             if !run.last().is_none_or(joins) {

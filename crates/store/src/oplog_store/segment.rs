@@ -96,12 +96,12 @@ fn position(bytes: &[u8]) -> Option<Optime> {
 /// Reads the index from the end of a segment of `size` bytes; `end` has exactly [`end_len`] bytes.
 pub fn read_end(size: u64, end: &[u8]) -> Result<Vec<Part>, SegmentError> {
     let tail = end.len().checked_sub(TAIL).ok_or(SegmentError("too short"))?;
-    let sealed = end.len() - 32;
-    let has_keys = end[..sealed].ends_with(&CLOSING_WITH_KEYS);
-    if !has_keys && !end[..sealed].ends_with(&CLOSING) {
+    let checksum_start = end.len() - 32;
+    let has_keys = end[..checksum_start].ends_with(&CLOSING_WITH_KEYS);
+    if !has_keys && !end[..checksum_start].ends_with(&CLOSING) {
         return Err(SegmentError("it is incomplete, or written by a newer version"));
     }
-    if blake3::hash(&end[..sealed]).as_bytes() != &end[sealed..] {
+    if blake3::hash(&end[..checksum_start]).as_bytes() != &end[checksum_start..] {
         return Err(SegmentError("the checksum of its index does not match"));
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use headwater_model::{Optime, Ts};
 
 use super::index::{SegmentRef, SliceLocation};
-use super::read::Step;
+use super::read::PlannedSlice;
 use super::skips::Skips;
 use super::{OplogStore, keys};
 use crate::objects::StoreError;
@@ -49,7 +49,7 @@ pub struct Walk {
     /// The checksum that the next slice must link to; `None` where it is unknown, as after a gap or damage.
     checksum: Option<String>,
     /// The next slices to read.
-    planned: VecDeque<Step>,
+    planned: VecDeque<PlannedSlice>,
 }
 
 impl OplogStore {
@@ -137,7 +137,7 @@ impl OplogStore {
 
     /// What is wrong with the index or the position of a segment, if anything. `at` is where the oplog before it ends.
     async fn check_segment(&self, key: &str, segment: &SegmentRef, at: Optime) -> Result<Option<String>, StoreError> {
-        let parts = match self.segment_end(key, segment).await {
+        let parts = match self.read_segment_index(key, segment).await {
             Ok(parts) => parts,
             Err(StoreError::Damaged { detail, .. }) => return Ok(Some(detail)),
             Err(StoreError::NotFound(_)) => return Ok(Some("it is missing".to_owned())),
@@ -229,7 +229,7 @@ impl Walk {
         ))
     }
 
-    async fn check_slice(&mut self, step: &Step) -> Result<Walked, StoreError> {
+    async fn check_slice(&mut self, step: &PlannedSlice) -> Result<Walked, StoreError> {
         let slice = self.store.clone().fetch(step.clone()).await?;
         let key = step.key(&self.store.directory);
         if let Some(checksum) = &self.checksum

@@ -151,8 +151,8 @@ pub fn read_end(size: u64, end: &[u8]) -> Result<PackIndex, PackError> {
     }
 
     let index = end.len() - needed_bytes as usize;
-    let sealed = end.len() - CHECKSUM;
-    if checksum(&end[index..sealed]) != end[sealed..] {
+    let checksum_start = end.len() - CHECKSUM;
+    if checksum(&end[index..checksum_start]) != end[checksum_start..] {
         return Err(PackError::Checksum);
     }
 

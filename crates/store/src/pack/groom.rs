@@ -99,12 +99,10 @@ pub fn batches(plan: &GroomPlan, living_bytes: u64, packs: usize) -> Vec<Vec<Pac
     let mut batches: Vec<Vec<PackWeight>> = Vec::new();
     let mut filled = 0;
     for pack in &plan.packs {
+        let fits = filled + pack.living_bytes <= living_bytes;
+        let is_first_to_copy = filled == 0 && pack.living_bytes > 0;
         match batches.last_mut() {
-            Some(batch)
-                if filled + pack.living_bytes <= living_bytes
-                    && batch.len() < packs
-                    && (filled > 0 || pack.living_bytes == 0) =>
-            {
+            Some(batch) if fits && batch.len() < packs && !is_first_to_copy => {
                 batch.push(pack.clone());
                 filled += pack.living_bytes;
             }
@@ -268,13 +266,14 @@ impl LiveBlockScan {
             }
         }
 
-        // Packs without a living block need no write, so even a store without a reserve can lose them.
+        // Packs without a living block need no write, so even a store without a reserve can delete them.
         if copied > 0 {
             inner.state().close_moved(moved);
             self.store.flush_moved().await?;
         }
 
-        // A repair that has failed may have left the blocks of a pack among those of the head, and in memory only.
+        // A failed repair may have moved the blocks of a pack into the open pack, which is only in memory. Such a *drained*
+        // pack looks empty, but has the only durable copy until the next flush.
         let is_drained = packs.iter().any(|pack| inner.state().drained.contains(&pack.key));
         let is_emptied = inner.state().are_empty_now(&numbers(packs));
         if is_emptied && !is_drained {

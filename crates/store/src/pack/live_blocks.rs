@@ -40,7 +40,7 @@ pub struct PackWeight {
 }
 
 /// Sets a bit and returns whether it was clear before. Does nothing beyond the end.
-fn set(bits: &mut [u64], at: u32) -> bool {
+fn set_bit(bits: &mut [u64], at: u32) -> bool {
     let Some(group) = bits.get_mut(at as usize / 64) else {
         return false;
     };
@@ -62,14 +62,14 @@ impl LiveBlocks {
 
     /// Marks a row.
     pub fn mark(&mut self, row: u32) {
-        set(&mut self.marks, row);
+        set_bit(&mut self.marks, row);
     }
 
     /// Marks a row, and records that its children are being marked. Returns whether they have to be: always for rows
     /// that were added since the scan began, else only the first time.
     fn enter(&mut self, row: u32) -> bool {
-        set(&mut self.marks, row);
-        row >= self.rows || set(&mut self.entered, row)
+        set_bit(&mut self.marks, row);
+        row >= self.rows || set_bit(&mut self.entered, row)
     }
 
     fn is_alive(&self, row: u32) -> bool {

@@ -13,9 +13,9 @@ use crate::saved_listing::Extent;
 
 /// Enough for the index of a pack of 700 blocks, which is more than a usual pack has.
 const END_GUESS: u64 = 32 << 10;
-/// A new owner waits for these reads. A distant bucket answers so many for 20 GB of packs in a second.
+/// A new owner waits for these reads. With so many at once, a distant bucket gives the indexes of 20 GB of packs in a second.
 const READS_AT_ONCE: usize = 64;
-/// Each listing has fewer new packs than the one before, and so less time in which one can be deleted.
+/// The most listings of one load. Each has fewer new packs than the one before, and so less time in which one can be deleted.
 const LISTINGS: usize = 4;
 
 /// Lists the packs and adds those not known yet. If a groom deletes one meanwhile, its living blocks are in a pack that only
@@ -30,7 +30,7 @@ pub async fn load(inner: &Arc<Inner>, extent: Extent) -> Result<(), StoreError> 
         if let Some((epoch, sequence)) = listed.saved_before.as_deref().and_then(packs::parse_stem)
             && Some(epoch) == inner.epoch
         {
-            inner.state().sequence_taken(sequence);
+            inner.state().reserve_sequences_up_to(sequence);
         }
 
         load_listed(inner, listed.objects, &mut gone).await?;
@@ -39,7 +39,7 @@ pub async fn load(inner: &Arc<Inner>, extent: Extent) -> Result<(), StoreError> 
         }
     }
 
-    inner.state().listed(is_whole);
+    inner.state().record_listing(is_whole);
     Ok(())
 }
 
@@ -63,7 +63,7 @@ async fn load_listed(
                 });
             }
             if epoch == ours {
-                inner.state().sequence_taken(sequence);
+                inner.state().reserve_sequences_up_to(sequence);
             }
         }
         if inner.state().is_new(&pack.key) && !gone.contains(&pack.key) {
@@ -74,20 +74,28 @@ async fn load_listed(
     let mut ends = stream::iter(fresh)
         .map(|pack| read_index(inner, pack))
         .buffered(READS_AT_ONCE);
-    while let Some((key, entries)) = ends.try_next().await? {
+    while let Some((key, index)) = ends.try_next().await? {
         let mut state = inner.state();
-        match entries {
-            Some(entries) if entries.is_empty() => _ = gone.insert(key),
-            Some(entries) => state.load(key, &entries),
-            None => _ = state.damaged.insert(key),
+        match index {
+            IndexRead::Intact(entries) => state.load(key, &entries),
+            IndexRead::Gone => _ = gone.insert(key),
+            IndexRead::Damaged => _ = state.damaged.insert(key),
         }
     }
     Ok(())
 }
 
-/// The index of a pack; `None` if it is damaged. One damaged pack must not prevent the others from being read.
-/// The index is empty if the pack is gone.
-pub(super) async fn read_index(inner: &Inner, pack: ObjectMeta) -> Result<(String, Option<Vec<Entry>>), StoreError> {
+/// The result of reading the index of a pack.
+pub(super) enum IndexRead {
+    Intact(Vec<Entry>),
+    /// The pack was deleted since the listing, or has no blocks.
+    Gone,
+    /// This is no error, since one damaged pack must not prevent the others from being read.
+    Damaged,
+}
+
+/// Reads the index of a pack, and returns it with the key of that pack.
+pub(super) async fn read_index(inner: &Inner, pack: ObjectMeta) -> Result<(String, IndexRead), StoreError> {
     let mut end_bytes = END_GUESS.min(pack.size);
     loop {
         let end = match inner
@@ -96,21 +104,22 @@ pub(super) async fn read_index(inner: &Inner, pack: ObjectMeta) -> Result<(Strin
             .await
         {
             Ok(end) => end,
-            Err(StoreError::Damaged { key, detail }) => return Ok(damaged(key, &detail)),
+            Err(StoreError::Damaged { key, detail }) => return Ok(log_damage(key, &detail)),
             // A groom deleted it since the listing; its living blocks are durable elsewhere.
-            Err(StoreError::NotFound(_)) => return Ok((pack.key, Some(Vec::new()))),
+            Err(StoreError::NotFound(_)) => return Ok((pack.key, IndexRead::Gone)),
             Err(other) => return Err(other),
         };
         match format::read_end(pack.size, &end) {
-            Ok(PackIndex::Index(entries)) => return Ok((pack.key, Some(entries))),
+            Ok(PackIndex::Index(entries)) if entries.is_empty() => return Ok((pack.key, IndexRead::Gone)),
+            Ok(PackIndex::Index(entries)) => return Ok((pack.key, IndexRead::Intact(entries))),
             Ok(PackIndex::Needs(bytes)) if bytes > end_bytes => end_bytes = bytes,
-            Ok(PackIndex::Needs(_)) => return Ok(damaged(pack.key, &"its end is missing")),
-            Err(error) => return Ok(damaged(pack.key, &error)),
+            Ok(PackIndex::Needs(_)) => return Ok(log_damage(pack.key, &"its end is missing")),
+            Err(error) => return Ok(log_damage(pack.key, &error)),
         }
     }
 }
 
-fn damaged(key: String, error: &dyn std::fmt::Display) -> (String, Option<Vec<Entry>>) {
+fn log_damage(key: String, error: &dyn std::fmt::Display) -> (String, IndexRead) {
     tracing::error!(%key, fault = %error, "a pack is damaged; its blocks count as absent");
-    (key, None)
+    (key, IndexRead::Damaged)
 }

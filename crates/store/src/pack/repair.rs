@@ -47,7 +47,7 @@ impl PackStore {
             ..RepairPlan::default()
         };
         for id in self.blocks_in(pack) {
-            if self.stored_at(id, pack).await?.is_some() {
+            if self.read_in_place(id, pack).await?.is_some() {
                 plan.in_place.insert(id);
             } else if self.is_cached_intact(id) {
                 plan.in_memory.insert(id);
@@ -68,17 +68,17 @@ impl PackStore {
     }
 
     /// A block's stored bytes in this pack, if they are intact.
-    async fn stored_at(&self, id: BlockId, pack: &str) -> Result<Option<Bytes>, StoreError> {
+    async fn read_in_place(&self, id: BlockId, pack: &str) -> Result<Option<Bytes>, StoreError> {
         let block_state = self.inner.state().find(&id);
         match block_state {
             // An earlier attempt, or a groom, has already read it into memory.
             Some(BlockState::Pending(stored)) => Ok(Some(stored)),
-            Some(BlockState::Packed { key, range }) if key == pack => self.intact(id, &key, range).await,
+            Some(BlockState::Packed { key, range }) if key == pack => self.read_if_intact(id, &key, range).await,
             _ => Ok(None),
         }
     }
 
-    async fn intact(&self, id: BlockId, key: &str, range: Range<u64>) -> Result<Option<Bytes>, StoreError> {
+    async fn read_if_intact(&self, id: BlockId, key: &str, range: Range<u64>) -> Result<Option<Bytes>, StoreError> {
         match self.inner.objects.get_range(key, range).await {
             Ok(stored) => {
                 let intact = format::unpack_block(&self.inner.naming, id, &stored).is_ok();
@@ -104,7 +104,7 @@ impl PackStore {
         let Some((key, range)) = plan.elsewhere.remove(&id) else {
             return Ok(None);
         };
-        let stored = self.intact(id, &key, range).await?;
+        let stored = self.read_if_intact(id, &key, range).await?;
         Ok(stored.and_then(|stored| format::unpack_block(&self.inner.naming, id, &stored).ok()))
     }
 
@@ -112,11 +112,12 @@ impl PackStore {
     /// twice.
     async fn find_duplicates(&self, plan: &mut RepairPlan, packs: Vec<ObjectMeta>) -> Result<(), StoreError> {
         for other in packs.into_iter().filter(|other| other.key != plan.pack) {
-            let (key, Some(entries)) = open::read_index(&self.inner, other).await? else {
+            let (key, open::IndexRead::Intact(entries)) = open::read_index(&self.inner, other).await? else {
                 continue;
             };
             for entry in entries {
-                if plan.lost.contains(&entry.id) && self.intact(entry.id, &key, entry.range()).await?.is_some() {
+                if plan.lost.contains(&entry.id) && self.read_if_intact(entry.id, &key, entry.range()).await?.is_some()
+                {
                     plan.lost.remove(&entry.id);
                     plan.elsewhere.insert(entry.id, (key.clone(), entry.range()));
                 }
@@ -142,7 +143,7 @@ impl PackStore {
 
         let mut lost = plan.lost.clone();
         for (id, (key, range)) in &plan.elsewhere {
-            match self.intact(*id, key, range.clone()).await? {
+            match self.read_if_intact(*id, key, range.clone()).await? {
                 Some(stored) => self.put_again(*id, stored),
                 None => _ = lost.insert(*id),
             }
@@ -159,7 +160,7 @@ impl PackStore {
         // Intact blocks of the damaged pack are copied only if the pack can be deleted.
         if lost.is_empty() {
             for id in &plan.in_place {
-                match self.stored_at(*id, &plan.pack).await? {
+                match self.read_in_place(*id, &plan.pack).await? {
                     Some(stored) => self.put_again(*id, stored),
                     None => _ = lost.insert(*id),
                 }

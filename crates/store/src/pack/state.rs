@@ -1,4 +1,8 @@
 //! The state of a pack store: durable blocks by pack, pending ones, and figures. No I/O happens here.
+//!
+//! A new block is *pending*: first in the one *open* pack, and then in a *closed* pack that waits to be written. Once that is
+//! durable, the block moves to the table. A closed pack has a *number*, which identifies it in memory, and a *sequence number*,
+//! which is part of its key and changes if that key is taken.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -30,14 +34,16 @@ struct Closed {
     /// The sequence number of its key, or of the last attempt to write it.
     sequence: u64,
     /// Whether it has only blocks that a groom moves.
-    is_of_groom: bool,
+    is_groom_pack: bool,
 }
 
 /// The state. Maps by block id are for lookup only; the order of blocks comes from the vectors.
 #[derive(Default)]
 pub struct State {
     pub(super) table: Table,
+    /// The keys of all packs that were ever loaded. The table refers to a pack by its position here.
     pub(super) packs: Vec<String>,
+    /// Those of `packs` that are not deleted.
     known: BTreeSet<String>,
     /// Packs whose index cannot be read.
     pub damaged: BTreeSet<String>,
@@ -128,7 +134,7 @@ impl State {
     }
 
     /// Records that the packs of a listing are loaded, and whether that was one of the whole directory.
-    pub(super) fn listed(&mut self, is_whole: bool) {
+    pub(super) fn record_listing(&mut self, is_whole: bool) {
         self.deleted_since_saved = if is_whole { None } else { Some(BTreeSet::new()) };
     }
 
@@ -179,7 +185,7 @@ impl State {
         self.pending.extend(moved);
     }
 
-    fn add_closed(&mut self, blocks: Vec<BlockId>, is_of_groom: bool) -> Option<u64> {
+    fn add_closed(&mut self, blocks: Vec<BlockId>, is_groom_pack: bool) -> Option<u64> {
         if blocks.is_empty() {
             return None;
         }
@@ -192,15 +198,15 @@ impl State {
             Closed {
                 blocks,
                 sequence,
-                is_of_groom,
+                is_groom_pack,
             },
         );
         Some(number)
     }
 
     /// Whether a closed pack is one of [`State::close_moved`].
-    pub(super) fn is_of_groom(&self, number: u64) -> bool {
-        self.closed.get(&number).is_some_and(|closed| closed.is_of_groom)
+    pub(super) fn is_groom_pack(&self, number: u64) -> bool {
+        self.closed.get(&number).is_some_and(|closed| closed.is_groom_pack)
     }
 
     /// A sequence number that no pack of this process has.
@@ -210,7 +216,7 @@ impl State {
     }
 
     /// Sequence numbers up to this one are in use.
-    pub fn sequence_taken(&mut self, sequence: u64) {
+    pub fn reserve_sequences_up_to(&mut self, sequence: u64) {
         self.next_sequence = self.next_sequence.max(sequence + 1);
     }
 
@@ -248,7 +254,7 @@ impl State {
     }
 
     /// Another pack has the key of this sequence number: takes the next one.
-    pub fn next_sequence(&mut self, number: u64) -> u64 {
+    pub fn renew_sequence(&mut self, number: u64) -> u64 {
         let sequence = self.take_sequence();
         if let Some(closed) = self.closed.get_mut(&number) {
             closed.sequence = sequence;
@@ -257,7 +263,7 @@ impl State {
     }
 
     /// Records that the closed pack is durable under `key`.
-    pub fn written(&mut self, number: u64, key: String, entries: &[Entry]) {
+    pub fn record_written(&mut self, number: u64, key: String, entries: &[Entry]) {
         if self.closed.remove(&number).is_none() {
             return;
         }

@@ -107,6 +107,7 @@ impl Table {
 
     /// Adds a block; one that is known keeps its location. Returns whether it was new.
     pub fn insert(&mut self, id: BlockId, location: Location) -> bool {
+        // Keep the load of the hash table at 0.7 or below.
         if (self.len + 1) * 10 > self.slots.len() * 7 {
             self.grow();
         }

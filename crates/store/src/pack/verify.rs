@@ -15,7 +15,7 @@ use crate::block_id::BlockNaming;
 use crate::blocks::Blocks;
 use crate::objects::{ObjectMeta, StoreError};
 
-/// How many packs show whether some are archived: one round of requests.
+/// How many packs are read to find out whether any is archived: one round of requests.
 const ARCHIVE_SAMPLE: usize = 16;
 /// Amazon archives no smaller objects by default.
 const ARCHIVED_FROM_BYTES: u64 = 128 << 10;

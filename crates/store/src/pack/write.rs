@@ -30,17 +30,17 @@ pub async fn write(inner: &Inner, number: u64) -> Result<(), StoreError> {
     drop(blocks);
     inner.state().share_pack_bytes(&pack, &entries);
 
-    let usage = if inner.state().is_of_groom(number) {
+    let usage = if inner.state().is_groom_pack(number) {
         Use::Moved
     } else {
         Use::Soon
     };
-    let key = store(inner, &pack, usage, sequence, || inner.state().next_sequence(number)).await?;
-    inner.state().written(number, key, &entries);
+    let key = store(inner, &pack, usage, sequence, || inner.state().renew_sequence(number)).await?;
+    inner.state().record_written(number, key, &entries);
     Ok(())
 }
 
-/// Makes a pack of blocks that are not pending durable.
+/// Writes blocks as a pack of their own, without making them pending first.
 pub async fn write_alone(inner: &Inner, blocks: Vec<(BlockId, Bytes)>) -> Result<(), StoreError> {
     inner.check_fence().await?;
     let (pack, entries) = format::write(blocks.iter().map(|(id, stored)| (*id, stored)));

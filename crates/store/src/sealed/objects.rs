@@ -70,18 +70,18 @@ impl SealedObjects {
         put
     }
 
-    fn remembered(&self, name: &str) -> Option<u64> {
+    fn remembered_length(&self, name: &str) -> Option<u64> {
         self.lengths.lock().get(&hash(name)).copied()
     }
 
     /// The present sealed length.
-    async fn length(&self, name: &str) -> Result<u64, StoreError> {
+    async fn fetch_length(&self, name: &str) -> Result<u64, StoreError> {
         let sealed = self.objects.size(name).await?;
         self.remember(name, sealed);
         Ok(sealed)
     }
 
-    async fn part(&self, name: &str, range: Range<u64>, sealed: u64) -> Result<Bytes, StoreError> {
+    async fn read_range(&self, name: &str, range: Range<u64>, sealed: u64) -> Result<Bytes, StoreError> {
         let plain = format::plain_len(sealed).ok_or_else(|| StoreError::damaged(name, SealError::Broken))?;
         if range.start > range.end || range.end > plain {
             let detail = format!(
@@ -130,19 +130,19 @@ impl Objects for SealedObjects {
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         check_key(key)?;
-        if let Some(sealed) = self.remembered(key) {
-            match self.part(key, range.clone(), sealed).await {
+        if let Some(sealed) = self.remembered_length(key) {
+            match self.read_range(key, range.clone(), sealed).await {
                 // Another object may have this name now, of another length.
-                Err(error @ StoreError::Damaged { .. }) => match self.length(key).await? {
+                Err(error @ StoreError::Damaged { .. }) => match self.fetch_length(key).await? {
                     found if found == sealed => return Err(error),
-                    found => return self.part(key, range, found).await,
+                    found => return self.read_range(key, range, found).await,
                 },
                 answer => return answer,
             }
         }
 
-        let sealed = self.length(key).await?;
-        self.part(key, range, sealed).await
+        let sealed = self.fetch_length(key).await?;
+        self.read_range(key, range, sealed).await
     }
 
     async fn list_part(&self, prefix: &str, part: Part<'_>) -> Result<Vec<ObjectMeta>, StoreError> {
@@ -162,7 +162,7 @@ impl Objects for SealedObjects {
 
     async fn size(&self, key: &str) -> Result<u64, StoreError> {
         // As in a listing: what cannot be a sealed object has no content.
-        Ok(format::plain_len(self.length(key).await?).unwrap_or(0))
+        Ok(format::plain_len(self.fetch_length(key).await?).unwrap_or(0))
     }
 
     fn note_size(&self, object: &ObjectMeta) {

@@ -66,7 +66,7 @@ impl SyncStore {
             )));
         }
         if header.incarnation != self.incarnation {
-            return Err(self.stale(header.incarnation));
+            return Err(self.stale_error(header.incarnation));
         }
         self.reject_if_removed()?;
 
@@ -77,21 +77,24 @@ impl SyncStore {
             });
         };
 
+        // Small collections share their slices, under a UUID that no collection has.
         let is_small =
             (header.collection, header.part) == (SMALL_COLLECTIONS, 0) && FrameKind::SyncLeafList.begins(frame.bytes());
-        if !is_small
-            && !begun
+        let is_included = is_small
+            || begun
                 .collections
                 .iter()
-                .any(|collection| collection.uuid == header.collection)
-        {
+                .any(|collection| collection.uuid == header.collection);
+        if !is_included {
             return Err(invalid(format!(
                 "the initial sync does not include collection {}",
                 header.collection
             )));
         }
 
-        if header.part >= PARTS_MAX || header.number == u32::MAX || (header.count == 0 && !header.last && !is_small) {
+        let may_be_empty = header.last || is_small;
+        let lacks_documents = header.count == 0 && !may_be_empty;
+        if header.part >= PARTS_MAX || header.number == u32::MAX || lacks_documents {
             let part = header.part;
             let number = header.number;
             let count = header.count;

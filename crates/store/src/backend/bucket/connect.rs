@@ -130,9 +130,12 @@ async fn open_checked(
         },
     };
 
-    let looks_first = fault == Some(Fault::RejectsConditions);
+    let emulates_conditions = fault == Some(Fault::RejectsConditions);
     Ok(OpenedBucket {
-        objects: Arc::new(BucketObjects { looks_first, ..objects }),
+        objects: Arc::new(BucketObjects {
+            emulates_conditions,
+            ..objects
+        }),
         fault,
     })
 }

@@ -1,5 +1,5 @@
 //! Credentials from the usual places, in this order: the URI, the file or profile that it names, the environment
-//! (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`), `~/.aws/credentials`. Without any of these, the crate uses those of
+//! (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`), `~/.aws/credentials`. Without any of these, `object_store` uses those of
 //! the machine (web identity, container, instance). Credentials from a file are read again when the file changes.
 
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ impl<T: std::fmt::Debug + Send + Sync + 'static> CredentialProvider for FromFile
 
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
-/// The key for S3; `None` if the crate has to find one itself.
+/// The key for S3; `None` if `object_store` has to find one itself.
 pub fn amazon(uri: &S3Store, blocking: Arc<dyn Blocking>) -> Result<Option<Provider<AwsCredential>>, String> {
     if let Some((key_id, secret_key)) = uri.key.clone() {
         // A session token in the environment belongs to the key in the environment, not to this one.
@@ -156,9 +156,9 @@ pub fn google(
     let with_changed_file = with_file.clone();
     let opened = watch(file, blocking, move |text| {
         if text.contains("\"external_account") {
-            let cure = "workload identity federation (external_account) is not supported: use the key of a service account, or \
+            let advice = "workload identity federation (external_account) is not supported: use the key of a service account, or \
                         the identity of a machine at Google";
-            return Err(cure.to_owned());
+            return Err(advice.to_owned());
         }
         let built = with_changed_file(text).build().map_err(|error| error.to_string())?;
         Ok(built.credentials().clone())

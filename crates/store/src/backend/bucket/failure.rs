@@ -21,7 +21,7 @@ pub fn is_rejection(error: &Error) -> bool {
 
 /// The error for an object that exists, and that the service will neither delete nor replace.
 pub fn rejection(key: &str, error: &Error) -> StoreError {
-    let reason = shortened(&error.to_string());
+    let reason = short_reason(&error.to_string());
     StoreError::Immutable {
         key: key.to_owned(),
         detail: if reason.contains("AccessDenied") {
@@ -36,7 +36,10 @@ pub fn rejection(key: &str, error: &Error) -> StoreError {
 pub fn failure(key: &str, error: &Error) -> StoreError {
     let message = error.to_string();
     let denied = || {
-        let detail = format!("permission denied for the store's credentials: {}", shortened(&message));
+        let detail = format!(
+            "permission denied for the store's credentials: {}",
+            short_reason(&message)
+        );
         StoreError::unavailable(key, detail)
     };
 
@@ -56,18 +59,18 @@ pub fn failure(key: &str, error: &Error) -> StoreError {
         // The library gives the error of a listing no kind.
         _ if message.contains("403 Forbidden") || message.contains("401 Unauthorized") => denied(),
         _ if is_certificate_error(error) => {
-            let cure = "add caFile=PATH with the CA certificate to the store's URI, and use the host name in it";
-            StoreError::unavailable(key, format!("{}: {cure}", innermost(error)))
+            let advice = "add caFile=PATH with the CA certificate to the store's URI, and use the host name in it";
+            StoreError::unavailable(key, format!("{}: {advice}", innermost(error)))
         }
         _ => match innermost(error).to_string() {
-            cause if message.contains(&cause) => StoreError::unavailable(key, shortened(&message)),
-            cause => StoreError::unavailable(key, format!("{}: {}", shortened(&message), shortened(&cause))),
+            cause if message.contains(&cause) => StoreError::unavailable(key, short_reason(&message)),
+            cause => StoreError::unavailable(key, format!("{}: {}", short_reason(&message), short_reason(&cause))),
         },
     }
 }
 
-/// The reason in a service's error message, which is at its end; the beginning of the message if it has none.
-pub fn shortened(message: &str) -> String {
+/// The code and message in a service's XML error, or else the beginning of the whole text.
+pub fn short_reason(message: &str) -> String {
     let between = |name: &str| {
         let (_, rest) = message.split_once(&format!("<{name}>"))?;
         rest.split_once(&format!("</{name}>")).map(|(text, _)| text)

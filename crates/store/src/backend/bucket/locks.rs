@@ -11,7 +11,7 @@ use md5::{Digest, Md5};
 use object_store::signer::{HeaderName, HeaderValue, Method, SignedUrlOptions};
 use serde::Deserialize;
 
-use super::s3::{S3Bucket, needing};
+use super::s3::{S3Bucket, add_permission_hint};
 use super::versions::{Version, VersionListing};
 use crate::objects::StoreError;
 
@@ -59,9 +59,13 @@ struct Retention {
 impl S3Bucket {
     /// The bucket's default retention. [`StoreError::Refused`] if it has none.
     pub async fn lock_rule(&self) -> Result<LockRule, StoreError> {
-        let rule = match self.document::<Configuration>(None, &[("object-lock", "")]).await {
+        let rule = match self.get_xml::<Configuration>(None, &[("object-lock", "")]).await {
             Err(StoreError::NotFound(_)) => None,
-            found => found.map_err(needing("s3:GetBucketObjectLockConfiguration"))?.rule,
+            found => {
+                found
+                    .map_err(add_permission_hint("s3:GetBucketObjectLockConfiguration"))?
+                    .rule
+            }
         };
         let rule = rule.map(|rule| {
             let retention = rule.default_retention;
@@ -89,7 +93,7 @@ impl S3Bucket {
         }
     }
 
-    async fn retain(&self, version: &Version, wanted: &Retention) -> Result<(), StoreError> {
+    async fn extend_lock(&self, version: &Version, wanted: &Retention) -> Result<(), StoreError> {
         let query = [("retention", ""), ("versionId", version.version_id.as_str())];
         let key = &version.key;
         let until = wanted.retain_until_date;
@@ -99,7 +103,7 @@ impl S3Bucket {
         };
 
         // The version may be locked by an earlier rule, for longer or in the other mode.
-        match self.document::<Retention>(Some(key), &query).await {
+        match self.get_xml::<Retention>(Some(key), &query).await {
             Ok(held) if held.retain_until_date >= until => Ok(()),
             Ok(held) if held.mode != wanted.mode => self.put_retention(key, query, &held.mode, until).await,
             _ => Err(rejection),
@@ -126,7 +130,7 @@ impl S3Bucket {
         match self.send(Method::PUT, Some(key), &options, &body).await {
             // The version has expired since the listing. A scrub reports it if a backup needs it.
             Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
-            Err(error) => Err(needing("s3:PutObjectRetention")(error)),
+            Err(error) => Err(add_permission_hint("s3:PutObjectRetention")(error)),
         }
     }
 }
@@ -147,7 +151,8 @@ impl Extension {
                 return Ok(true);
             };
             let at = self.listing.at;
-            // All versions since the last deletion: after an overwrite, the one that a daemon wrote is not the current one.
+            // Lock all versions since the last deletion: if an intruder has overwritten an object, the daemon's version is an
+            // earlier one.
             for history in histories.into_values() {
                 let earlier = history.into_iter().filter(|version| version.last_modified <= at);
                 self.listed.extend(earlier.take_while(|version| version.size.is_some()));
@@ -157,7 +162,7 @@ impl Extension {
         let requests: Vec<_> = self
             .listed
             .iter()
-            .map(|version| self.listing.bucket.retain(version, &self.wanted))
+            .map(|version| self.listing.bucket.extend_lock(version, &self.wanted))
             .collect();
         stream::iter(requests)
             .buffer_unordered(AT_ONCE)

@@ -54,9 +54,13 @@ pub fn is_quota_error(answer: &str) -> bool {
 /// Whether the same request may get another answer than this error.
 pub fn is_transient(status: StatusCode, body: &str) -> bool {
     let has_code = |code: &&str| body.contains(&format!("<Code>{code}</Code>"));
-    let is_server_error = status.is_server_error() && !matches!(status.as_u16(), 501 | 505 | 507);
-    !is_quota_error(body)
-        && (is_server_error || matches!(status.as_u16(), 408 | 429) || TRANSIENT_CODES.iter().any(has_code))
+    let is_lasting = matches!(
+        status,
+        StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED | StatusCode::INSUFFICIENT_STORAGE
+    );
+    let is_server_error = status.is_server_error() && !is_lasting;
+    let is_busy = matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+    !is_quota_error(body) && (is_server_error || is_busy || TRANSIENT_CODES.iter().any(has_code))
 }
 
 /// Whether a request without a complete answer would fail in the same way again.
@@ -69,9 +73,15 @@ fn is_permanent(error: &HttpError) -> bool {
 #[derive(Debug)]
 pub struct Retrying(pub HttpClient);
 
+struct Attempt {
+    outcome: Result<HttpResponse, HttpError>,
+    /// Whether another attempt may do better.
+    is_retryable: bool,
+}
+
 impl Retrying {
-    /// One attempt, and whether another one may do better. It reads the whole answer, since that may end early.
-    async fn attempt(&self, request: HttpRequest) -> (Result<HttpResponse, HttpError>, bool) {
+    /// Sends the request once. It reads the whole answer, since that may end early.
+    async fn attempt(&self, request: HttpRequest) -> Attempt {
         // S3 reports the failure to join the parts of an upload in the body of a success.
         let may_hide_error = request.method() == Method::POST;
         let uri = request.uri().clone();
@@ -82,17 +92,22 @@ impl Retrying {
 
         match answered.await {
             Ok((mut head, body)) => {
+                // The library drops the field that says whether a listing has more pages, so `pages.rs` gets it by this mark.
                 if let Some(mark) = Truncated::of(uri.query().unwrap_or_default(), &body) {
                     head.extensions.insert(mark);
                 }
 
                 let may_be_error = may_hide_error || !head.status.is_success();
                 let is_retryable = may_be_error && is_transient(head.status, &String::from_utf8_lossy(&body));
-                (Ok(HttpResponse::from_parts(head, body.into())), is_retryable)
+                let outcome = Ok(HttpResponse::from_parts(head, body.into()));
+                Attempt { outcome, is_retryable }
             }
             Err(error) => {
                 let is_retryable = !is_permanent(&error);
-                (Err(error), is_retryable)
+                Attempt {
+                    outcome: Err(error),
+                    is_retryable,
+                }
             }
         }
     }
@@ -105,7 +120,7 @@ impl HttpService for Retrying {
         let mut first_failure = None;
         let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
-            let (outcome, is_retryable) = self.attempt(request.clone()).await;
+            let Attempt { outcome, is_retryable } = self.attempt(request.clone()).await;
             if !is_retryable {
                 return outcome;
             }
@@ -116,8 +131,9 @@ impl HttpService for Retrying {
 
             let status = outcome.ok().map(|answer| answer.status().as_u16());
             tracing::debug!(method = %request.method(), status, "repeating a request to a bucket");
-            // The nanoseconds differ between requests that have failed together.
-            tokio::time::sleep(pauses.after_failure(began.elapsed().subsec_nanos().into())).await;
+            // The nanoseconds serve as jitter, so that requests which have failed together are not repeated together.
+            let jitter = began.elapsed().subsec_nanos();
+            tokio::time::sleep(pauses.after_failure(jitter.into())).await;
         }
     }
 }

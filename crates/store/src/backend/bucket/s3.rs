@@ -12,7 +12,7 @@ use object_store::signer::{Method, SignedUrlOptions, Signer};
 use serde::de::DeserializeOwned;
 
 use super::client::innermost;
-use super::failure::{failure, shortened};
+use super::failure::{failure, short_reason};
 use super::retries::is_transient;
 use crate::objects::StoreError;
 
@@ -40,7 +40,7 @@ impl fmt::Debug for S3Bucket {
 
 impl S3Bucket {
     /// Reads an XML document about an object, or about the bucket.
-    pub(super) async fn document<T: DeserializeOwned>(
+    pub(super) async fn get_xml<T: DeserializeOwned>(
         &self,
         key: Option<&str>,
         query: &[(&str, &str)],
@@ -84,7 +84,7 @@ impl S3Bucket {
         }
 
         let answer = String::from_utf8_lossy(&answer);
-        let reason = shortened(&format!("{status} {answer}"));
+        let reason = short_reason(&format!("{status} {answer}"));
         Err(match status.as_u16() {
             404 if !reason.contains("NoSuchBucket") => StoreError::NotFound(name.to_owned()),
             _ if is_transient(status, &answer) => StoreError::unavailable(name, reason),
@@ -94,7 +94,7 @@ impl S3Bucket {
 }
 
 /// Adds the permission that a request needs to its rejection.
-pub(super) fn needing(permission: &str) -> impl Fn(StoreError) -> StoreError {
+pub(super) fn add_permission_hint(permission: &str) -> impl Fn(StoreError) -> StoreError {
     move |error| match error {
         StoreError::Refused { key, detail } => StoreError::refused(
             &key,

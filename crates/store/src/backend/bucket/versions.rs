@@ -1,6 +1,6 @@
 //! The versions of a bucket's objects, and which of them were current at a point in time.
 //!
-//! The write orders make every point in time look like a crash, which readers of a store handle.
+//! A store at an earlier time looks as if its writers had crashed then, which their order of writes makes safe to read.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use jiff::Timestamp;
 use object_store::signer::{Method, SignedUrlOptions, Url};
 use serde::Deserialize;
 
-use super::s3::{S3Bucket, needing};
+use super::s3::{S3Bucket, add_permission_hint};
 use crate::layout::listing::{queue_from, rank_in_queue};
 use crate::objects::{StoreError, check_key};
 
 /// The most versions that S3 returns for one request.
-const PAGE: u32 = 1000;
+const VERSIONS_PER_PAGE: u32 = 1000;
 /// Enough for all versions of one object: the object, its delete marker, and some of an intruder.
-const PROBE: u32 = 16;
+const VERSIONS_PER_PROBE: u32 = 16;
 
 /// One version of an object, or a delete marker.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -34,7 +34,7 @@ pub struct Version {
 /// The versions of each key, the newest first.
 pub type Histories = BTreeMap<String, Vec<Version>>;
 
-/// A response. Versions and delete markers alternate, and their order decides where a service gives whole seconds.
+/// A response. Versions and delete markers stay in one list, since only their order tells which is newer within one second.
 #[derive(Deserialize)]
 struct Page {
     #[serde(rename = "$value")]
@@ -65,7 +65,7 @@ impl Page {
         let mut next = Marker::default();
         let mut continues = false;
         let mut add = |version: Version| {
-            if let Some(key) = decoded(&version.key)
+            if let Some(key) = decode_key(&version.key)
                 .strip_prefix(prefix)
                 .filter(|key| check_key(key).is_ok())
             {
@@ -86,7 +86,7 @@ impl Page {
                 Element::Version(version) => add(version),
                 Element::DeleteMarker(marker) => add(Version { size: None, ..marker }),
                 Element::IsTruncated(is_truncated) => continues = is_truncated,
-                Element::NextKeyMarker(key) => next.key = decoded(&key),
+                Element::NextKeyMarker(key) => next.key = decode_key(&key),
                 Element::NextVersionIdMarker(version) => next.version = version,
                 Element::Other => {}
             }
@@ -96,19 +96,19 @@ impl Page {
 }
 
 /// Keys are listed encoded, since a control character in one of them would make the XML of the whole page invalid.
-fn decoded(key: &str) -> String {
+fn decode_key(key: &str) -> String {
     let url = Url::parse(&format!("s3:?key={key}")).ok();
     url.and_then(|url| Some(url.query_pairs().next()?.1.into_owned()))
         .unwrap_or_default()
 }
 
-fn current(history: &[Version], at: Timestamp) -> Option<&Version> {
+fn version_at(history: &[Version], at: Timestamp) -> Option<&Version> {
     history.iter().find(|version| version.last_modified <= at)
 }
 
 /// The directory and the rank of an object of a queue that had been deleted by `at`.
 fn deleted_from_queue(history: &[Version], at: Timestamp) -> Option<(&str, u32)> {
-    let version = current(history, at)?;
+    let version = version_at(history, at)?;
     let is_delete_marker = version.size.is_none();
     if is_delete_marker {
         rank_in_queue(&version.key)
@@ -119,8 +119,9 @@ fn deleted_from_queue(history: &[Version], at: Timestamp) -> Option<(&str, u32)>
 
 /// Lists versions page by page.
 ///
-/// A queue of the layout leaves millions of versions a month. Its objects are deleted oldest first, so a binary search finds the
-/// last one that had been deleted by `at`, and the listing continues there.
+/// A *queue* is a directory whose objects are deleted in the order of their *ranks*, such as oplog slices by their seconds. It
+/// leaves millions of versions a month. So a binary search finds the last object that had been deleted by `at`, and the listing
+/// continues there.
 pub struct VersionListing {
     pub(super) bucket: S3Bucket,
     prefix: String,
@@ -135,7 +136,7 @@ impl VersionListing {
     pub async fn next_page(&mut self) -> Result<Option<Histories>, StoreError> {
         let Some(from) = &self.next else { return Ok(None) };
         let mut histories = self.pending.clone();
-        let mut next = self.page(from, PAGE, &mut histories).await?;
+        let mut next = self.page(from, VERSIONS_PER_PAGE, &mut histories).await?;
         if next.as_ref().is_some_and(|next| next == from || next.key.is_empty()) {
             return Err(StoreError::refused(
                 &self.bucket.shown,
@@ -166,7 +167,8 @@ impl VersionListing {
         while beyond - deleted > 1 {
             let middle = deleted.midpoint(beyond);
             let mut found = Histories::new();
-            self.page(&self.marker(directory, middle), PROBE, &mut found).await?;
+            self.page(&self.marker(directory, middle), VERSIONS_PER_PROBE, &mut found)
+                .await?;
             let first_history = found.values().next();
             match first_history.and_then(|history| deleted_from_queue(history, self.at)) {
                 Some((within, rank)) if within == directory && rank >= middle => deleted = middle,
@@ -197,9 +199,9 @@ impl VersionListing {
 
         let page: Page = self
             .bucket
-            .document(None, &query)
+            .get_xml(None, &query)
             .await
-            .map_err(needing("s3:ListBucketVersions"))?;
+            .map_err(add_permission_hint("s3:ListBucketVersions"))?;
         Ok(page.add_to(into, &self.bucket.prefix))
     }
 }
@@ -213,8 +215,8 @@ struct Versioning {
 impl S3Bucket {
     /// Rejects a bucket that never had versioning. One in which it is suspended still has the versions from before.
     pub async fn require_versions(&self) -> Result<(), StoreError> {
-        let found = self.document(None, &[("versioning", "")]).await;
-        let Versioning { status } = found.map_err(needing("s3:GetBucketVersioning"))?;
+        let found = self.get_xml(None, &[("versioning", "")]).await;
+        let Versioning { status } = found.map_err(add_permission_hint("s3:GetBucketVersioning"))?;
         let detail = "the bucket has no versioning, so it has not kept what was deleted or overwritten";
         status.map(drop).ok_or_else(|| StoreError::refused(&self.shown, detail))
     }
@@ -234,7 +236,7 @@ impl S3Bucket {
     pub async fn read(&self, version: &Version) -> Result<Bytes, StoreError> {
         let options = SignedUrlOptions::new().with_query([("versionId", &version.version_id)]);
         let read = self.send(Method::GET, Some(&version.key), &options, "").await;
-        read.map_err(needing("s3:GetObjectVersion"))
+        read.map_err(add_permission_hint("s3:GetObjectVersion"))
     }
 
     /// The version and the length of each object that existed at a time.
@@ -244,7 +246,7 @@ impl S3Bucket {
         let mut objects = BTreeMap::new();
         while let Some(histories) = listing.next_page().await? {
             objects.extend(histories.into_iter().filter_map(|(key, history)| {
-                let version = current(&history, at)?;
+                let version = version_at(&history, at)?;
                 Some((key, (version.version_id.clone(), version.size?)))
             }));
         }
@@ -285,8 +287,9 @@ mod tests {
             (next.key.as_str(), next.version.as_str(), histories.len()),
             ("p/read me\u{1}", "note", 1)
         );
-        let at =
-            |second| current(&histories["a"], Timestamp::constant(second, 0)).map(|v| (v.version_id.as_str(), v.size));
+        let at = |second| {
+            version_at(&histories["a"], Timestamp::constant(second, 0)).map(|v| (v.version_id.as_str(), v.size))
+        };
         assert_eq!(
             [1, 2, 3].map(at),
             [None, Some(("deleted", None)), Some(("again", Some(0)))]

@@ -20,11 +20,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::leftovers::Scratch;
-use crate::backend::read_only::rejected;
+use crate::backend::read_only::read_only_error;
 use crate::objects::{ObjectMeta, Put, StoreError, check_key, check_range};
 
-/// The file with the keys of objects whose fsync failed, one on each line. It needs no fsync of its own: once the kernel has
-/// lost it, the kernel shows only durable objects too.
+/// The file with the keys of objects whose fsync failed, one on each line. It needs no fsync of its own: only a reboot loses it,
+/// and after a reboot every object that can be read is durable.
 const IN_DOUBT: &str = ".in-doubt";
 
 /// Writes all bytes to a new file.
@@ -156,7 +156,7 @@ impl Disk {
     /// See [`crate::objects::Objects::put_new`].
     pub fn put_new(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<Put, StoreError> {
         let target = self.root.join(key);
-        let directory = self.open_directory(key, &self.directory_of(key, &target)?)?;
+        let directory = self.open_directory(key, &self.ensure_directory(key, &target)?)?;
 
         let put = if self.is_object(key, &target)? {
             Put::Exists
@@ -181,7 +181,7 @@ impl Disk {
     /// See [`crate::objects::Objects::put`].
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let target = self.root.join(key);
-        let directory = self.open_directory(key, &self.directory_of(key, &target)?)?;
+        let directory = self.open_directory(key, &self.ensure_directory(key, &target)?)?;
         let temporary = self.write_temporary(key, bytes, File::write_all)?;
         if let Err(error) = fs::rename(&temporary, &target) {
             let _ = fs::remove_file(&temporary);
@@ -260,7 +260,8 @@ impl Disk {
 
                 // Names that begin with a dot are no objects. Of the others, visit only those that can lead to the
                 // prefix.
-                if check_key(&key).is_err() || !(key.starts_with(prefix) || prefix.starts_with(&format!("{key}/"))) {
+                let may_match = key.starts_with(prefix) || prefix.starts_with(&format!("{key}/"));
+                if check_key(&key).is_err() || !may_match {
                     continue;
                 }
                 if entry.file_type().map_err(failed)?.is_dir() {
@@ -293,7 +294,7 @@ impl Disk {
     }
 
     fn write_temporary(&self, key: &str, bytes: &[u8], write: WriteAll) -> Result<PathBuf, StoreError> {
-        let scratch = self.scratch.as_ref().ok_or_else(|| rejected(key))?;
+        let scratch = self.scratch.as_ref().ok_or_else(|| read_only_error(key))?;
         let written = match self.write_scratch(scratch, bytes, write) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 tracing::warn!("another program removed the store's directory for temporary files; creating it again");
@@ -325,7 +326,7 @@ impl Disk {
     }
 
     /// The directory of an object; it is created if needed, and its own directory entry is made durable.
-    fn directory_of(&self, key: &str, target: &Path) -> Result<PathBuf, StoreError> {
+    fn ensure_directory(&self, key: &str, target: &Path) -> Result<PathBuf, StoreError> {
         let directory = target.parent().unwrap_or(&self.root).to_owned();
         self.make_durable(key, &directory)?;
         Ok(directory)

@@ -1,5 +1,5 @@
-//! Reports a directory store as full before its file system is. The control state is there too by default, and making room needs
-//! both that and a few writes.
+//! Reports a directory store as full before its file system is. By default the control state is on the same file system, and
+//! freeing space needs both a working control state and a few writes to the store.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

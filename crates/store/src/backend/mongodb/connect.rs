@@ -91,7 +91,7 @@ pub(super) async fn client(
     let create = |options| std::future::ready(headwater_mongo::client(options)).boxed();
     let Connection { client, pinned } = route::connect(&options, &create).await.map_err(|error| match error {
         ConnectError::Unusable(message) => refused(&shown, message),
-        ConnectError::Unreachable(error) => failure::of(&shown, &error),
+        ConnectError::Unreachable(error) => failure::store_error(&shown, &error),
     })?;
 
     // A store on one member of several would fail at the next election.
@@ -110,8 +110,8 @@ async fn connect_and_prepare(
 ) -> Result<(MongodbObjects, BackingSet), StoreError> {
     let shown = redact::uri(&config.connection);
     let (opened, seeds) = client(config, password, host).await?;
-    let hello = failure::retried(|| opened.database.run_command(doc! { "hello": 1 })).await;
-    let hello = hello.map_err(|error| failure::of(&shown, &error))?;
+    let hello = failure::retry(|| opened.database.run_command(doc! { "hello": 1 })).await;
+    let hello = hello.map_err(|error| failure::store_error(&shown, &error))?;
     let mut set = backing_set(&hello).map_err(|detail| refused(&shown, detail))?;
     // Also include the names by which this daemon reaches them.
     set.hosts.extend(seeds);
@@ -124,9 +124,9 @@ async fn connect_and_prepare(
         .keys(doc! { "_id": 1, "size": 1 })
         .options(IndexOptions::builder().name(LISTING.to_owned()).build())
         .build();
-    failure::retried(|| opened.objects.create_index(listing.clone()))
+    failure::retry(|| opened.objects.create_index(listing.clone()))
         .await
-        .map_err(|error| failure::of(&shown, &error))?;
+        .map_err(|error| failure::store_error(&shown, &error))?;
 
     // Created now, because older servers create no collection within a transaction. The content of chunks is compressed
     // already.
@@ -136,8 +136,8 @@ async fn connect_and_prepare(
             let create = opened.database.create_collection(name);
             create.optional(engine.clone(), |create, engine| create.storage_engine(engine))
         };
-        match failure::retried(create).await {
-            Err(error) if !failure::exists_already(&error) => return Err(failure::of(&shown, &error)),
+        match failure::retry(create).await {
+            Err(error) if !failure::exists_already(&error) => return Err(failure::store_error(&shown, &error)),
             _ => {}
         }
     }

@@ -50,7 +50,7 @@ pub fn is_transient(error: &Error) -> bool {
 
 /// Runs an idempotent command until no election interrupts it. The driver retries neither DDL commands, nor generic
 /// commands, nor deletes of many documents.
-pub async fn retried<T, F>(command: impl Fn() -> F) -> Result<T, Error>
+pub async fn retry<T, F>(command: impl Fn() -> F) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,
 {
@@ -65,7 +65,7 @@ where
 }
 
 /// The error for callers of the store.
-pub fn of(key: &str, error: &Error) -> StoreError {
+pub fn store_error(key: &str, error: &Error) -> StoreError {
     if codes(error).iter().any(|code| FULL.contains(code)) {
         return StoreError::Full(key.to_owned());
     }

@@ -20,7 +20,7 @@ impl MongodbObjects {
 
     async fn remove_leftovers_made_before(&self, before_ms: u64) -> Result<(), StoreError> {
         const KEY: &str = "unfinished writes";
-        let failed = |error: mongodb::error::Error| failure::of(KEY, &error);
+        let failed = |error: mongodb::error::Error| failure::store_error(KEY, &error);
         let entries = self.pending.find(doc! {}).await.map_err(failed)?;
         let entries: Vec<RawDocumentBuf> = entries.try_collect().await.map_err(failed)?;
 

@@ -39,6 +39,7 @@ pub(super) fn binary(bytes: &[u8]) -> Binary {
 impl MongodbObjects {
     /// Reads a part of an object, or all of it.
     pub(super) async fn read(&self, key: &str, part: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        // A range is tried with the cheaper read concern first. Only `Everything` proves that an object does not exist.
         let mut read_concern = match part {
             Some(_) => ReadConcern::Committed,
             None => ReadConcern::Everything,
@@ -61,7 +62,7 @@ impl MongodbObjects {
                     if let Some(bytes) = self.read_blob(key, blob, range, found.size).await? {
                         return Ok(bytes);
                     }
-                    self.must_be_replaced(key, blob).await?;
+                    self.require_replaced(key, blob).await?;
                     read_concern = ReadConcern::Everything;
                 }
             }
@@ -156,18 +157,24 @@ impl MongodbObjects {
         let chunk_bytes = CHUNK_BYTES as u64;
         let first = (range.start / chunk_bytes) as u32;
         let last = ((range.end - 1) / chunk_bytes) as u32;
-        let parts = (first..=last).step_by(CHUNKS_PER_READ as usize).map(|part| {
-            let until = last.min(part + CHUNKS_PER_READ - 1);
-            async move { Ok::<_, StoreError>((part, until, self.chunks(key, blob, part..=until).await?)) }
+        let batches = (first..=last).step_by(CHUNKS_PER_READ as usize).map(|first_of_batch| {
+            let last_of_batch = last.min(first_of_batch + CHUNKS_PER_READ - 1);
+            async move {
+                Ok::<_, StoreError>((
+                    first_of_batch,
+                    last_of_batch,
+                    self.chunks(key, blob, first_of_batch..=last_of_batch).await?,
+                ))
+            }
         });
-        let mut parts = stream::iter(parts).buffered(READS_AT_ONCE);
+        let mut batches = stream::iter(batches).buffered(READS_AT_ONCE);
 
         let mut bytes = BytesMut::with_capacity((range.end - range.start) as usize);
-        while let Some((part, until, found)) = parts.try_next().await? {
-            if found.len() as u64 != u64::from(until - part) + 1 {
+        while let Some((first_of_batch, last_of_batch, found)) = batches.try_next().await? {
+            if found.len() as u64 != u64::from(last_of_batch - first_of_batch) + 1 {
                 return Ok(None);
             }
-            for (number, document) in (part..).zip(&found) {
+            for (number, document) in (first_of_batch..).zip(&found) {
                 let chunk_start = u64::from(number) * chunk_bytes;
                 let expected_len = chunk_bytes.min(size - chunk_start);
                 let data = document.get_binary("d").map_or(&[][..], |d| d.bytes);
@@ -202,7 +209,7 @@ impl MongodbObjects {
     }
 
     /// After a chunk was missing: fails unless the object has been replaced or removed meanwhile.
-    async fn must_be_replaced(&self, key: &str, blob: BlobId) -> Result<(), StoreError> {
+    async fn require_replaced(&self, key: &str, blob: BlobId) -> Result<(), StoreError> {
         match self.current_blob(key).await? {
             Some(current) if current == blob => Err(StoreError::damaged(key, "some of its chunks are missing")),
             _ => Ok(()),
@@ -216,8 +223,8 @@ impl MongodbObjects {
         command: Document,
         read_concern: ReadConcern,
     ) -> Result<Vec<RawDocumentBuf>, StoreError> {
-        let found = failure::retried(|| self.command_once(command.clone(), read_concern)).await;
-        found.map_err(|error| failure::of(key, &error))
+        let found = failure::retry(|| self.command_once(command.clone(), read_concern)).await;
+        found.map_err(|error| failure::store_error(key, &error))
     }
 
     async fn command_once(

@@ -58,14 +58,14 @@ impl MongodbObjects {
                 return Ok(written);
             }
         }
-        Err(contended(key))
+        Err(contention_error(key))
     }
 
     async fn insert_inline(&self, key: &str, bytes: &Bytes) -> Result<Put, StoreError> {
         match self.objects.insert_one(inline_document(key, bytes)).await {
             Ok(_) => Ok(Put::Created),
             Err(error) if failure::is_taken(&error) => Ok(Put::Exists),
-            Err(error) => Err(failure::of(key, &error)),
+            Err(error) => Err(failure::store_error(key, &error)),
         }
     }
 
@@ -77,7 +77,7 @@ impl MongodbObjects {
         let blob = self.write_chunks(key, bytes).await?;
         let object = chunked_document(key, bytes.len(), blob);
 
-        let mut last_error = contended(key);
+        let mut last_error = contention_error(key);
         for _ in 0..ATTEMPTS {
             let mut session = self.session(key).await?;
             let inserted = async {
@@ -115,7 +115,7 @@ impl MongodbObjects {
             match replaced {
                 Ok(_) => return Ok(()),
                 Err(error) if failure::is_taken(&error) => {}
-                Err(error) => return Err(failure::of(key, &error)),
+                Err(error) => return Err(failure::store_error(key, &error)),
             }
             return self.exchange(key, Some(inline_document(key, bytes)), None).await;
         }
@@ -131,7 +131,7 @@ impl MongodbObjects {
             .objects
             .delete_one(if_inline)
             .await
-            .map_err(|error| failure::of(key, &error))?;
+            .map_err(|error| failure::store_error(key, &error))?;
         if deleted.deleted_count > 0 || !self.exists(key).await? {
             return Ok(());
         }
@@ -143,7 +143,7 @@ impl MongodbObjects {
     /// Replaces the object of a key by `new`, or removes it. The chunks of the old object are added to `pending`, and
     /// those of the new one are removed from it.
     async fn exchange(&self, key: &str, new: Option<RawDocumentBuf>, blob: Option<BlobId>) -> Result<(), StoreError> {
-        let mut last_error = contended(key);
+        let mut last_error = contention_error(key);
         for _ in 0..ATTEMPTS {
             let old = self.current_blob(key).await?;
             if blob.is_some() && old == blob {
@@ -204,14 +204,14 @@ impl MongodbObjects {
         commit(session).await
     }
 
-    /// Waits if a retry may succeed, and returns what to report if none does. Otherwise it fails.
+    /// After a transient error, pauses and returns `Ok` with the error to report if no retry succeeds. Any other error is `Err`.
     async fn pause_if_transient(&self, key: &str, error: TransactionError) -> Result<StoreError, StoreError> {
         match error {
             TransactionError::Driver(error) if failure::is_transient(&error) => {
                 tokio::time::sleep(PAUSE).await;
-                Ok(failure::of(key, &error))
+                Ok(failure::store_error(key, &error))
             }
-            TransactionError::Driver(error) => Err(failure::of(key, &error)),
+            TransactionError::Driver(error) => Err(failure::store_error(key, &error)),
             TransactionError::Conflict => Err(StoreError::unavailable(
                 key,
                 "the write took too long and was stopped; try again",
@@ -223,7 +223,7 @@ impl MongodbObjects {
         self.client
             .start_session()
             .await
-            .map_err(|error| failure::of(key, &error))
+            .map_err(|error| failure::store_error(key, &error))
     }
 
     /// Removes the entry of chunks from `pending`, within a transaction.
@@ -242,7 +242,7 @@ impl MongodbObjects {
         self.pending
             .insert_one(entry)
             .await
-            .map_err(|error| failure::of(key, &error))?;
+            .map_err(|error| failure::store_error(key, &error))?;
 
         let mut inserts = Vec::new();
         let mut rest = bytes.clone();
@@ -255,14 +255,14 @@ impl MongodbObjects {
         let inserted = stream::iter(inserts)
             .buffer_unordered(INSERTS_AT_ONCE)
             .try_collect::<()>();
-        inserted.await.map_err(|error| failure::of(key, &error))?;
+        inserted.await.map_err(|error| failure::store_error(key, &error))?;
         Ok(blob)
     }
 
     /// Removes chunks that no object refers to, and then their entry. If there is no entry, an object refers to them
     /// since the caller looked, or they are gone already.
     pub(super) async fn drop_chunks(&self, key: &str, blob: BlobId) -> Result<(), StoreError> {
-        let failed = |error: Error| failure::of(key, &error);
+        let failed = |error: Error| failure::store_error(key, &error);
         let entry = doc! { "_id": binary(&blob.0) };
         let ids = doc! { "$gte": binary(&blob.chunk(0)), "$lte": binary(&blob.chunk(u32::MAX)) };
 
@@ -274,7 +274,7 @@ impl MongodbObjects {
         }
 
         let delete = || self.chunks.delete_many(doc! { "_id": &ids });
-        failure::retried(delete).await.map_err(failed)?;
+        failure::retry(delete).await.map_err(failed)?;
         self.pending.delete_one(entry).await.map(drop).map_err(failed)
     }
 }
@@ -302,6 +302,6 @@ async fn commit(session: &mut ClientSession) -> Result<(), TransactionError> {
     Ok(session.commit_transaction().await?)
 }
 
-fn contended(key: &str) -> StoreError {
+fn contention_error(key: &str) -> StoreError {
     StoreError::unavailable(key, "other processes keep writing and removing it")
 }
