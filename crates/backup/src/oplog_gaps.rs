@@ -1,4 +1,4 @@
-//! Plans which oplog behind a hold is deleted, in the primary store and in copies.
+//! Plans which oplog between a hold and the point-in-time window is deleted, in the primary store and in copies.
 
 use headwater_cluster::{State, sharding};
 use headwater_model::{Optime, ReplicaSetId, Ts};

@@ -72,7 +72,7 @@ pub struct ReplicaSetContext {
     pub ctx: NodeContext,
     /// Blocks and images, and access to the stores of every incarnation.
     pub repository: Repository,
-    /// Where readers turn if that is damaged.
+    /// Where readers turn if the repository is damaged.
     pub copies: Arc<SecondCopies>,
     /// The live status, in memory only.
     pub live_status: LiveStatus,
@@ -133,7 +133,7 @@ impl ReplicaSetContext {
                     repository.blocks().load_lost_blocks(object).await?;
                 }
             }
-            Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, Some(epoch))))
+            Ok(Arc::new(ReplicaSetContext::new(ctx, id, repository, Some(epoch))))
         })
     }
 
@@ -141,10 +141,10 @@ impl ReplicaSetContext {
     pub async fn open_to_read(ctx: NodeContext, id: ReplicaSetId) -> Result<Arc<ReplicaSetContext>, StoreError> {
         let location = Location::of(&ctx.control.state(), &id)?;
         let repository = location.reader_in(&ctx, &ctx.objects, None).await?;
-        Ok(Arc::new(ReplicaSetContext::with(ctx, id, repository, None)))
+        Ok(Arc::new(ReplicaSetContext::new(ctx, id, repository, None)))
     }
 
-    fn with(ctx: NodeContext, id: ReplicaSetId, repository: Repository, epoch: Option<Epoch>) -> ReplicaSetContext {
+    fn new(ctx: NodeContext, id: ReplicaSetId, repository: Repository, epoch: Option<Epoch>) -> ReplicaSetContext {
         ReplicaSetContext {
             copies: SecondCopies::new(ctx.clone(), id.clone(), epoch.is_some()),
             id,
@@ -204,7 +204,7 @@ impl ReplicaSetContext {
         }
     }
 
-    /// A gauge by the blocks that were made durable and read.
+    /// A gauge that takes blocks made durable for achievements, and blocks read for activity.
     pub fn block_gauge(&self) -> Gauge {
         let blocks = self.repository.blocks().clone();
         Box::new(move || {
@@ -239,7 +239,7 @@ impl ReplicaSetContext {
 
     async fn open_oplog(&self, incarnation: Incarnation) -> Result<Arc<OplogStore>, StoreError> {
         let oplog = self.repository.oplog(incarnation).await?;
-        Ok(self.copies.behind_oplog(oplog, incarnation))
+        Ok(self.copies.oplog_with_fallback(oplog, incarnation))
     }
 
     /// The oplog of an incarnation for a reader, also if its end is damaged.

@@ -4,7 +4,7 @@ use headwater_cluster::Restore;
 use headwater_protocol::admin::RestoreRequest;
 use serde::Deserialize;
 
-/// Whether a client fetches a restore. One whose request cannot be read is ended by the actor for restores.
+/// Whether a client fetches a restore as a stream. `false` if its request cannot be read: the Restore actor ends such a one.
 pub fn is_streamed(restore: &Restore) -> bool {
     #[derive(Deserialize)]
     struct Stored {

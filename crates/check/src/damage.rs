@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use headwater_backup::replica_set::ReplicaSetContext;
 use headwater_backup::replica_set::blocks::manifest;
-use headwater_backup::tasks::groom::remove_known;
+use headwater_backup::tasks::groom::delete_condemned;
 use headwater_backup::tasks::window_images;
 use headwater_cluster::integrity::{CheckKind, CheckProgress, Damage, DamageKind};
 use headwater_cluster::{Command, Restore, RestoreState, checkpoints};
@@ -208,7 +208,7 @@ async fn remove(set: &Arc<ReplicaSetContext>, pack: &str) -> Result<(), WorkErro
         packs: packs.clone(),
     };
     submit(&set.ctx.control, condemn).await?;
-    remove_known(set, &record, &packs).await
+    delete_condemned(set, &record, &packs).await
 }
 
 /// Records that an object is whole, or no longer needed.

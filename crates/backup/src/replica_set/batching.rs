@@ -20,10 +20,10 @@ const BEFORE_SNAPSHOT_MS: i64 = 1000 * limits::PRESENT_WAIT_SECONDS as i64;
 pub fn longest(ctx: &NodeContext, set: &ReplicaSetId) -> Batching {
     // All incarnations are in the same store.
     let oplog = layout::oplog::directory(&layout::prefix(set), Incarnation(1));
-    of_settings(&ctx.tuning, ctx.objects.bills_requests(&oplog))
+    from_settings(&ctx.tuning, ctx.objects.bills_requests(&oplog))
 }
 
-fn of_settings(tuning: &Tuning, is_billed: bool) -> Batching {
+fn from_settings(tuning: &Tuning, is_billed: bool) -> Batching {
     let without_alert_s = tuning.thresholds.oplog_behind_s.saturating_sub(LAG_BEYOND_WAIT_SECONDS);
     let noops_ms = NOOP_WAIT_MS.min(without_alert_s.saturating_mul(1000));
     let long_interval_ms = tuning
@@ -36,7 +36,7 @@ fn of_settings(tuning: &Tuning, is_billed: bool) -> Batching {
     }
 }
 
-/// The lag from which a backup is behind, in seconds. The lag that `store.oplogInterval` asks for is no fault.
+/// The lag from which a backup is behind, in seconds. It allows for the lag that `store.oplogInterval` causes on purpose.
 pub fn behind_s(tuning: &Tuning) -> u64 {
     let chosen_s = tuning
         .oplog_interval_ms
@@ -48,7 +48,8 @@ impl ReplicaSetContext {
     /// What the reply to a poll allows.
     pub(super) fn batching(&self, state: &State, record: &ReplicaSet) -> Batching {
         let soon_ms = self.ctx.now_ms() + BEFORE_SNAPSHOT_MS;
-        // Holds and restores to `latest` do not wait for an agent with a fault, although its tail may go on.
+        // Holds and restores to `latest` do not wait for an agent that reports a fault. It may still read the oplog, so it must
+        // not hold any entries back.
         let has_fault = self.live_status.last_report().fault.is_some();
         let needs_entries = has_fault
             || record.phase != Phase::Complete
@@ -71,9 +72,9 @@ mod tests {
     #[test]
     fn by_default_only_noops_wait_and_only_where_requests_are_billed() {
         let tuning = Tuning::default();
-        assert!(of_settings(&tuning, false).is_off());
+        assert!(from_settings(&tuning, false).is_off());
         assert_eq!(
-            of_settings(&tuning, true),
+            from_settings(&tuning, true),
             Batching {
                 entries_ms: 0,
                 noops_ms: 55_000
@@ -85,11 +86,11 @@ mod tests {
     fn waiting_raises_no_alert() {
         let mut tuning = Tuning::default();
         tuning.thresholds.oplog_behind_s = 60;
-        assert_eq!(of_settings(&tuning, true).noops_ms, 25_000);
+        assert_eq!(from_settings(&tuning, true).noops_ms, 25_000);
         assert_eq!(behind_s(&tuning), 60);
 
         tuning.oplog_interval_ms = Some(60_000);
-        assert_eq!(of_settings(&tuning, false).entries_ms, 60_000);
+        assert_eq!(from_settings(&tuning, false).entries_ms, 60_000);
         assert_eq!(behind_s(&tuning), 95);
     }
 }

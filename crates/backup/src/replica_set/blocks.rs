@@ -27,7 +27,7 @@ pub fn reference(name: String, image: &Image) -> ImageRef {
 
 /// The blockstore of a replica set. It reads a damaged block from a copy.
 pub fn blocks(set: &ReplicaSetContext) -> Arc<dyn Blocks> {
-    set.copies.behind_blocks(set.repository.blocks().clone())
+    set.copies.blocks_with_fallback(set.repository.blocks().clone())
 }
 
 /// Reads the manifest of an image that the control state names, from a copy if it is damaged.

@@ -33,9 +33,9 @@ impl ReplicaSetContext {
     }
 
     /// Takes the agent's report that it has written a no-op entry.
-    pub(crate) async fn noop_written(&self, entry: NoopEntry) -> Result<(), RequestError> {
+    pub(crate) async fn record_noop(&self, entry: NoopEntry) -> Result<(), RequestError> {
         let (state, record) = self.record()?;
-        // With the greatest tip this finds only an entry whose position is not recorded yet.
+        // With `Ts::MAX` as the tip, a no-op is wanted only if its position is not recorded yet. So a repeated report is ignored.
         let wanted = checkpoints::wanted_noop(&state, &self.id, Ts::MAX);
         if wanted.is_none_or(|wanted| wanted.checkpoint != entry.checkpoint || wanted.attempt != entry.attempt) {
             return Ok(());

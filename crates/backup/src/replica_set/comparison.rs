@@ -1,5 +1,5 @@
-//! The orders to the agent of the task that compares the backup with its source. One task compares at a time, and waits for
-//! each answer, so an order replaces the one before.
+//! Passes the reads of a comparison with the source to the agent, as *orders*, and collects the answers. One task compares at a
+//! time and waits for each answer, so there is at most one open order.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use tokio::sync::watch;
 
 /// An order to the agent, and what has arrived for it.
 #[derive(Debug)]
-struct Open {
+struct OpenOrder {
     number: u64,
     documents: Vec<Bytes>,
     bytes: usize,
     outcome: watch::Sender<CompareOutcome>,
 }
 
-impl Open {
+impl OpenOrder {
     fn is_awaited(&self) -> bool {
         !self.outcome.is_closed() && *self.outcome.borrow() == CompareOutcome::Reading
     }
@@ -27,15 +27,15 @@ impl Open {
 /// The open order to the agent.
 #[derive(Debug)]
 pub struct SourceReads {
-    open: Mutex<Option<Open>>,
+    open: Mutex<Option<OpenOrder>>,
     /// Where the replies to the agent's polls find it.
     published: watch::Sender<Option<CompareOrder>>,
 }
 
 /// Withdraws the order, also if its task is interrupted.
-struct Published<'a>(&'a SourceReads);
+struct WithdrawOnDrop<'a>(&'a SourceReads);
 
-impl Drop for Published<'_> {
+impl Drop for WithdrawOnDrop<'_> {
     fn drop(&mut self) {
         *self.0.open.lock() = None;
         self.0.published.send_replace(None);
@@ -55,14 +55,14 @@ impl SourceReads {
     /// `None` if no agent reports on it for `patience`.
     pub async fn ask(&self, order: CompareOrder, patience: Duration) -> Option<(CompareOutcome, Vec<Bytes>)> {
         let (outcome, mut reports) = watch::channel(CompareOutcome::Reading);
-        *self.open.lock() = Some(Open {
+        *self.open.lock() = Some(OpenOrder {
             number: order.number,
             documents: Vec::new(),
             bytes: 0,
             outcome,
         });
         self.published.send_replace(Some(order));
-        let _until_answered = Published(self);
+        let _until_answered = WithdrawOnDrop(self);
 
         while let Ok(Ok(())) = tokio::time::timeout(patience, reports.changed()).await {
             let outcome = reports.borrow_and_update().clone();
@@ -74,7 +74,7 @@ impl SourceReads {
     }
 
     /// Changes the open order, if it has this number.
-    fn answer(&self, number: u64, change: impl FnOnce(&mut Open)) {
+    fn update_order(&self, number: u64, change: impl FnOnce(&mut OpenOrder)) {
         let mut open = self.open.lock();
         if let Some(open) = open.as_mut().filter(|open| open.number == number && open.is_awaited()) {
             change(open);
@@ -83,7 +83,7 @@ impl SourceReads {
 
     /// Keeps documents that the agent has sent, if they belong to the open order.
     pub fn receive(&self, number: u64, documents: &[Bytes]) {
-        self.answer(number, |open| {
+        self.update_order(number, |open| {
             open.bytes += documents.iter().map(Bytes::len).sum::<usize>();
             open.documents.extend_from_slice(documents);
             if open.bytes > limits::COMPARED_ANSWER_MAX_BYTES {
@@ -96,7 +96,7 @@ impl SourceReads {
 
     /// Hands the agent's report to the task that waits for it.
     pub fn report(&self, report: CompareReport) {
-        self.answer(report.number, |open| _ = open.outcome.send_replace(report.outcome));
+        self.update_order(report.number, |open| _ = open.outcome.send_replace(report.outcome));
     }
 }
 

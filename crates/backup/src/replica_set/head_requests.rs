@@ -14,7 +14,7 @@ pub struct WrittenImage {
     /// Bytes of blocks that were stored since the last snapshot, up to the size of its data.
     pub stored_bytes: u64,
     /// Keeps the groom from deleting the image as unreferenced. Hold it until the image is published, or will not be.
-    pub unsettled: OwnedRwLockReadGuard<()>,
+    pub groom_guard: OwnedRwLockReadGuard<()>,
 }
 
 /// A request for an image.

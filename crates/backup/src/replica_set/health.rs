@@ -21,7 +21,7 @@ const FOUND_WITHIN: Duration = Duration::from_secs(10);
 pub const REPORTS_WITHIN: Duration = Duration::from_secs(5);
 /// Work that has failed for less than this usually recovers by itself.
 const HINDERED_FOR: Duration = Duration::from_secs(60);
-/// The lag from which a backup counts as behind at the latest, in seconds. A burst of writes at the source is stored within less.
+/// A backup counts as behind from this lag on, in seconds, even if its alert opens later. A burst of writes causes less lag.
 const BEHIND_S: u64 = 300;
 
 /// What the owner of a replica set knows of its backup. Spans are measured by this node's monotonic clock, so the
@@ -104,7 +104,7 @@ impl HealthInputs<'_> {
             return found;
         }
 
-        found.extend(self.of_source());
+        found.extend(self.source_problem());
         if let Some(lag) = self.lag_s()
             && self.is_complete
             && lag >= self.behind_s.min(BEHIND_S)
@@ -125,30 +125,10 @@ impl HealthInputs<'_> {
     }
 
     /// What keeps an agent from reading the source.
-    fn of_source(&self) -> Option<Problem> {
+    fn source_problem(&self) -> Option<Problem> {
         let report = self.report;
-        // Before the first report of an agent, the silence counts from the start of this daemon, or from the start of
-        // an alert that is open.
-        let heard = report.received.unwrap_or(self.owned);
-        let longest = report.received.map_or(FOUND_WITHIN, |_| SILENT);
-        if self.silence(heard) >= longest {
-            let known = self.open.iter().find(|open| open.state == BackupState::NoAgent);
-            if let Some(restarted) = self.restarted
-                && self.silence(restarted) < FOUND_WITHIN
-            {
-                let reason = "the backup has just been restarted, and an agent needs a few seconds to notice";
-                let since_ms = known
-                    .and_then(|known| known.since_ms)
-                    .unwrap_or(self.wall_clock_ms(restarted));
-                return Some(Problem::new(BackupState::NoAgent, Some(since_ms), reason.to_owned()));
-            }
-
-            let known_ms = if report.received.is_none() {
-                known.and_then(|known| known.since_ms)
-            } else {
-                None
-            };
-            return Some(no_agent(self.host, known_ms.unwrap_or(self.wall_clock_ms(heard))));
+        if let Some(problem) = self.missing_agent() {
+            return Some(problem);
         }
 
         let fault_ms = report.fault_since.map(|since| self.wall_clock_ms(since));
@@ -180,6 +160,35 @@ impl HealthInputs<'_> {
             Some(since_ms.min(self.now_ms)),
             reason,
         ))
+    }
+
+    /// The problem that no agent reports, if that has lasted long enough.
+    fn missing_agent(&self) -> Option<Problem> {
+        // Before the first report of an agent, the silence counts from when this daemon became the owner.
+        let (heard, allowed_silence) = match self.report.received {
+            Some(received) => (received, SILENT),
+            None => (self.owned, FOUND_WITHIN),
+        };
+        if self.silence(heard) < allowed_silence {
+            return None;
+        }
+
+        let alert = self.open.iter().find(|open| open.state == BackupState::NoAgent);
+        let alert_since_ms = alert.and_then(|alert| alert.since_ms);
+        if let Some(restarted) = self.restarted
+            && self.silence(restarted) < FOUND_WITHIN
+        {
+            let reason = "the backup has just been restarted, and an agent needs a few seconds to notice";
+            let since_ms = alert_since_ms.unwrap_or(self.wall_clock_ms(restarted));
+            return Some(Problem::new(BackupState::NoAgent, Some(since_ms), reason.to_owned()));
+        }
+
+        // Without any report, an open alert knows better when the silence began.
+        let since_ms = match alert_since_ms {
+            Some(since_ms) if self.report.received.is_none() => since_ms,
+            _ => self.wall_clock_ms(heard),
+        };
+        Some(no_agent(self.host, since_ms))
     }
 }
 

@@ -53,7 +53,7 @@ impl ReplicaSetContext {
         losses.map(|hold| hold.at).filter(is_near).max()
     }
 
-    /// Where a search for the oldest open loss of the deployment begins, of those from a position on.
+    /// Where to begin the search for the deployment's oldest open loss. Losses before `from` are ignored.
     pub fn search_for_loss(&self, from: Ts) -> Option<Ts> {
         let state = self.ctx.control.state();
         let losses = holds::losses(&state, self.id.deployment()).filter(|(_, hold)| hold.at >= from);

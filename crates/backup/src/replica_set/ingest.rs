@@ -50,7 +50,7 @@ impl ReplicaSetContext {
             return Err(RequestError::new(RequestErrorKind::Stale, message));
         }
 
-        self.live_status.opened(request.shard);
+        self.live_status.set_shard(request.shard);
         let stores = self.stores(record.incarnation).await?;
         let begun = stores.sync.begun().await?;
         let includes =
@@ -71,7 +71,7 @@ impl ReplicaSetContext {
         if record.phase == Phase::Starting && begun.is_some() {
             // The process that stored the start of the sync ended before it could change the phase, and no agent sends
             // that again.
-            self.advance(&record, Phase::Transferring).await?;
+            self.set_phase(&record, Phase::Transferring).await?;
         }
 
         let sync = match (record.phase, begun) {
@@ -111,7 +111,7 @@ impl ReplicaSetContext {
     pub async fn sync_begin(&self, bytes: Bytes) -> Result<Accepted, RequestError> {
         let frame = self.open_frame(FrameKind::SyncBegin, bytes).await?;
         let header: SyncBeginHeader = frame.header().map_err(RequestError::invalid)?;
-        let (record, stores) = self.current(header.incarnation).await?;
+        let (record, stores) = self.require_current(header.incarnation).await?;
         self.require_same_set(&header.replica_set)?;
         if !matches!(record.phase, Phase::Starting | Phase::Transferring) {
             return Err(RequestError::new(
@@ -139,7 +139,7 @@ impl ReplicaSetContext {
             let names = collections.iter().map(|meta| Namespace::new(&meta.db, &meta.name));
             self.live_status.set_collections(names.collect());
         }
-        self.advance(&record, Phase::Transferring).await?;
+        self.set_phase(&record, Phase::Transferring).await?;
         Ok(Accepted {})
     }
 
@@ -150,7 +150,7 @@ impl ReplicaSetContext {
         } else {
             let frame = self.open_frame(FrameKind::SyncSlice, bytes).await?;
             let header: SyncSliceHeader = frame.header().map_err(RequestError::invalid)?;
-            (self.transferring(&header).await?, frame)
+            (self.stores_for_sync_slice(&header).await?, frame)
         };
         stores.sync.put(frame).await?;
         Ok(Accepted {})
@@ -165,7 +165,7 @@ impl ReplicaSetContext {
         }
 
         let slice = LeafSlice::open(bytes).map_err(RequestError::invalid)?;
-        let stores = self.transferring(&slice.header).await?;
+        let stores = self.stores_for_sync_slice(&slice.header).await?;
         let naming = self.repository.blocks().naming();
         let verified = self.ctx.host.blocking(move || slice.verify(|raw| naming.id(raw))).await;
         let verified = verified.map_err(RequestError::invalid)?;
@@ -174,9 +174,9 @@ impl ReplicaSetContext {
     }
 
     /// The stores, provided that this slice is expected now.
-    async fn transferring(&self, header: &SyncSliceHeader) -> Result<Stores, RequestError> {
+    async fn stores_for_sync_slice(&self, header: &SyncSliceHeader) -> Result<Stores, RequestError> {
         self.require_same_set(&header.replica_set)?;
-        let (record, stores) = self.current(header.incarnation).await?;
+        let (record, stores) = self.require_current(header.incarnation).await?;
         if record.phase != Phase::Transferring {
             return Err(RequestError::new(
                 RequestErrorKind::Conflict,
@@ -188,26 +188,26 @@ impl ReplicaSetContext {
 
     /// Takes the end of the scan: from here on the Sync actor works.
     pub async fn sync_end(&self, end: SyncEnd) -> Result<Accepted, RequestError> {
-        let (record, stores) = self.current(end.incarnation).await?;
+        let (record, stores) = self.require_current(end.incarnation).await?;
         if record.phase > Phase::Transferring {
             tracing::trace!(target: "mark", "sync: its end arrived again");
             return Ok(Accepted {});
         }
 
         let stop = stores.sync.end(end).await?.stop;
-        self.transferred(&record, stop).await?;
+        self.end_transfer(&record, stop).await?;
         Ok(Accepted {})
     }
 
     /// Records in the control state that the end of the scan is durable.
-    pub async fn transferred(&self, record: &ReplicaSet, stop: Optime) -> Result<(), RequestError> {
+    pub async fn end_transfer(&self, record: &ReplicaSet, stop: Optime) -> Result<(), RequestError> {
         let command = Command::SetSyncStop {
             set: self.id.clone(),
             incarnation: record.incarnation,
             stop,
         };
         submit(&self.ctx.control, command).await?;
-        self.advance(record, Phase::Building).await
+        self.set_phase(record, Phase::Building).await
     }
 
     /// Takes an oplog slice.
@@ -215,7 +215,7 @@ impl ReplicaSetContext {
         let frame = self.open_frame(FrameKind::OplogSlice, bytes).await?;
         let header: headwater_protocol::slices::OplogSliceHeader = frame.header().map_err(RequestError::invalid)?;
         self.require_same_set(&header.replica_set)?;
-        let (_, stores) = self.current(header.incarnation).await?;
+        let (_, stores) = self.require_current(header.incarnation).await?;
 
         tracing::debug!(set = %self.id, last = %header.last.ts, "oplog slice arrived");
         let tip = stores.oplog.append(frame).await?;
@@ -231,7 +231,7 @@ impl ReplicaSetContext {
         let frame = self.open_frame(FrameKind::Documents, bytes).await?;
         let header: DocumentsHeader = frame.header().map_err(RequestError::invalid)?;
         self.require_same_set(&header.replica_set)?;
-        self.current(header.incarnation).await?;
+        self.require_current(header.incarnation).await?;
 
         let payload = frame.payload().map_err(RequestError::invalid)?;
         let found = documents(&payload)
@@ -274,8 +274,8 @@ impl ReplicaSetContext {
         }
 
         // An agent that only reports a fault has no stream, and so no filter.
-        let streams = request.source_last.is_some();
-        let has_other_filter = streams && request.filter.as_ref() != state.filter_of(self.id.deployment());
+        let has_stream = request.source_last.is_some();
+        let has_other_filter = has_stream && request.filter.as_ref() != state.filter_of(self.id.deployment());
         let is_stale = request.incarnation != self.record_in(&self.ctx.control.state())?.incarnation;
         let reopen = has_lost_lease || has_other_filter || !active || is_stale;
         if has_lost_lease {
@@ -301,7 +301,7 @@ impl ReplicaSetContext {
             fault: request.fault,
             shard: self.live_status.last_report().shard,
             only_secondary: request.only_secondary,
-            unreadable: streams.then_some(request.unreadable),
+            unreadable: has_stream.then_some(request.unreadable),
         });
         if reopen {
             return Ok(PollReply {
@@ -313,7 +313,7 @@ impl ReplicaSetContext {
         self.record_source(state.level, record, request.members, request.source_id)
             .await;
         if let Some(entry) = request.written_noop {
-            self.noop_written(entry).await?;
+            self.record_noop(entry).await?;
         }
         if let Some(report) = request.balancer {
             self.record_balancer_outcome(report).await?;
@@ -360,7 +360,7 @@ impl ReplicaSetContext {
         submit(&self.ctx.control, command).await.map(|_| ())
     }
 
-    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), RequestError> {
+    async fn set_phase(&self, record: &ReplicaSet, phase: Phase) -> Result<(), RequestError> {
         let command = Command::SetPhase {
             set: self.id.clone(),
             incarnation: record.incarnation,
@@ -381,7 +381,7 @@ impl ReplicaSetContext {
     }
 
     /// The record and the stores, provided that the caller works in the current incarnation.
-    async fn current(&self, incarnation: Incarnation) -> Result<(ReplicaSet, Stores), RequestError> {
+    async fn require_current(&self, incarnation: Incarnation) -> Result<(ReplicaSet, Stores), RequestError> {
         let (state, record) = self.record()?;
         if !state
             .deployments

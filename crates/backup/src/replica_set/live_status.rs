@@ -47,8 +47,8 @@ pub struct AgentReport {
 /// How far the majority may lag behind the primary before this is reported, in seconds: an idle primary writes an entry
 /// every 10 s, so shorter gaps are normal.
 const UNCONFIRMED_SECONDS: u32 = 15;
-/// The first entry after a pause is that far ahead too, until a majority has it. So the gap must outlast two of the
-/// heartbeats by which a secondary learns of the majority.
+/// How long such a gap must last. The first entry after a pause is far ahead too, until a majority has it. So the gap must
+/// outlast two of the heartbeats by which a secondary learns of the majority.
 const GAP_LASTS: Duration = Duration::from_secs(5);
 
 /// An agent that reported within this time counts as streaming.
@@ -207,7 +207,7 @@ impl LiveStatus {
     }
 
     /// Records which shard the source says it is.
-    pub fn opened(&self, shard: Option<String>) {
+    pub fn set_shard(&self, shard: Option<String>) {
         self.lock().report.shard = shard;
     }
 
@@ -250,7 +250,7 @@ impl LiveStatus {
         self.lock().applied = Some((incarnation, applied));
     }
 
-    /// How far the head of this incarnation is. That of the former one works until its supervisor hears of the change.
+    /// How far the head of this incarnation is. The head of the former one may still report, until its supervisor stops it.
     pub fn applied(&self, incarnation: Incarnation) -> Option<Optime> {
         self.lock()
             .applied
@@ -266,7 +266,7 @@ impl LiveStatus {
     pub fn watched(&self, incarnation: Incarnation) -> Option<Optime> {
         self.lock()
             .watched
-            .and_then(|(of, at)| (of == incarnation).then_some(at))
+            .and_then(|(watched_in, at)| (watched_in == incarnation).then_some(at))
     }
 
     /// Records how many bytes of changes the head holds in memory.

@@ -51,7 +51,8 @@ impl Probes {
     /// Takes the answer in a report, and returns the order for the reply to it.
     pub fn exchange(&self, report: &PollRequest) -> Option<ProbeOrder> {
         let mut inner = self.0.lock();
-        // An agent before release 0.3.0 reads the position before each report, and so after the last reply.
+        // An agent before release 0.3.0 does not answer probes. But it reads the position of the source before each report, and
+        // so after the last order was handed out: that position serves as the answer.
         let fresh_position = if report.source_silent_ms < FRESH_MS {
             report.source_last
         } else {

@@ -90,7 +90,7 @@ impl SecondCopies {
     }
 
     /// The replica set in each copy that has lately answered.
-    async fn answering(&self) -> Vec<Repository> {
+    async fn recently_answering(&self) -> Vec<Repository> {
         let known = self.answering.lock().clone();
         let Some((_, copies)) = known.filter(|(at, _)| at.elapsed() < REMEMBERED_FOR) else {
             return self.answering_now().await;
@@ -120,7 +120,7 @@ impl SecondCopies {
             read => return read,
         };
 
-        for copy in self.answering().await {
+        for copy in self.recently_answering().await {
             if let Ok(manifest) = copy.images(incarnation).get(name).await {
                 self.request_healing(CheckKind::Structure, name);
                 return Ok(manifest);
@@ -134,15 +134,15 @@ impl SecondCopies {
     }
 
     /// The blocks of the first store, with the copies behind them.
-    pub fn behind_blocks(self: &Arc<Self>, first: Arc<PackStore>) -> Arc<dyn Blocks> {
-        Arc::new(CopiedBlocks {
+    pub fn blocks_with_fallback(self: &Arc<Self>, first: Arc<PackStore>) -> Arc<dyn Blocks> {
+        Arc::new(BlocksWithFallback {
             first,
             copies: self.clone(),
         })
     }
 
     /// An oplog of the first store, with the copies behind it.
-    pub fn behind_oplog(self: &Arc<Self>, first: OplogStore, incarnation: Incarnation) -> Arc<OplogStore> {
+    pub fn oplog_with_fallback(self: &Arc<Self>, first: OplogStore, incarnation: Incarnation) -> Arc<OplogStore> {
         Arc::new(first.with_others(Arc::new(CopiedOplog {
             incarnation,
             copies: self.clone(),
@@ -150,27 +150,27 @@ impl SecondCopies {
     }
 }
 
-struct CopiedBlocks {
+struct BlocksWithFallback {
     first: Arc<PackStore>,
     copies: Arc<SecondCopies>,
 }
 
 #[async_trait]
-impl Blocks for CopiedBlocks {
+impl Blocks for BlocksWithFallback {
     async fn put(&self, raw: Bytes) -> Result<BlockId, StoreError> {
         self.first.put(raw).await
     }
 
     async fn get(&self, id: BlockId) -> Result<Bytes, StoreError> {
-        let CopiedBlocks { first, copies } = self;
+        let BlocksWithFallback { first, copies } = self;
         let error = match first.get(id).await {
             Err(error) if is_unreadable(&error) => error,
             read => return read,
         };
 
-        // The owner's index has recorded a damaged pack already.
+        // On the owner, the pack store has recorded the read error itself, and the check actor picks it up there.
         let is_noted = copies.is_owner && matches!(error, StoreError::Damaged { .. });
-        for copy in copies.answering().await {
+        for copy in copies.recently_answering().await {
             let Ok(raw) = copy.blocks().get(id).await else { continue };
             match &error {
                 _ if is_noted => {}
@@ -208,7 +208,7 @@ struct CopiedOplog {
 impl OtherOplogs for CopiedOplog {
     async fn open(&self) -> Vec<Arc<OplogStore>> {
         let mut oplogs = Vec::new();
-        for copy in self.copies.answering().await {
+        for copy in self.copies.recently_answering().await {
             oplogs.extend(copy.oplog(self.incarnation).await.map(Arc::new));
         }
         oplogs

@@ -1,6 +1,7 @@
 //! Asks the agent whether the source knows a session. In memory only.
 //!
-//! A daemon that uses a new session through a user's connection string learns so whether that string leads to the source.
+//! This shows whether a user's connection string leads to the source: the daemon starts a new session through that string, and
+//! the agent looks for it.
 
 use std::collections::BTreeMap;
 

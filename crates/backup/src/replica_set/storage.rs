@@ -29,18 +29,22 @@ impl Written {
     }
 }
 
-/// What scheduled snapshots stored lately. The first one of an incarnation is left out, since it stored everything.
-fn by_snapshots(state: &State, set: &ReplicaSetId, now_ms: i64) -> Written {
-    let of_set = state.snapshots_of(set);
-    let complete: Vec<(i64, u64, bool)> = of_set
-        .filter_map(|(_, snapshot)| Some((snapshot.completed_ms?, snapshot.stored_bytes, snapshot.reason == "sync")))
-        .collect();
-
-    let oldest_ms = complete.iter().map(|(at, ..)| *at).min().unwrap_or(now_ms);
+/// What snapshots stored lately. The first one of an incarnation is left out, since it stored everything.
+fn written_by_snapshots(state: &State, set: &ReplicaSetId, now_ms: i64) -> Written {
+    let snapshots = || state.snapshots_of(set).map(|(_, snapshot)| snapshot);
+    let oldest_ms = snapshots()
+        .filter_map(|snapshot| snapshot.completed_ms)
+        .min()
+        .unwrap_or(now_ms);
     let begin_ms = oldest_ms.max(now_ms - MEASURED_OVER_MS);
-    let later = complete.iter().filter(|(at, _, is_first)| *at >= begin_ms && !is_first);
+
+    let bytes = snapshots()
+        .filter(|snapshot| snapshot.completed_ms.is_some_and(|at_ms| at_ms >= begin_ms))
+        .filter(|snapshot| snapshot.reason != "sync")
+        .map(|snapshot| snapshot.stored_bytes)
+        .sum();
     Written {
-        bytes: later.map(|(_, bytes, _)| bytes).sum(),
+        bytes,
         span_ms: now_ms - begin_ms,
     }
 }
@@ -56,7 +60,7 @@ impl ReplicaSetContext {
             }
             None => (0, None),
         };
-        let snapshots_per_day = by_snapshots(state, &self.id, now_ms).per_day();
+        let snapshots_per_day = written_by_snapshots(state, &self.id, now_ms).per_day();
         StorageView {
             blocks_bytes: self.repository.blocks().stats().stored_bytes,
             oplog_bytes,

@@ -29,8 +29,9 @@ pub(super) struct ClockWatch {
 }
 
 impl ClockWatch {
-    /// Begins after an entry of which only the position is known. If that is ahead of its time, the next entry looks like a step
-    /// back. Such a step does no harm: a search finds the same entry with it and without it.
+    /// Begins after the entry at `applied`, and takes that position for the time of its write. If the position is ahead of that
+    /// time, the next entry looks like a step back. That does no harm: a search finds the same entry with such a step and
+    /// without it.
     pub fn new(incarnation: Incarnation, applied: Ts) -> Self {
         ClockWatch {
             incarnation,

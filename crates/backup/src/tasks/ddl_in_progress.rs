@@ -1,4 +1,4 @@
-//! Finds what keeps a checkpoint from standing by itself, in the images of its members.
+//! Finds the unfinished operations in the images of a checkpoint, because of which it could not be restored without its oplog.
 //!
 //! | collection | where | what counts |
 //! |---|---|---|

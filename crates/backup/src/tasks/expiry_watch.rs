@@ -2,6 +2,10 @@
 //!
 //! The oplog does not say who deleted, and has only the `_id`. So the document is read before the head forgets it. In doubt, a
 //! deletion counts as lost.
+//!
+//! A mistake can also delete through a TTL index, and must count as a loss. If somebody shortens the TTL of a collection with
+//! 1000 documents, its next 1000 deletions count as lost. If updates backdate 50 documents, the next 50 do. These are counters:
+//! the watch does not remember which documents were affected.
 
 use std::collections::BTreeMap;
 
@@ -23,17 +27,17 @@ const OVERDUE_SECONDS: i64 = 120;
 struct Expiring {
     expiry: Expiry,
     /// The documents that it had when the watch began, less the deletions since.
-    inherited: u64,
+    older_than_watch: u64,
     /// The documents that it had when its rule last changed, less the deletions since.
     older_than_rule: u64,
     /// The updates that made a document due soon. As many deletions count as lost.
-    hastened: u64,
+    made_due: u64,
     /// The second by which the server has deleted those documents.
-    hastened_until: i64,
+    made_due_until_s: i64,
     /// Whether the last document that was read had expired.
     was_expired: bool,
     /// For how many more deletions `was_expired` stands.
-    unread: u64,
+    deletions_until_read: u64,
 }
 
 /// Follows the rules of expiry of a head.
@@ -41,7 +45,8 @@ pub(super) struct ExpiryWatch {
     collections: BTreeMap<CollectionUuid, Expiring>,
     /// The collection whose definition the last entry may have changed.
     redefined: Option<CollectionUuid>,
-    began: i64,
+    /// The position at which the watch began, in seconds.
+    began_s: i64,
     /// An update that makes a document due within this time is the cause of its deletion.
     soon_s: i64,
 }
@@ -55,7 +60,7 @@ impl ExpiryWatch {
         let all = head.collections().map(|collection| {
             let expiring = Expiring {
                 expiry: expiry_of(collection),
-                inherited: collection.live_documents(),
+                older_than_watch: collection.live_documents(),
                 ..Expiring::default()
             };
             (collection.uuid(), expiring)
@@ -64,7 +69,7 @@ impl ExpiryWatch {
         ExpiryWatch {
             collections: all.filter(|(_, expiring)| !expiring.expiry.is_empty()).collect(),
             redefined: None,
-            began: head.applied().ts.seconds().into(),
+            began_s: head.applied().ts.seconds().into(),
             soon_s: soon_s.into(),
         }
     }
@@ -75,7 +80,7 @@ impl ExpiryWatch {
             self.follow_rule(uuid, head);
         }
 
-        let Some(entry) = self.of_interest(entry) else {
+        let Some(entry) = self.parse_if_relevant(entry) else {
             return 0;
         };
         if entry.op == Op::Command {
@@ -91,6 +96,7 @@ impl ExpiryWatch {
         for operation in entry.operations() {
             match (operation.op, operation.collection) {
                 (Op::Update, Some(uuid)) => self.follow_update(uuid, operation.o, now),
+                // The server's own expiry uses no session.
                 (Op::Delete, Some(uuid)) if !has_session => deletions.push((uuid, operation.o)),
                 _ => {}
             }
@@ -104,7 +110,7 @@ impl ExpiryWatch {
     }
 
     /// Parses an entry only if it can concern expiry, which most cannot.
-    fn of_interest<'a>(&self, entry: &'a [u8]) -> Option<Entry<'a>> {
+    fn parse_if_relevant<'a>(&self, entry: &'a [u8]) -> Option<Entry<'a>> {
         match raw::find(entry, "op").ok()??.text()? {
             b"c" => Entry::read(entry).ok(),
             b"u" | b"d" if !self.collections.is_empty() => Entry::read(entry).ok(),
@@ -143,27 +149,28 @@ impl ExpiryWatch {
             return;
         }
 
-        if now > known.hastened_until {
-            known.hastened = 0;
+        if now > known.made_due_until_s {
+            known.made_due = 0;
         }
-        known.hastened += 1;
-        known.hastened_until = now + 2 * self.soon_s + OVERDUE_SECONDS;
+        known.made_due += 1;
+        known.made_due_until_s = now + 2 * self.soon_s + OVERDUE_SECONDS;
     }
 
+    /// Counts the deletion of a document, and returns whether it was ordinary expiry.
     async fn has_expired(&mut self, uuid: CollectionUuid, id: &[u8], now: i64, head: &Head) -> bool {
         let Some(known) = self.collections.get_mut(&uuid) else {
             return false;
         };
-        let is_inherited = take_one(&mut known.inherited);
+        let is_older_than_watch = take_one(&mut known.older_than_watch);
         let is_counted = head.collection(uuid).is_some_and(|found| found.live_documents() > 0);
-        if !is_counted
-            || take_one(&mut known.older_than_rule)
-            || (now <= known.hastened_until && take_one(&mut known.hastened))
-        {
+        if !is_counted || take_one(&mut known.older_than_rule) {
+            return false;
+        }
+        if now <= known.made_due_until_s && take_one(&mut known.made_due) {
             return false;
         }
 
-        if !take_one(&mut known.unread) {
+        if !take_one(&mut known.deletions_until_read) {
             let Ok(key) = DocumentKey::of_document(id) else {
                 return false;
             };
@@ -172,13 +179,13 @@ impl ExpiryWatch {
             let due = document.and_then(|document| known.expiry.due(&document));
 
             // If it was long overdue when the watch began, its rule or its date had just changed.
-            let earliest = if is_inherited {
-                self.began - OVERDUE_SECONDS
+            let earliest = if is_older_than_watch {
+                self.began_s - OVERDUE_SECONDS
             } else {
                 i64::MIN
             };
             known.was_expired = due.is_some_and(|due| (earliest..=now).contains(&due));
-            known.unread = head.live().documents / SAMPLES;
+            known.deletions_until_read = head.live().documents / SAMPLES;
         }
         known.was_expired
     }

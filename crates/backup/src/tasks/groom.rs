@@ -28,7 +28,7 @@ use crate::replica_set::head_requests::HeadOwner;
 use crate::tasks::window_images;
 use when::{Decision, GroomInputs};
 
-/// Until then, images that a saved listing lacks only take space, and retention rules count in days.
+/// How often all images are listed. Daily is enough: images that a saved listing lacks only take space meanwhile.
 const WHOLE_LISTING_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// The actor that removes what nothing of a replica set refers to.
@@ -43,7 +43,7 @@ pub struct GroomActor {
     /// When all images are listed next. That finds those which a former owner stored late, or which a user has undeleted.
     next_whole_listing: Instant,
     /// What was in use when leftovers were last removed.
-    swept: Option<InUse>,
+    in_use_at_last_removal: Option<InUse>,
 }
 
 /// What a replica set uses. Its images and sync slices become leftovers when this changes.
@@ -70,7 +70,7 @@ impl GroomActor {
             emptied: BTreeSet::new(),
             next_removal: Instant::now(),
             next_whole_listing: Instant::now(),
-            swept: None,
+            in_use_at_last_removal: None,
         }
     }
 
@@ -83,7 +83,7 @@ impl GroomActor {
 
         let condemned: Vec<String> = grooming.condemned.iter().cloned().collect();
         for packs in condemned.chunks(PACKS_PER_COMMAND) {
-            remove_known(&self.set, record, packs).await?;
+            delete_condemned(&self.set, record, packs).await?;
         }
         if !condemned.is_empty() && self.set.ctx.store_health.rejection().is_some() {
             self.next_removal = Instant::now() + Duration::from_secs(limits::REJECTED_DELETION_REST_SECONDS);
@@ -91,23 +91,24 @@ impl GroomActor {
         Ok(())
     }
 
-    /// Removes unreferenced images and sync slices. To save requests, an image that was never published waits for the next one.
+    /// Removes unreferenced images and sync slices. Where requests are billed, it looks only on request, once a day,
+    /// or after what is in use has changed.
     async fn remove_leftovers(&mut self, is_asked: bool) -> Result<(), WorkError> {
         let now = Instant::now();
         let (state, record) = self.set.record()?;
         let in_use = self.set.ctx.saves_requests().then(|| InUse {
             incarnation: record.incarnation,
             phase: record.phase,
-            images: leftovers::known(&state, &self.set.id),
+            images: leftovers::referenced_images(&state, &self.set.id),
         });
 
         if is_asked || self.next_whole_listing <= now {
             leftovers::remove(&self.set, &mut self.emptied, Extent::Whole).await?;
             self.next_whole_listing = now + WHOLE_LISTING_EVERY;
-        } else if in_use.is_none() || in_use != self.swept {
+        } else if in_use.is_none() || in_use != self.in_use_at_last_removal {
             leftovers::remove(&self.set, &mut self.emptied, Extent::Recent).await?;
         }
-        self.swept = in_use;
+        self.in_use_at_last_removal = in_use;
         Ok(())
     }
 
@@ -195,7 +196,7 @@ impl GroomActor {
 }
 
 /// Deletes packs that the control state lists as condemned, then reports that they are gone.
-pub async fn remove_known(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), WorkError> {
+pub async fn delete_condemned(set: &ReplicaSetContext, record: &ReplicaSet, packs: &[String]) -> Result<(), WorkError> {
     if !history::agrees(&set.ctx, history::RECENT).await? {
         // They stay condemned, so a later round deletes them.
         return Ok(());

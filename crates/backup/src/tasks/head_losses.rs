@@ -9,9 +9,10 @@ use super::vanished::Vanished;
 
 /// What is known of an entry only before it is applied.
 #[derive(Clone, Copy)]
-pub(super) struct Outlook {
+pub(super) struct CountsBefore {
     documents: u64,
     collections: u64,
+    /// The documents that the entry deletes as ordinary expiry.
     expiring: u64,
 }
 
@@ -42,9 +43,9 @@ impl HeadLosses {
     }
 
     /// Looks at the entry that the head applies next.
-    pub async fn before(&mut self, entry: &[u8], head: &Head) -> Outlook {
+    pub async fn before(&mut self, entry: &[u8], head: &Head) -> CountsBefore {
         let is_watching = self.limits.percent > 0;
-        Outlook {
+        CountsBefore {
             expiring: if is_watching {
                 self.expiry.expired_by(entry, head).await
             } else {
@@ -56,18 +57,18 @@ impl HeadLosses {
     }
 
     /// Records what that entry has changed. `is_move` marks one that moves a document between shards.
-    pub fn after(&mut self, outlook: Outlook, entry: &[u8], head: &mut Head, is_move: bool) {
+    pub fn after(&mut self, before: CountsBefore, entry: &[u8], head: &mut Head, is_move: bool) {
         self.counts.shift(head.take_coverage_change());
         let live = head.live();
-        let fewer = outlook.documents.saturating_sub(live.documents);
-        let expired = outlook.expiring.min(fewer);
+        let removed = before.documents.saturating_sub(live.documents);
+        let expired = before.expiring.min(removed);
         self.counts.excuse(expired);
         self.counts.observe(head.applied(), live, is_move);
 
-        let has_lost = fewer > expired || live.collections < outlook.collections;
-        let may_refill = live.documents > outlook.documents && !self.vanished.is_empty();
+        let has_lost = removed > expired || live.collections < before.collections;
+        let may_refill = live.documents > before.documents && !self.vanished.is_empty();
         if !is_move && (has_lost || may_refill) {
-            self.vanished.observe(entry, fewer);
+            self.vanished.observe(entry, removed);
         }
     }
 

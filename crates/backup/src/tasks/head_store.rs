@@ -154,7 +154,7 @@ impl HeadStore {
         self.compactions_begun
     }
 
-    /// Whether so many of the first compactions have all ended, so that an image includes what they wrote.
+    /// Whether the first `count` compactions have all ended, so that an image includes what they wrote.
     pub fn has_ended_compactions(&self, count: u64) -> bool {
         self.compactions.first().is_none_or(|oldest| oldest.number >= count)
     }
@@ -281,7 +281,7 @@ impl HeadStore {
 
         // Taken before the check for lost blocks: a check that finds damage meanwhile waits for this lock, and then
         // sees this image.
-        let unsettled = self.set.images.clone().read_owned().await;
+        let groom_guard = self.set.images.clone().read_owned().await;
         self.require_intact(&image).await?;
 
         let name = images::name(image.applied.ts, epoch, self.set.ctx.host.entropy.number());
@@ -289,7 +289,7 @@ impl HeadStore {
         self.set.image_started(self.incarnation, &name);
         let images = self.set.repository.images(self.incarnation);
         images.put(&name, &manifest).await?;
-        // From now on a command that publishes the image may be on its way.
+        // The write may have taken long, so the time for which a groom spares this image begins again.
         self.set.image_started(self.incarnation, &name);
         tracing::debug!(name, "image ended");
 
@@ -302,7 +302,7 @@ impl HeadStore {
             image: described,
             // Compactions rewrite a busy collection many times, but the image keeps only the last result.
             stored_bytes: written.min(image.totals.bytes),
-            unsettled,
+            groom_guard,
         })
     }
 
@@ -316,7 +316,7 @@ impl HeadStore {
         };
         submit(&self.set.ctx.control, command).await?;
         self.set.image_published(&written.image);
-        drop(written.unsettled);
+        drop(written.groom_guard);
         Ok(())
     }
 

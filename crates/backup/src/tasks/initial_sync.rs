@@ -2,6 +2,17 @@
 //!
 //! Each phase ends with a command, and begins from the control state and the stores. After a crash the phase that was
 //! running starts again.
+//!
+//! | phase | work |
+//! |---|---|
+//! | `Transferring` | sorts the slices that have arrived into runs |
+//! | `Building` | merges the runs into a head |
+//! | `ApplyingOplog` | applies the oplog up to the end of the scan, the *stop optime* |
+//! | `FetchingMissing` | has the agent read *missing* and *doubtful* documents, and applies the oplog up to those reads |
+//! | `Validating` | fetches again if there are more such documents, and then audits the head |
+//!
+//! A document is missing if the oplog changes it but the scan never saw it. It is doubtful if changes were replayed on a
+//! version that may have had them already, which can reorder its fields.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,7 +104,7 @@ impl SyncActor {
         // The end of the scan may be durable although its answer never reached the agent, which then does not send it again.
         if let Some(end) = self.stores.sync.ended().await? {
             tracing::trace!(target: "mark", "sync: its stored end was not recorded");
-            let moved = self.set.transferred(record, end.stop).await;
+            let moved = self.set.end_transfer(record, end.stop).await;
             // Retried even if the command is stale: the supervisor ends this actor once it sees why.
             moved.map_err(|error| WorkError::Retry(error.message))?;
             return Ok(NextStep::Again);
@@ -135,14 +146,14 @@ impl SyncActor {
     /// Publishes the head as a recovery image, then advances the phase. In the other order, a crash in between would
     /// leave a phase without its head.
     async fn publish(&mut self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
-        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let head = self.head.as_mut().ok_or_else(no_head_error)?;
         head.publish_recovery_image(record).await?;
-        self.advance(record, phase).await
+        self.set_phase(record, phase).await
     }
 
     /// Applies the stored oplog up to `until`; returns whether it got there.
     async fn apply_until(&mut self, until: Optime) -> Result<bool, WorkError> {
-        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let head = self.head.as_mut().ok_or_else(no_head_error)?;
         let mut reader = self.stores.oplog.read(head.head.applied());
         while head.head.applied() < until {
             let Some(slice) = reader.next().await? else {
@@ -165,24 +176,24 @@ impl SyncActor {
         let stop = record
             .sync_stop
             .ok_or_else(|| WorkError::Blocked("the stop optime is not known; resync".into()))?;
-        self.head.as_mut().ok_or_else(no_head)?.head.scanned_until(stop);
+        self.head.as_mut().ok_or_else(no_head_error)?.head.scanned_until(stop);
         if !self.apply_until(stop).await? {
             return Ok(NextStep::Soon);
         }
 
         self.require_dropped().await?;
         self.ask_for_documents().await?;
-        self.advance(record, Phase::FetchingMissing).await?;
+        self.set_phase(record, Phase::FetchingMissing).await?;
         Ok(NextStep::Again)
     }
 
     /// Parts of a collection may be missing if the scan saw it as dropped. So the head must not have it at the stop
     /// optime either.
     async fn require_dropped(&self) -> Result<(), WorkError> {
-        let head = &self.head.as_ref().ok_or_else(no_head)?.head;
+        let head = &self.head.as_ref().ok_or_else(no_head_error)?.head;
         let dropped = self.stores.sync.ended().await?.map(|end| end.dropped);
         let name_in_head = |uuid: &CollectionUuid| head.collection(*uuid).map(|collection| collection.namespace());
-        match brought_back(&dropped.unwrap_or_default(), name_in_head) {
+        match undropped_collection_error(&dropped.unwrap_or_default(), name_in_head) {
             Some(error) => Err(error),
             None => Ok(()),
         }
@@ -190,14 +201,15 @@ impl SyncActor {
 
     /// Compacts the head, and requests its missing and its doubtful documents. Returns whether there are any.
     async fn ask_for_documents(&mut self) -> Result<bool, WorkError> {
-        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let head = self.head.as_mut().ok_or_else(no_head_error)?;
         let missing = head.compact_all().await?;
         let mut doubtful = head.head.take_doubtful();
 
-        // A copy as of the head's own position needs no replay, however busy its document is. But it may contain a prepared
-        // transaction whose commit entry comes later.
+        // Doubtful documents are best read as of the head's own position, since such a copy needs no replay. That is not
+        // possible while a transaction is open: the copy may contain a prepared transaction whose commit entry comes later.
         let position = head.head.applied();
-        let at = (head.head.source_reads_the_past() && head.head.replay_from() == position).then_some(position);
+        let can_read_at_position = head.head.source_reads_the_past() && head.head.replay_from() == position;
+        let at = can_read_at_position.then_some(position);
 
         let gives_up = !doubtful.is_empty() && self.doubtful_rounds == limits::DOUBTFUL_ROUNDS_MAX;
         if gives_up || head.head.has_unlisted_doubts() {
@@ -255,7 +267,7 @@ impl SyncActor {
         self.set.live_status.set_fetches(self.fetches.open());
     }
 
-    async fn advance(&self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
+    async fn set_phase(&self, record: &ReplicaSet, phase: Phase) -> Result<(), WorkError> {
         let command = Command::SetPhase {
             set: self.set.id.clone(),
             incarnation: self.incarnation,
@@ -299,7 +311,7 @@ impl SyncActor {
             return self.apply_oplog(record).await;
         };
 
-        let head = self.head.as_mut().ok_or_else(no_head)?;
+        let head = self.head.as_mut().ok_or_else(no_head_error)?;
         if !fetch_state.has_arrived {
             let (arrived, is_all) = self.fetches.take_arrived();
             for fetched in arrived {
@@ -321,7 +333,7 @@ impl SyncActor {
         if !self.apply_until(observed).await? {
             return Ok(NextStep::Soon);
         }
-        self.advance(record, Phase::Validating).await?;
+        self.set_phase(record, Phase::Validating).await?;
         Ok(NextStep::Again)
     }
 
@@ -341,11 +353,11 @@ impl SyncActor {
         }
         if self.ask_for_documents().await? {
             // A change after the fetch found no document, or was replayed on a fetched one that may contain it.
-            self.advance(record, Phase::FetchingMissing).await?;
+            self.set_phase(record, Phase::FetchingMissing).await?;
             return Ok(NextStep::Again);
         }
 
-        validate_head(&self.head.as_ref().ok_or_else(no_head)?.head).await?;
+        validate_head(&self.head.as_ref().ok_or_else(no_head_error)?.head).await?;
         let command = Command::SetConsistentFrom {
             set: self.set.id.clone(),
             incarnation: self.incarnation,
@@ -360,7 +372,7 @@ impl SyncActor {
 }
 
 /// The error for a collection that the scan saw as dropped, and that the head still has.
-fn brought_back<'a>(
+fn undropped_collection_error<'a>(
     dropped: &[CollectionUuid],
     name_in_head: impl Fn(&CollectionUuid) -> Option<&'a Namespace>,
 ) -> Option<WorkError> {
@@ -396,12 +408,8 @@ fn batches(ids: Vec<String>) -> Vec<Vec<String>> {
 async fn validate_head(head: &Head) -> Result<(), WorkError> {
     let bytes: u64 = head.collections().map(|collection| collection.bytes()).sum();
     let one_in = bytes.div_ceil(limits::VALIDATE_READ_BYTES).max(1);
-    let audits = stream::iter(
-        head.collections()
-            .filter(|collection| !collection.is_partial())
-            .zip(0..),
-    )
-    .map(|(collection, offset)| async move {
+    let whole_collections = head.collections().filter(|collection| !collection.is_partial());
+    let audits = stream::iter(whole_collections.zip(0..)).map(|(collection, offset)| async move {
         (
             collection,
             head.audit(collection.uuid(), Sample { one_in, offset }).await,
@@ -423,7 +431,7 @@ async fn validate_head(head: &Head) -> Result<(), WorkError> {
     Ok(())
 }
 
-fn no_head() -> WorkError {
+fn no_head_error() -> WorkError {
     WorkError::Retry("the head is not open; it is opened from the last recovery image".into())
 }
 
@@ -475,8 +483,8 @@ mod tests {
         for (name, blocks) in [("shop.orders", true), ("shop.system.drop.1i2.orders", false)] {
             let namespace = Namespace::parse(name).unwrap();
             let there = |uuid: &CollectionUuid| (*uuid == back).then_some(&namespace);
-            assert!(brought_back(&[gone], there).is_none());
-            let fault = brought_back(&[gone, back], there).map(|fault| fault.to_string());
+            assert!(undropped_collection_error(&[gone], there).is_none());
+            let fault = undropped_collection_error(&[gone, back], there).map(|fault| fault.to_string());
             assert_eq!(fault.is_some_and(|fault| fault.contains(name)), blocks, "{name}");
         }
     }

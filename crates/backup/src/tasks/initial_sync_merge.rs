@@ -202,8 +202,9 @@ impl InitialSyncMerge {
         Ok(())
     }
 
-    /// The collections that the filter may include although no agent was asked to scan them, because daemons before 0.5.0 did not
-    /// know the owner of a compaction's state. They must be copied later, instead of counting as empty.
+    /// The collections that the filter may include although no agent was asked to scan them. Daemons before 0.5.0 did not know
+    /// to which collection the state of a Queryable Encryption compaction belongs. They must be copied later, instead of
+    /// counting as empty.
     fn unscanned(&self, runs: &BTreeMap<CollectionUuid, Vec<SortedRun>>) -> Vec<CollectionUuid> {
         if self.begin.filter.is_empty() {
             return Vec::new();
@@ -216,7 +217,8 @@ impl InitialSyncMerge {
         unscanned.map(|meta| meta.uuid).collect()
     }
 
-    /// The runs of the collections that came whole in common slices. They replace any others.
+    /// The runs of the small collections, which came whole in slices that they share. They replace any other runs of those
+    /// collections.
     async fn small_collections(&self) -> Result<BTreeMap<CollectionUuid, Vec<SortedRun>>, WorkError> {
         let end = self.sync.ended().await?;
         let end =

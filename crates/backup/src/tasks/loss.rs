@@ -2,6 +2,10 @@
 //! after each entry.
 //!
 //! The span is measured by the timestamps of the oplog. Neither a wrong clock nor a head that catches up can look like a loss.
+//!
+//! Each count is compared with its maximum within that span. For the counts 900, 1000, 700, 800, 400, the *peaks* are 1000, 800
+//! and 400: those that no later count has reached. The first is the maximum, so 60 % are gone. When it leaves the span, 800 is
+//! next.
 
 use std::collections::VecDeque;
 
@@ -43,6 +47,43 @@ struct Peaks {
     now: u64,
 }
 
+/// When the decline of one count is a loss, and how that is worded.
+struct Measure {
+    /// A lower peak is too small for a percentage.
+    least: u64,
+    /// Whether a fall to zero is a loss even from such a peak.
+    zero_is_loss: bool,
+    singular: &'static str,
+    plural: &'static str,
+}
+
+/// A source without documents may be a queue, which is empty at times.
+const DOCUMENTS: Measure = Measure {
+    least: DOCUMENTS_LEAST,
+    zero_is_loss: false,
+    singular: "document",
+    plural: "documents",
+};
+const COLLECTIONS: Measure = Measure {
+    least: NAMES_LEAST,
+    zero_is_loss: true,
+    singular: "collection",
+    plural: "collections",
+};
+const DATABASES: Measure = Measure {
+    least: NAMES_LEAST,
+    zero_is_loss: true,
+    singular: "database",
+    plural: "databases",
+};
+
+/// The loss in one count.
+struct Decline {
+    percent: u64,
+    before: Ts,
+    text: String,
+}
+
 impl Peaks {
     fn observe(&mut self, at: Optime, value: u64, within_s: u32) {
         self.now = value;
@@ -78,13 +119,22 @@ impl Peaks {
             .map_or((Optime::ZERO, self.now), |first| (first.at, first.value))
     }
 
-    /// The percentage that is gone, if that is a loss. If the peak is below `least`, only the loss of all counts, and
-    /// only if `or_all`.
-    fn loss_percent(&self, least: u64, or_all: bool, limits: LossLimits) -> Option<u64> {
-        let (_, peak) = self.peak();
-        let is_enough = peak >= least || (or_all && self.now == 0 && peak > 0);
-        let percent = peak.saturating_sub(self.now).saturating_mul(100).checked_div(peak)?;
-        (is_enough && percent >= limits.percent.max(1)).then_some(percent)
+    /// What is gone since the peak, if that is a loss.
+    fn decline(&self, measure: &Measure, limits: LossLimits) -> Option<Decline> {
+        let (peak_at, peak) = self.peak();
+        let gone = peak.saturating_sub(self.now);
+        let percent = gone.saturating_mul(100).checked_div(peak)?;
+        let is_significant = peak >= measure.least || (measure.zero_is_loss && self.now == 0);
+        if !is_significant || percent < limits.percent.max(1) {
+            return None;
+        }
+
+        let what = if peak == 1 { measure.singular } else { measure.plural };
+        Some(Decline {
+            percent,
+            before: peak_at.ts,
+            text: format!("{gone} of {peak} {what}"),
+        })
     }
 
     /// Adds to every value. Documents that moved between shards were neither created nor lost.
@@ -93,12 +143,6 @@ impl Peaks {
             peak.value = peak.value.saturating_add_signed(by);
         }
         self.now = self.now.saturating_add_signed(by);
-    }
-
-    fn text(&self, singular: &str, plural: &str) -> String {
-        let (_, peak) = self.peak();
-        let what = if peak == 1 { singular } else { plural };
-        format!("{} of {peak} {what}", peak.saturating_sub(self.now))
     }
 }
 
@@ -162,23 +206,18 @@ impl LossWatch {
             return None;
         }
 
-        let watched = [
-            // A source without documents may be a queue, which is empty at times. One without any collection is a loss.
-            (&self.documents, DOCUMENTS_LEAST, false, "document", "documents"),
-            (&self.collections, NAMES_LEAST, true, "collection", "collections"),
-            (&self.databases, NAMES_LEAST, true, "database", "databases"),
+        let declines = [
+            self.documents.decline(&DOCUMENTS, self.limits),
+            self.collections.decline(&COLLECTIONS, self.limits),
+            self.databases.decline(&DATABASES, self.limits),
         ];
-        let gone = watched.map(|(peaks, least, or_all, singular, plural)| {
-            let percent = peaks.loss_percent(least, or_all, self.limits)?;
-            Some((percent, peaks.peak().0.ts, peaks.text(singular, plural)))
-        });
-        let gone: Vec<_> = gone.into_iter().flatten().collect();
-        let Some(before) = gone.iter().map(|(_, before, _)| *before).min() else {
+        let declines: Vec<Decline> = declines.into_iter().flatten().collect();
+        let Some(before) = declines.iter().map(|decline| decline.before).min() else {
             self.reported = None;
             return None;
         };
 
-        let worst_percent = gone.iter().map(|(percent, ..)| *percent).max().unwrap_or_default();
+        let worst_percent = declines.iter().map(|decline| decline.percent).max().unwrap_or_default();
         // During a continuing loss the span moves on, but the point in time before it began stays the right one.
         let before = match self.reported {
             Some((_, reported_percent)) if worst_percent < reported_percent + GROWTH_PERCENT => return None,
@@ -187,7 +226,7 @@ impl LossWatch {
         };
         self.reported = Some((before, worst_percent));
 
-        let what: Vec<String> = gone.into_iter().map(|(_, _, text)| text).collect();
+        let what: Vec<String> = declines.into_iter().map(|decline| decline.text).collect();
         Some(Loss {
             before,
             reason: format!(

@@ -1,9 +1,13 @@
 //! The OplogApply actor: once the initial sync is complete, it owns the head, applies the stored oplog, writes images
 //! on request, and publishes recovery images and repairs.
 //!
-//! A slice is read before the control state. A slice that was there earlier has no entry that must wait for a
-//! checkpoint. A head that applied commits early, for a checkpoint, is ahead of its position. It gives no recovery
-//! image and no other snapshot until the oplog has reached those commits.
+//! Begin at `step`, at the end of this file. It applies a few slices, and then serves whatever waits for the head.
+//!
+//! The checkpoint of a sharded cluster limits how far the head may go. For its image, the head also applies the later commits of
+//! transactions that were prepared by then. It is then *ahead* of its position, and gives no recovery image and no other snapshot
+//! until the oplog has reached those commits.
+//!
+//! After a failover the former owner may still store slices. This actor looks for them, and *adopts* them into its index.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,7 +35,7 @@ use crate::tasks::window_images::WindowImages;
 use crate::tasks::{ddl_in_progress, snapshot};
 
 /// The most slices that one step applies, so that requests for images never wait long.
-const SLICES_A_STEP: usize = 8;
+const SLICES_PER_STEP: usize = 8;
 
 /// The actor that owns a head, and keeps it current.
 pub struct OplogApplyActor {
@@ -128,8 +132,8 @@ impl OplogApplyActor {
         })
     }
 
-    /// Accepts a request for an image. That of a groom waits for the compactions that run now: they have written blocks before
-    /// its count began, to which only their results refer.
+    /// Accepts a request for an image. A groom's request waits for the compactions that run now: they may have written blocks
+    /// before the groom began to count, and only their results refer to those.
     pub fn request_image(&mut self, request: ImageRequest) {
         let compactions = if request.is_snapshot {
             0
@@ -170,7 +174,7 @@ impl OplogApplyActor {
             Err(WorkError::Blocked(reason)) if known != Some(applied) && state.has(Feature::HeadStops) => {
                 Some((applied, reason.clone()))
             }
-            // A newer release knows the entry.
+            // The head has passed the entry that had stopped it, as after an upgrade. So the stop is cleared.
             Ok(()) if known.is_some_and(|after| applied > after) => None,
             _ => return outcome,
         };
@@ -202,12 +206,12 @@ impl OplogApplyActor {
     }
 
     /// How far an open checkpoint lets the head go.
-    fn bound(&self) -> Result<ApplyLimit, WorkError> {
+    fn checkpoint_limit(&self) -> Result<ApplyLimit, WorkError> {
         Ok(checkpoints::bound(&*self.set.state()?, &self.set.id))
     }
 
     /// The last position that may be applied; `None` for any.
-    fn limit(&self, bound: &ApplyLimit) -> Option<Ts> {
+    fn last_allowed(&self, bound: &ApplyLimit) -> Option<Ts> {
         match bound {
             ApplyLimit::Free => None,
             ApplyLimit::Here => Some(self.head.head.applied().ts),
@@ -239,8 +243,9 @@ impl OplogApplyActor {
             return Ok(None);
         }
 
-        let is_there = applied.ts == at || self.held.as_ref().is_some_and(|slice| slice.header.last.ts > at);
-        if !is_there {
+        let has_reached_checkpoint =
+            applied.ts == at || self.held.as_ref().is_some_and(|slice| slice.header.last.ts > at);
+        if !has_reached_checkpoint {
             return Ok(None);
         }
         let Some(commits) = self.later_commits(at).await? else {
@@ -278,7 +283,7 @@ impl OplogApplyActor {
         }
 
         self.set.image_published(&written.image);
-        drop(written.unsettled);
+        drop(written.groom_guard);
         match submitted {
             Ok(_) => Ok(Some(NextStep::Again)),
             Err(error) if error.kind == RequestErrorKind::Stale => Err(WorkError::Fenced(error.message)),
@@ -293,13 +298,13 @@ impl OplogApplyActor {
 
     /// The later commits that belong to the checkpoint; `None` while a transaction that was prepared by then is undecided.
     async fn later_commits(&self, at: Ts) -> Result<Option<Vec<Bytes>>, WorkError> {
-        let mut outlook = self.head.head.lookahead(at);
-        let read = look_ahead(&mut outlook, self.oplog.read(self.head.head.applied()), at).await;
+        let mut lookahead = self.head.head.lookahead(at);
+        let read = look_ahead(&mut lookahead, self.oplog.read(self.head.head.applied()), at).await;
         read.map_err(|error| match error {
             MaterializeError::Oplog(error) => error.into(),
             other => WorkError::Blocked(other.to_string()),
         })?;
-        Ok((outlook.undecided() == 0).then(|| outlook.into_commits()))
+        Ok((lookahead.undecided() == 0).then(|| lookahead.into_commits()))
     }
 
     /// After the initial sync, a change to a document that the head does not have means that something went wrong before.
@@ -339,6 +344,7 @@ impl OplogApplyActor {
         }
 
         let state = self.set.state()?;
+        // The repaired image must be later than every image without the repair, and no checkpoint may be open.
         let may_repair = self.repair.is_some()
             && matches!(checkpoints::bound(&state, &self.set.id), ApplyLimit::Free)
             && self.head.last_image_at < Some(applied)
@@ -433,10 +439,10 @@ impl OplogApplyActor {
         // The image may be what failed, so the head has recovered only once it has written one.
         let is_urgent =
             (self.is_retry && is_caught_up) || self.window.is_due(&self.set, self.head.incarnation, head.applied());
-        let was_set_back = headwater_cluster::times::is_misdated(self.recovery_image_ms, ctx.now_ms());
+        let clock_was_set_back = headwater_cluster::times::is_misdated(self.recovery_image_ms, ctx.now_ms());
         if !has_news {
             None
-        } else if is_urgent || was_set_back {
+        } else if is_urgent || clock_was_set_back {
             Some(0)
         } else {
             Some(due_ms - self.set.ctx.now_ms())
@@ -462,12 +468,12 @@ impl OplogApplyActor {
         Ok(is_found)
     }
 
-    /// Applies up to [`SLICES_A_STEP`] slices. Returns whether more may be waiting, and the limit that a checkpoint sets.
+    /// Applies up to [`SLICES_PER_STEP`] slices. Returns whether more may be waiting, and the limit that a checkpoint sets.
     async fn apply_next_slices(&mut self) -> Result<(NextStep, ApplyLimit), WorkError> {
         let mut next_step = NextStep::Idle;
         let mut has_applied = false;
         let mut bound = ApplyLimit::Free;
-        for _ in 0..SLICES_A_STEP {
+        for _ in 0..SLICES_PER_STEP {
             let next = match self.held.take() {
                 None => self.reader.next().await?,
                 held => held,
@@ -479,8 +485,8 @@ impl OplogApplyActor {
 
             // Read the control state after the slice. The agent writes a no-op entry only after its checkpoint is known
             // here, so a slice from before that has nothing that must wait.
-            bound = self.bound()?;
-            let limit = self.limit(&bound);
+            bound = self.checkpoint_limit()?;
+            let limit = self.last_allowed(&bound);
             self.apply(&slice, limit.unwrap_or(Ts::MAX)).await?;
             if limit.is_some_and(|limit| slice.header.last.ts > limit) {
                 self.held = Some(slice);
@@ -494,7 +500,7 @@ impl OplogApplyActor {
         }
 
         if next_step == NextStep::Idle {
-            bound = self.bound()?;
+            bound = self.checkpoint_limit()?;
         }
         if has_applied && self.adoption_backoff.failures() >= LOOKS_UNTIL_SETTLED {
             self.next_adoption = Instant::now() + AGENT_GONE_AFTER * self.set.ctx.upkeep_intervals();
@@ -544,7 +550,7 @@ impl Work for OplogApplyActor {
         }
 
         self.images.retain(|(request, _)| !request.answer.is_closed());
-        let is_waited_for = !self.images.is_empty() || !matches!(self.bound()?, ApplyLimit::Free);
+        let is_waited_for = !self.images.is_empty() || !matches!(self.checkpoint_limit()?, ApplyLimit::Free);
         if next_step == NextStep::Idle && self.adopt_slices(is_waited_for).await? {
             next_step = NextStep::Again;
         }

@@ -63,7 +63,7 @@ impl RetentionActor {
     }
 
     /// Submits a command; returns `false` if it is rejected because the state has changed. The next round decides again.
-    async fn submit(&self, command: Command) -> Result<bool, WorkError> {
+    async fn try_submit(&self, command: Command) -> Result<bool, WorkError> {
         match submit(&self.set.ctx.control, command).await {
             Ok(_) => Ok(true),
             Err(error) if matches!(error.kind, RequestErrorKind::Conflict | RequestErrorKind::NotFound) => Ok(false),
@@ -82,7 +82,7 @@ impl RetentionActor {
                 epoch: record.epoch,
                 now_ms,
             };
-            if self.submit(command).await? {
+            if self.try_submit(command).await? {
                 tracing::info!(snapshot = %id, "a snapshot has expired");
             }
         }
@@ -125,7 +125,7 @@ impl RetentionActor {
                 epoch: record.epoch,
                 progress,
             };
-            self.submit(command).await?;
+            self.try_submit(command).await?;
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl RetentionActor {
                 until,
                 now_ms: self.set.ctx.expiry_time_ms(),
             };
-            if self.submit(command).await? {
+            if self.try_submit(command).await? {
                 oplog.trim_between(deleted_after, until).await?;
                 tracing::info!(%after, %until, "the oplog between a hold and the point-in-time window was removed");
             }
@@ -266,6 +266,7 @@ impl RetentionActor {
         }
     }
 
+    /// Records in the control state that the oplog up to `keep_after` is no longer offered. Returns whether it may be deleted.
     async fn release_oplog(
         &self,
         record: &ReplicaSet,
@@ -279,7 +280,7 @@ impl RetentionActor {
             keep_after,
             now_ms: self.set.ctx.expiry_time_ms(),
         };
-        self.submit(command).await
+        self.try_submit(command).await
     }
 }
 

@@ -17,8 +17,8 @@ use crate::replica_set::live_status::Uncovered;
 
 /// How long the owner of the head may take to write an image before it is asked again.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// How soon a snapshot that is due looks for a new oplog entry again.
-const NEWS_WITHIN_MS: i64 = 1000;
+/// How soon a snapshot that is due looks again for what it waits for: a new oplog entry, or the copy of a collection.
+const LOOK_AGAIN_MS: i64 = 1000;
 
 /// The reason recorded for the first snapshot of an incarnation.
 const FIRST: &str = "sync";
@@ -55,14 +55,16 @@ impl SnapshotActor {
             }
         }
         let due = due(asked, record.next_snapshot_ms, &deployment.schedule.timetable, now_ms);
-        if due.reason == Some(SCHEDULED) && !self.has_news(&state, record.incarnation).await? {
+        if due.reason == Some(SCHEDULED) && !self.has_new_entries(&state, record.incarnation).await? {
             // The snapshot stays due, and is taken as soon as there is a new entry.
             return Ok(());
         }
 
         // The members of a sharded cluster get their snapshots together, at checkpoints.
-        let together = checkpoints::has_shared_checkpoints(&state, &self.set.id);
-        if let Some(reason) = due.reason.filter(|reason| *reason == FIRST || !together) {
+        let has_checkpoints = checkpoints::has_shared_checkpoints(&state, &self.set.id);
+        if let Some(reason) = due.reason
+            && (reason == FIRST || !has_checkpoints)
+        {
             request(&self.set, record.incarnation, reason).await?;
         }
 
@@ -104,7 +106,7 @@ impl SnapshotActor {
 
     /// Whether anything was stored since the newest snapshot. Without that, another one would show the same point in time and
     /// only look newer.
-    async fn has_news(&self, state: &State, incarnation: Incarnation) -> Result<bool, WorkError> {
+    async fn has_new_entries(&self, state: &State, incarnation: Incarnation) -> Result<bool, WorkError> {
         let of_incarnation = state
             .snapshots_of(&self.set.id)
             .filter_map(|(_, snapshot)| snapshot.image.as_ref())
@@ -189,11 +191,11 @@ impl Work for SnapshotActor {
             return Ok(NextStep::after_ms(if due_in_ms > 0 {
                 due_in_ms
             } else {
-                NEWS_WITHIN_MS
+                LOOK_AGAIN_MS
             }));
         };
         if self.awaits_copy(asked) {
-            return Ok(NextStep::after_ms(NEWS_WITHIN_MS));
+            return Ok(NextStep::after_ms(LOOK_AGAIN_MS));
         }
 
         let stores = self.set.stores(record.incarnation).await?;
@@ -203,6 +205,7 @@ impl Work for SnapshotActor {
         let before = gauge().achieved;
         let written = match tokio::time::timeout(PATIENCE, image_from(&*self.head, at_least, true)).await {
             Ok(Some(written)) => written,
+            // The head is slow, but still writes blocks.
             Err(_) if gauge().achieved != before => return Ok(NextStep::Again),
             Err(_) => {
                 return Err(WorkError::Retry(format!(
@@ -219,7 +222,7 @@ impl Work for SnapshotActor {
         // The image lacks a collection that entered the backup only while the head was being asked. Wait for its copy.
         if written.image.coverage.missing > 0 && self.awaits_copy(asked) {
             self.set.image_published(&written.image);
-            return Ok(NextStep::after_ms(NEWS_WITHIN_MS));
+            return Ok(NextStep::after_ms(LOOK_AGAIN_MS));
         }
 
         // The blocks of the initial sync were stored before its snapshot was requested, so the first snapshot counts
@@ -244,7 +247,7 @@ impl Work for SnapshotActor {
             snapshot = %id, reason = asked.reason, documents = written.image.documents,
             stored_bytes = written.stored_bytes, seconds = began.elapsed().as_secs(), "a snapshot is complete"
         );
-        drop(written.unsettled);
+        drop(written.groom_guard);
         Ok(NextStep::DONE)
     }
 

@@ -43,7 +43,7 @@ pub struct SourceWatch {
     purges: BTreeSet<String>,
     is_shard: bool,
     /// Whether a change of the source without its oplog was reported. Once per process is enough.
-    has_unlogged: bool,
+    has_reported_unlogged: bool,
     /// Events that are not recorded yet.
     events: Vec<Event>,
     /// When the names of the collections were last published.
@@ -62,18 +62,18 @@ impl SourceWatch {
             began: head.applied().ts,
             purges: BTreeSet::new(),
             is_shard: false,
-            has_unlogged: false,
+            has_reported_unlogged: false,
             events: Vec::new(),
             names_published: None,
         };
         if let Ok((state, _)) = watch.set.record() {
-            watch.follow(&state, head);
+            watch.follow_settings(&state, head);
         }
         watch
     }
 
-    /// Follows the settings of users: which collections are purged on purpose.
-    fn follow(&mut self, state: &State, head: &mut Head) {
+    /// Takes over which collections users purge on purpose, and publishes what the head lacks by the present filter.
+    fn follow_settings(&mut self, state: &State, head: &mut Head) {
         let deployment = state.deployments.get(self.set.id.deployment());
         self.is_shard = deployment.is_some_and(|deployment| deployment.sharding.is_some());
 
@@ -116,16 +116,16 @@ impl SourceWatch {
     /// Applies an entry, and records what it has changed.
     pub async fn apply(&mut self, entry: &Bytes, head: &mut Head) -> Result<(), ApplyError> {
         let before = head.applied();
-        let outlook = self.losses.before(entry, head).await;
+        let counts_before = self.losses.before(entry, head).await;
         head.apply(entry.clone())?;
 
         let is_true = |element: Option<raw::Element<'_>>| element.is_some_and(|element| element.is_true());
         let is_move = self.is_shard && is_true(raw::find(entry, "fromMigrate").ok().flatten());
-        self.losses.after(outlook, entry, head, is_move);
+        self.losses.after(counts_before, entry, head, is_move);
         self.clock.observe(entry, head.applied().ts);
 
         let unknown = head.take_unknown();
-        if !unknown.is_empty() && !self.has_unlogged {
+        if !unknown.is_empty() && !self.has_reported_unlogged {
             let mut named = unknown.into_values().filter_map(|unknown| unknown.namespace);
             if let Some(namespace) = named.find(|namespace| namespace.is_backed_up() && is_users(namespace)) {
                 let what = format!("{}.{}", namespace.db, namespace.coll);
@@ -140,7 +140,7 @@ impl SourceWatch {
 
     /// Reports an oplog entry that changes something that the backup does not have.
     pub fn changed_without_oplog(&mut self, before: Ts, what: &str) {
-        if std::mem::replace(&mut self.has_unlogged, true) {
+        if std::mem::replace(&mut self.has_reported_unlogged, true) {
             return;
         }
 
@@ -158,7 +158,7 @@ impl SourceWatch {
     /// Records the events since the last call. If that fails, the next call tries again.
     pub async fn report(&mut self, head: &mut Head) {
         if let Ok((state, _)) = self.set.record() {
-            self.follow(&state, head);
+            self.follow_settings(&state, head);
         }
         for name in head.take_unknown_options() {
             self.set.live_status.record_unknown_option(&name);

@@ -25,8 +25,8 @@ impl Vanished {
         self.0.is_empty()
     }
 
-    /// Takes an entry that has changed the counts of the head, which has `fewer` documents now.
-    pub fn observe(&mut self, entry: &[u8], fewer: u64) {
+    /// Takes an entry that has changed the counts of the head. `removed` is the number of documents that the head has lost by it.
+    pub fn observe(&mut self, entry: &[u8], removed: u64) {
         let Ok(entry) = Entry::read(entry) else { return };
         let at = entry.position.ts;
 
@@ -40,7 +40,7 @@ impl Vanished {
                 }
                 Op::Command => {
                     if let Some(name) = dropped_by(&operation) {
-                        self.add(name, fewer.max(1), at);
+                        self.add(name, removed.max(1), at);
                     }
                 }
                 _ => {}
@@ -54,7 +54,7 @@ impl Vanished {
         shrinkage.last = at;
     }
 
-    /// Forgets the collections that have recovered, or have lost nothing since a second.
+    /// Forgets the collections that have recovered, or have lost nothing since `second`.
     pub fn forget_before(&mut self, second: u32) {
         self.0
             .retain(|_, shrinkage| shrinkage.documents > 0 && shrinkage.last.seconds() >= second);

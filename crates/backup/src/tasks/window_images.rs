@@ -15,7 +15,8 @@ use crate::replica_set::ReplicaSetContext;
 
 /// So many bytes of an entry take about as long to replay as one more entry.
 const BYTES_PER_ENTRY: u64 = 1024;
-/// The least that an entry takes in the store. A new owner estimates with it, and so keeps its first image rather too early.
+/// The least that an entry takes in the store. A new owner estimates the entries since the last image with it, erring on the
+/// high side.
 const STORED_BYTES_PER_ENTRY: u64 = 20;
 /// At most one of so many recovery images is kept, since each holds blocks that compactions have replaced.
 const RECOVERY_IMAGES_APART: u64 = 5;
@@ -58,7 +59,8 @@ impl WindowImages {
         self.entries += entries;
     }
 
-    /// Whether enough oplog lies before a position. A head that catches up passes hours between two regular recovery images.
+    /// Whether enough entries and time lie between the last kept image and `at`. The time is that of the oplog, since a head that
+    /// catches up passes hours of it between two regular recovery images.
     pub fn is_due(&self, set: &ReplicaSetContext, incarnation: Incarnation, at: Optime) -> bool {
         let tuning = &set.ctx.tuning;
         if self.entries < tuning.window_image_entries || why_unwanted(set).is_some() {

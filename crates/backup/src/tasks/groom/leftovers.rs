@@ -29,7 +29,8 @@ pub type ImageName = (Incarnation, String);
 /// The images of each incarnation.
 pub type Listings = BTreeMap<Incarnation, ImageListing>;
 
-/// How often a listing is saved. A later one then passes the markers of 60 recovery images at most, which takes two milliseconds.
+/// How often a listing is saved. A later listing then passes the delete markers of at most 60 recovery images, in two
+/// milliseconds.
 const SAVE_EVERY_SECONDS: u32 = 3600;
 
 /// The images that may be removed: listed, not known to the control state, and not about to be published. An image that
@@ -37,14 +38,14 @@ const SAVE_EVERY_SECONDS: u32 = 3600;
 pub fn plan(
     listed: &BTreeSet<ImageName>,
     known: &BTreeSet<ImageName>,
-    on_their_way: &BTreeSet<ImageName>,
+    being_published: &BTreeSet<ImageName>,
 ) -> Vec<ImageName> {
-    let is_unreferenced = |image: &&ImageName| !known.contains(*image) && !on_their_way.contains(*image);
+    let is_unreferenced = |image: &&ImageName| !known.contains(*image) && !being_published.contains(*image);
     listed.iter().filter(is_unreferenced).cloned().collect()
 }
 
 /// The images that the control state names.
-pub fn known(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
+pub fn referenced_images(state: &State, set: &ReplicaSetId) -> BTreeSet<ImageName> {
     retention::images(state, set)
         .map(|image| (image.incarnation, image.name.clone()))
         .collect()
@@ -69,20 +70,20 @@ pub async fn listings(set: &ReplicaSetContext, extent: Extent) -> Result<Listing
 
 /// The listed images that this owner may remove. Images with a later epoch belong to a successor, even if this process
 /// has not heard of it yet.
-pub fn ours(set: &ReplicaSetContext, listings: &Listings) -> Result<BTreeSet<ImageName>, WorkError> {
+pub fn own_images(set: &ReplicaSetContext, listings: &Listings) -> Result<BTreeSet<ImageName>, WorkError> {
     let own_epoch = set.record()?.1.epoch;
-    let mut ours = BTreeSet::new();
+    let mut own_images = BTreeSet::new();
     for (incarnation, listing) in listings {
         let names = listing
             .names()
             .filter(|name| epoch_of(name).is_none_or(|epoch| epoch <= own_epoch));
-        ours.extend(names.map(|name| (*incarnation, name.to_owned())));
+        own_images.extend(names.map(|name| (*incarnation, name.to_owned())));
     }
-    Ok(ours)
+    Ok(own_images)
 }
 
-/// Whether a listing is saved again after the deletion of images from `first_deleted` on: it would name one of them, or it ends
-/// so long before `settled` that later listings pass many markers.
+/// Whether to save the listing again after images from `first_deleted` on were deleted. That is due if the saved listing still
+/// names one of them, or ends long before `settled`, the position before which no more images are written.
 fn should_save(saved_before: Option<Ts>, first_deleted: Ts, settled: Ts) -> bool {
     saved_before.is_none_or(|before| {
         first_deleted < before || settled.seconds().saturating_sub(before.seconds()) >= SAVE_EVERY_SECONDS
@@ -124,7 +125,7 @@ async fn save(
 }
 
 /// Whether an image was written after a disagreement with the store began, so that it is no snapshot of the other history.
-fn is_of_own_history(state: &State, name: &str) -> bool {
+fn belongs_to_own_history(state: &State, name: &str) -> bool {
     let disagreement = state.history.disagreement(&StoreName::First).zip(epoch_of(name));
     disagreement
         .is_some_and(|(found, epoch)| found.kind != DisagreementKind::OtherWriter && epoch > found.last_foreign_epoch)
@@ -141,18 +142,18 @@ pub async fn remove_images(set: &ReplicaSetContext, extent: Extent) -> Result<()
         // The order matters: list first, then read the control state. Otherwise an image that is published in between
         // would look unreferenced.
         let listings = listings(set, extent).await?;
-        let listed = ours(set, &listings)?;
-        let on_their_way = set.recent_images();
+        let listed = own_images(set, &listings)?;
+        let being_published = set.recent_images();
         let left_over = || -> Result<Vec<ImageName>, WorkError> {
             let state = set.state()?;
-            Ok(plan(&listed, &known(&state, &set.id), &on_their_way))
+            Ok(plan(&listed, &referenced_images(&state, &set.id), &being_published))
         };
 
         if !left_over()?.is_empty() {
             wait_for_raft_commit(set).await?;
             let agrees = history::agrees(&set.ctx, Duration::ZERO).await?;
             let state = set.state()?;
-            let may_go = |(_, name): &ImageName| agrees || is_of_own_history(&state, name);
+            let may_go = |(_, name): &ImageName| agrees || belongs_to_own_history(&state, name);
             for (incarnation, name) in left_over()?.into_iter().filter(may_go) {
                 // They are sorted by age, so a retention rule that keeps one keeps the rest.
                 if unless_immutable(set.repository.images(incarnation).delete(&name).await)?.is_none() {

@@ -16,7 +16,7 @@ use headwater_store::objects::StoreError;
 use headwater_store::pack::groom::LiveBlockScan;
 use headwater_store::saved_listing::Extent;
 
-use super::leftovers::{ImageName, known, listings, ours, remove_images};
+use super::leftovers::{ImageName, listings, own_images, referenced_images, remove_images};
 use crate::replica_set::ReplicaSetContext;
 use crate::replica_set::blocks::{blocks, manifest};
 use crate::tasks::window_images;
@@ -78,9 +78,10 @@ pub async fn mark_window_images(
     remove_images(set, Extent::Whole).await?;
 
     // A restore may have begun with one of them meanwhile, or the store may not allow deleting its manifest yet.
-    for image in &stored_images(set).await? & &unmarked {
-        kept_bytes += added_bytes(set, &image, scan).await?.unwrap_or(0);
-        mark(set, &image, scan).await?;
+    let still_stored = stored_images(set).await?;
+    for image in still_stored.intersection(&unmarked) {
+        kept_bytes += added_bytes(set, image, scan).await?.unwrap_or(0);
+        mark(set, image, scan).await?;
     }
     Ok(kept_bytes)
 }
@@ -94,8 +95,8 @@ fn budget(configured: Option<u64>, needed_bytes: u64) -> u64 {
 async fn stored_images(set: &ReplicaSetContext) -> Result<BTreeSet<ImageName>, WorkError> {
     // List the store first, then read the control state. An image that is published in between is then in one of the
     // two, or younger than the count.
-    let mut images = ours(set, &listings(set, Extent::Whole).await?)?;
-    images.extend(known(&*set.state()?, &set.id));
+    let mut images = own_images(set, &listings(set, Extent::Whole).await?)?;
+    images.extend(referenced_images(&*set.state()?, &set.id));
     Ok(images)
 }
 
@@ -162,11 +163,8 @@ async fn added_bytes(
     }
 }
 
-async fn walk(
-    set: &ReplicaSetContext,
-    (incarnation, name): &ImageName,
-    marker: &mut dyn LiveBlockMarker,
-) -> Result<(), HeadError> {
+async fn walk(set: &ReplicaSetContext, image: &ImageName, marker: &mut dyn LiveBlockMarker) -> Result<(), HeadError> {
+    let (incarnation, name) = image;
     let image = Image::decode(&manifest(set, *incarnation, name).await?)?;
     visit(&blocks(set), &image, marker).await
 }

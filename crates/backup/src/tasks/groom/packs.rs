@@ -58,14 +58,14 @@ pub async fn groom(
     let head = image_of_head(set, head).await?;
     let window_images = mark_needed(set, &mut scan).await?;
     let _no_head = match head {
-        HeadSeen::Image(written) => {
-            // This image is never published.
+        HeadState::Image(written) => {
+            // No command will publish this image, so it no longer needs protection.
             set.image_published(&written.image);
             None
         }
-        HeadSeen::None(guard) => Some(guard),
+        HeadState::None(guard) => Some(guard),
         // The next head begins with an image that is marked now, so it need not wait for the groom.
-        HeadSeen::Failed(guard) => {
+        HeadState::Failed(guard) => {
             drop(guard);
             None
         }
@@ -136,7 +136,7 @@ async fn carry_out(
 }
 
 /// How a groom learns which blocks only the head has.
-enum HeadSeen {
+enum HeadState {
     /// An image of the head as it is now.
     Image(WrittenImage),
     /// There is no head, and none can be opened while this lock is held.
@@ -145,13 +145,14 @@ enum HeadSeen {
     Failed(OwnedMutexGuard<()>),
 }
 
-async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadSeen, WorkError> {
+/// Gets an image of the running head, or else the lock that proves that no head runs.
+async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Result<HeadState, WorkError> {
     let state = set.state()?;
     let deployment = state.deployments.get(set.id.deployment());
     if !deployment.is_some_and(|deployment| deployment.active) {
         // The task that had the head may not have noticed yet that the deployment was stopped.
         let guard = set.head.clone().try_lock_owned();
-        return guard.map(HeadSeen::None).map_err(|_| {
+        return guard.map(HeadState::None).map_err(|_| {
             WorkError::Retry(
                 "the deployment was stopped, and its head is still being closed; groom again later".to_owned(),
             )
@@ -179,8 +180,8 @@ async fn image_of_head(set: &Arc<ReplicaSetContext>, head: &dyn HeadOwner) -> Re
     let mut seen = pin!(async {
         tokio::select! {
             biased;
-            written = written => HeadSeen::Image(written),
-            guard = failed => HeadSeen::Failed(guard),
+            written = written => HeadState::Image(written),
+            guard = failed => HeadState::Failed(guard),
         }
     });
 

@@ -94,18 +94,19 @@ pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
     };
 
     let age_ms = inputs.now_ms - last.ended_ms;
-    // A clock that was set back must not delay the groom permanently.
     let rest_ms = if inputs.is_full {
         FULL_REST_MS.min(rules.rest_ms)
     } else {
         rules.rest_ms
     };
+
+    // The age is negative if the clock was set back, which must not delay the groom.
     if (0..rest_ms).contains(&age_ms) {
         let outcome = match &last.error {
             Some(error) => format!("failed: {error}"),
             None => "was a moment ago".to_owned(),
         };
-        let left = until(rest_ms - age_ms);
+        let left = readable_span(rest_ms - age_ms);
         return wait(format!("the last one {outcome}; next check in {left}"));
     }
 
@@ -129,11 +130,11 @@ pub fn decide(rules: &GroomRules, inputs: &GroomInputs<'_>) -> Decision {
         bytes(may_be_dead),
         bytes(inputs.packs_bytes),
         bytes(dead_min_bytes),
-        until(rules.count_max_age_ms - age_ms)
+        readable_span(rules.count_max_age_ms - age_ms)
     ))
 }
 
-fn until(left_ms: i64) -> String {
+fn readable_span(left_ms: i64) -> String {
     seconds(u64::try_from(left_ms / 1000).unwrap_or_default())
 }
 

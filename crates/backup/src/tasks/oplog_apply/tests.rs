@@ -256,7 +256,7 @@ async fn only_the_no_ops_of_a_large_cluster_wait_longer_for_a_recovery_image() {
 #[tokio::test]
 async fn only_a_backlog_takes_another_step_at_once() {
     let mut work = after_initial_sync().await;
-    for _ in 0..=SLICES_A_STEP {
+    for _ in 0..=SLICES_PER_STEP {
         store_entry(&work, rawdoc! { "op": "n", "ns": "", "o": {} }).await;
     }
     assert_eq!(work.step().await.unwrap(), NextStep::Again);
