@@ -30,8 +30,8 @@ impl Backoff {
         pause
     }
 
-    /// Like [`Backoff::next_pause`], but by `random` between half of that pause and all of it, so that many processes
-    /// that failed together do not retry together.
+    /// Like [`Backoff::next_pause`] with jitter: `random` chooses between half of that pause and all of it, so that many
+    /// processes that failed together do not retry together.
     pub fn after_failure(&mut self, random: u64) -> Duration {
         let half = self.next_pause() / 2;
         half + half.mul_f64((random % 1024) as f64 / 1023.0)

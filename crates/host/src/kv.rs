@@ -1,4 +1,5 @@
-//! A small durable key-value disk: ordered keys, atomic batches, and an explicit flush.
+//! A small durable key-value store: ordered keys, atomic batches, and an explicit flush. It has a node's local state, and is
+//! called its *disk*, since *store* means where the backups are.
 
 use std::ops::Range;
 

@@ -6,14 +6,14 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-/// The budget. An owner waits for its share first, so its backlog is not in the queue of the others.
+/// The budget. An owner first waits for its own share and only then for the budget, so its backlog does not hold up the others.
 pub struct Shares {
     all: Arc<Semaphore>,
     each: usize,
     owners: Mutex<BTreeMap<String, Weak<Semaphore>>>,
 }
 
-/// Units of the budget, released when dropped.
+/// Units of the budget, released when dropped: the permit of the owner's share, and that of the whole budget.
 pub type Share = [OwnedSemaphorePermit; 2];
 
 impl Shares {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-/// Work without any progress for so long hangs. A request to a bucket is retried for minutes, and a snapshot waits ten for
-/// the head.
+/// Work that has made no progress for this long counts as hung. It exceeds the longest regular waits: a request to a bucket is
+/// retried for minutes, and a snapshot waits ten minutes for the head.
 pub const PATIENCE: Duration = Duration::from_secs(1800);
 /// The patience is counted in checks, so that a process that was suspended does not take its work for hung.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -57,7 +57,7 @@ impl MemoryDisk {
     pub fn crash(&self, seed: u64) {
         let mut contents = self.contents();
         let survivors = StdRng::seed_from_u64(seed).gen_range(0..=contents.unflushed.len());
-        self.make_durable(&mut contents, survivors);
+        make_durable(&mut contents, survivors);
 
         contents.unflushed.clear();
         contents.visible = contents.durable.clone();
@@ -79,12 +79,6 @@ impl MemoryDisk {
         let mut contents = self.contents();
         contents.durable.insert(key.to_vec(), value.to_vec());
         contents.visible.insert(key.to_vec(), value.to_vec());
-    }
-
-    fn make_durable(&self, contents: &mut DiskContents, batches: usize) {
-        for batch in contents.unflushed.drain(..batches) {
-            apply_batch(&mut contents.durable, batch);
-        }
     }
 
     fn contents(&self) -> MutexGuard<'_, DiskContents> {
@@ -116,7 +110,7 @@ impl MemoryKv {
         }
 
         let all = contents.unflushed.len();
-        self.disk.make_durable(&mut contents, all);
+        make_durable(&mut contents, all);
         Ok(())
     }
 }
@@ -156,6 +150,13 @@ impl Kv for MemoryKv {
         // Done now and not when polled: if the process dies in between, the flush took effect without its knowledge,
         // which is the harder case.
         ready(self.flush_now()).boxed()
+    }
+}
+
+/// Makes the oldest unflushed batches durable.
+fn make_durable(contents: &mut DiskContents, batches: usize) {
+    for batch in contents.unflushed.drain(..batches) {
+        apply_batch(&mut contents.durable, batch);
     }
 }
 

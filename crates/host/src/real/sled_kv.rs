@@ -31,6 +31,7 @@ use crate::{Blocking, Kv, KvError, Op, blocking};
 const SEGMENT_BYTES: usize = 8 << 20;
 const PAGE_MAX_ITEMS: usize = 17;
 const CACHE_BYTES: u64 = 16 << 20;
+/// How long opening waits for a former user to release the lock, and the pause between two attempts.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(5);
 const RELEASE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -84,20 +85,20 @@ fn remove_half_written(path: &Path) -> bool {
 }
 
 fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
-    let cannot = |reason: String| KvError::Open {
+    let cannot_open = |reason: String| KvError::Open {
         path: path.display().to_string(),
         reason,
     };
-    let failed = |reason: String| cannot(format!("{reason}; make sure that the directory is writable"));
+    let not_writable = |reason: String| cannot_open(format!("{reason}; make sure that the directory is writable"));
     let open_error = |error: sled::Error| match error {
         sled::Error::Corruption { .. } => damaged(path, "a checksum does not match"),
         sled::Error::Io(error) if is_locked(&error) => {
-            cannot("another process uses it; is a daemon already running with this directory?".to_owned())
+            cannot_open("another process uses it; is a daemon already running with this directory?".to_owned())
         }
-        sled::Error::Io(error) if is_without_locks(&error) => cannot(format!(
+        sled::Error::Io(error) if is_without_locks(&error) => cannot_open(format!(
             "its file system does not support locks ({error}); put the directory on a local disk"
         )),
-        other => failed(other.to_string()),
+        other => not_writable(other.to_string()),
     };
 
     let config = sled::Config::new()
@@ -114,14 +115,14 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
 
     let is_new = !path.join(write_checksum::FILE).exists();
     let file = OpenOptions::new().read(true).write(true).open(path.join("db"));
-    let file = file.map_err(|error| failed(error.to_string()))?;
+    let file = file.map_err(|error| not_writable(error.to_string()))?;
     let tree = db.open_tree(b"headwater").map_err(open_error)?;
 
     let written = verified_checksum(&tree).map_err(open_error)?;
     if is_new && written != Some(WriteChecksum::default()) {
         return Err(damaged(path, "the record of durable writes is missing"));
     }
-    let flushed = Flushed::open(path).map_err(|error| failed(error.to_string()))?;
+    let flushed = Flushed::open(path).map_err(|error| not_writable(error.to_string()))?;
     let flushed = flushed.ok_or_else(|| damaged(path, "the record of durable writes cannot be read"))?;
     let written = written.ok_or_else(|| damaged(path, "its contents differ from what was written"))?;
     if written.batches < flushed.batches() {
@@ -131,7 +132,7 @@ fn open(path: &Path, blocking: Arc<dyn Blocking>) -> Result<SledKv, KvError> {
         return Err(damaged(path, &reason));
     }
 
-    sync_directories(path).map_err(|error| failed(error.to_string()))?;
+    sync_directories(path).map_err(|error| not_writable(error.to_string()))?;
     Ok(SledKv {
         tree,
         _db: db,
@@ -236,7 +237,7 @@ impl Kv for SledKv {
         }
         let pairs = self.tree.range(range).filter(is_user_data).take(limit);
         pairs
-            .map(|pair| pair.map(owned).map_err(|error| failed("read", error)))
+            .map(|pair| pair.map(to_pair).map_err(|error| failed("read", error)))
             .collect()
     }
 
@@ -245,7 +246,7 @@ impl Kv for SledKv {
             return Ok(None);
         }
         let last = self.tree.range(range).rfind(is_user_data);
-        last.map(|pair| pair.map(owned).map_err(|error| failed("read", error)))
+        last.map(|pair| pair.map(to_pair).map_err(|error| failed("read", error)))
             .transpose()
     }
 
@@ -323,7 +324,7 @@ fn is_user_data(pair: &sled::Result<(sled::IVec, sled::IVec)>) -> bool {
     pair.as_ref().map_or(true, |(key, _)| &key[..] != write_checksum::KEY)
 }
 
-fn owned((key, value): (sled::IVec, sled::IVec)) -> Pair {
+fn to_pair((key, value): (sled::IVec, sled::IVec)) -> Pair {
     (key.to_vec(), value.to_vec())
 }
 

@@ -39,7 +39,7 @@ impl Spawn for TokioTasks {
     /// The thread has no runtime of its own. A connection to the store that the task opens is shared later, and must not
     /// depend on a thread that is busy or has ended.
     fn start_isolated(&self, future: BoxFuture<'static, ()>) {
-        // A runtime that ends drops this task, which ends the thread too.
+        // The runtime drops this helper task when it ends. That closes the channel, which ends the thread too.
         let (mut alive, runtime_ended) = oneshot::channel::<()>();
         self.0.spawn(async move { alive.cancellation().await });
 

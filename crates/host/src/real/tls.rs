@@ -63,9 +63,24 @@ struct Inner {
 
 #[derive(Clone)]
 struct Loaded {
-    /// The content of both files.
-    pems: (Vec<u8>, Vec<u8>),
+    pems: Pems,
     config: Arc<ServerConfig>,
+}
+
+/// The contents of both files.
+#[derive(Clone, PartialEq)]
+struct Pems {
+    cert: Vec<u8>,
+    key: Vec<u8>,
+}
+
+impl Pems {
+    fn read(cert: &Path, key: &Path) -> Result<Pems, TlsError> {
+        Ok(Pems {
+            cert: read(cert)?,
+            key: read(key)?,
+        })
+    }
 }
 
 impl fmt::Debug for TlsAcceptor {
@@ -79,7 +94,7 @@ impl fmt::Debug for TlsAcceptor {
 impl TlsAcceptor {
     /// Reads certificate chain and key, both PEM.
     pub fn open(cert: &Path, key: &Path) -> Result<Self, TlsError> {
-        let pems = (read(cert)?, read(key)?);
+        let pems = Pems::read(cert, key)?;
         let config = config(cert, key, &pems)?;
         Ok(TlsAcceptor(Arc::new(Inner {
             cert: cert.to_owned(),
@@ -97,7 +112,7 @@ impl TlsAcceptor {
     /// Loads the files if they changed, and returns whether they did. An unusable pair changes nothing: while certificate and
     /// key are being replaced, one is there before the other. The files are small, so reading them is not worth a thread.
     pub fn reload_if_changed(&self) -> Result<bool, TlsError> {
-        let pems = (read(&self.0.cert)?, read(&self.0.key)?);
+        let pems = Pems::read(&self.0.cert, &self.0.key)?;
         if pems == self.current().pems {
             return Ok(false);
         }
@@ -120,18 +135,18 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     })
 }
 
-fn config(cert: &Path, key: &Path, pems: &(Vec<u8>, Vec<u8>)) -> Result<Arc<ServerConfig>, TlsError> {
+fn config(cert: &Path, key: &Path, pems: &Pems) -> Result<Arc<ServerConfig>, TlsError> {
     let empty = |path: &Path, wanted| TlsError::Empty {
         path: path.to_owned(),
         wanted,
     };
-    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&pems.0)
+    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&pems.cert)
         .collect::<Result<_, _>>()
         .map_err(|_| empty(cert, "certificates"))?;
     if chain.is_empty() {
         return Err(empty(cert, "certificates"));
     }
-    let secret = PrivateKeyDer::from_pem_slice(&pems.1).map_err(|_| empty(key, "a private key"))?;
+    let secret = PrivateKeyDer::from_pem_slice(&pems.key).map_err(|_| empty(key, "a private key"))?;
 
     let unfit = |error: rustls::Error| TlsError::Unfit {
         path: cert.to_owned(),

@@ -110,6 +110,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
                     Some(value)
                 }
                 Err(error) => {
+                    // Warn only once about each unusable content.
                     if reported.replace(found) != Some(found) {
                         tracing::warn!(%file, fault = %error, "a changed file cannot be used; still using its previous content");
                     }
@@ -192,7 +193,7 @@ impl Authorities {
     }
 }
 
-/// Shows whether files have changed, without keeping their secrets. A directory changes with its names.
+/// Shows whether files have changed, without keeping their secrets. For a directory, its modification time counts.
 fn digest(files: &[PathBuf]) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for file in files {
