@@ -1,7 +1,7 @@
 //! Finds out what the login may read, and notices when that changes.
 //!
 //! Only the oplog is needed to open a stream. Accounts and settings that cannot be read are left out of the scan and of the
-//! oplog, as by a filter. Any other lack is a problem that stops the scan, while the tail goes on.
+//! oplog, as by a filter. Any other missing privilege, a *lack*, is a problem that stops the scan, while the tail goes on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::scan::{listing, versions};
 use crate::source::{Member, Source, SourceError, privileges};
 
 const CHECK_EVERY: Duration = Duration::from_secs(limits::PRIVILEGES_CHECKED_EVERY_SECONDS);
-const LACK_LASTS: Duration = Duration::from_secs(limits::LACKING_STREAM_LASTS_SECONDS);
+const REOPEN_WITH_LACK_AFTER: Duration = Duration::from_secs(limits::LACKING_STREAM_LASTS_SECONDS);
 /// No role names this database, so whoever may read it may read any. A read does not create it.
 const ANY_DATABASE: &str = "headwater-probe";
 
@@ -37,7 +37,7 @@ pub struct Access {
     /// The first privilege that the backup needs and lacks.
     pub lack: Option<StreamProblem>,
     demand: Demand,
-    /// The privileges from which this follows; `None` without a login.
+    /// The privileges that the login had at this check; `None` without a login.
     privileges: Option<BTreeSet<String>>,
 }
 
@@ -54,7 +54,7 @@ impl Access {
     pub async fn of(node: &Member, demand: Demand) -> Result<Access, SourceError> {
         let privileges = privileges::of_login(node).await?;
         let mut unreadable = BTreeSet::new();
-        let mut lacking = lack_of_listing(node).await?;
+        let mut lacking = first_denied_listing(node).await?;
 
         // A server that shows its oplog without a login has no access control.
         if privileges.is_some() {
@@ -66,7 +66,7 @@ impl Access {
                 }
             }
             if lacking.is_none() {
-                lacking = lack_of_reading(node, &demand.filter).await?;
+                lacking = first_denied_read(node, &demand.filter).await?;
             }
         }
 
@@ -96,14 +96,14 @@ impl Access {
     }
 
     /// Returns when the stream must be opened again, since the privileges may have changed.
-    pub(crate) async fn outdated(&self, source: &Source) -> StreamError {
+    pub(crate) async fn wait_until_outdated(&self, source: &Source) -> StreamError {
         if self.privileges.is_none() && self.lack.is_none() {
             return std::future::pending().await;
         }
 
         let began = Instant::now();
         let mut last = self.clone();
-        while self.lack.is_none() || began.elapsed() < LACK_LASTS {
+        while self.lack.is_none() || began.elapsed() < REOPEN_WITH_LACK_AFTER {
             tokio::time::sleep(CHECK_EVERY).await;
             // A source that does not answer is for the tail to report.
             if let Ok(Some(present)) = last.check_again(source).await {
@@ -137,7 +137,7 @@ pub(crate) fn if_allowed<T>(answer: Result<T, SourceError>) -> Result<Option<T>,
 async fn may_run(node: &Member, db: &str, command: Document) -> Result<bool, SourceError> {
     match node.command(db, command).await {
         // Query settings apply only to a command that was allowed.
-        Err(error) if error.is_rejected() => Ok(true),
+        Err(error) if error.is_rejected_by_query_settings() => Ok(true),
         answer => Ok(if_allowed(answer)?.is_some()),
     }
 }
@@ -148,7 +148,7 @@ async fn may_read(node: &Member, name: &Namespace) -> Result<bool, SourceError> 
 }
 
 /// The first listing that is not allowed.
-async fn lack_of_listing(node: &Member) -> Result<Option<String>, SourceError> {
+async fn first_denied_listing(node: &Member) -> Result<Option<String>, SourceError> {
     let Some(databases) = if_allowed(node.databases().await)? else {
         return Ok(Some("list databases".to_owned()));
     };
@@ -164,7 +164,7 @@ async fn lack_of_listing(node: &Member) -> Result<Option<String>, SourceError> {
 }
 
 /// The first read that is needed and not allowed. The backup keeps the definitions of excluded collections too.
-async fn lack_of_reading(node: &Member, filter: &NamespaceFilter) -> Result<Option<String>, SourceError> {
+async fn first_denied_read(node: &Member, filter: &NamespaceFilter) -> Result<Option<String>, SourceError> {
     if !may_read(node, &Namespace::new("config", "transactions")).await? {
         return Ok(Some("read config.transactions".to_owned()));
     }

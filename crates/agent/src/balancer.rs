@@ -12,7 +12,7 @@ use crate::source::{Member, Source, SourceError};
 
 /// Older orders are ignored. If this process was paused, another one may have restored the balancer in the meantime. To
 /// stop it then would leave it stopped, since nothing would know that it has to be restored again.
-pub const ORDER_HOLDS: Duration = Duration::from_secs(10);
+pub const ORDER_VALID_FOR: Duration = Duration::from_secs(10);
 /// How long to wait for the end of the balancer's current round.
 const ROUND_ENDS_WITHIN_MS: i32 = 20_000;
 
@@ -29,9 +29,11 @@ pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<Balance
 
     let outcome = match (outcome, &order.request) {
         (Ok(outcome), _) => outcome,
-        (Err(error), BalancerCommand::Look | BalancerCommand::Stop) if is_final(&error) => BalancerOutcome::Failed {
-            why: format!("{error}; the user needs the role clusterManager, or backup, on the config servers"),
-        },
+        (Err(error), BalancerCommand::Look | BalancerCommand::Stop) if is_permanent(&error) => {
+            BalancerOutcome::Failed {
+                why: format!("{error}; the user needs the role clusterManager, or backup, on the config servers"),
+            }
+        }
         (Err(error), request) => {
             tracing::warn!(?request, %error, "cannot read or change the balancer's state; trying again");
             return None;
@@ -45,7 +47,7 @@ pub async fn carry_out(source: &Source, order: &BalancerOrder) -> Option<Balance
     })
 }
 
-fn is_final(error: &SourceError) -> bool {
+fn is_permanent(error: &SourceError) -> bool {
     error.is_unauthorized() || error.is_time_limit()
 }
 

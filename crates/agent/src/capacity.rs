@@ -1,4 +1,7 @@
 //! What depends on the number of an agent's streams: how often they poll and send no-ops, and how many files they need.
+//!
+//! An idle MongoDB writes a periodic no-op to its oplog. Sending each at once would cost the store a write for every stream, so
+//! an agent with many streams *holds* a few and sends them together.
 
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ const NOOP_LATE_BY: Duration = Duration::from_secs(1);
 pub fn idle_poll_pause(streams: usize, usual: Duration, now_ms: i64) -> Duration {
     let shared_ms = streams as u64 * 1000 / limits::IDLE_POLLS_PER_SECOND;
     let longest_ms = shared_ms.min(limits::IDLE_POLL_PAUSE_MAX_MS);
+    // The pause is shortened so that it ends at a tick.
     let past_tick_ms = (now_ms.unsigned_abs() + longest_ms) % TICK_MS;
     usual.max(Duration::from_millis(longest_ms.saturating_sub(past_tick_ms)))
 }

@@ -23,10 +23,10 @@ use crate::source::oplog::ReadConcern;
 use crate::source::{Member, SourceError, uuid};
 
 /// A range is read in up to twenty batches with pauses between them, so that no write waits behind a long read.
-const BATCH: i32 = limits::COMPARED_RANGE_DOCUMENTS as i32 / 20;
+const BATCH_DOCUMENTS: i32 = limits::COMPARED_RANGE_DOCUMENTS as i32 / 20;
 
-/// No older cluster time is read, in seconds: a server has to fetch old versions of documents from its disk.
-const OLDEST_S: u32 = 60;
+/// For an older cluster time, the present documents are read: a server would have to fetch their old versions from its disk.
+const SNAPSHOT_MAX_AGE_S: u32 = 60;
 
 /// The open order of the service, and the report about it.
 #[derive(Default)]
@@ -109,7 +109,7 @@ async fn outcome(ctx: &StreamContext, order: &CompareOrder) -> CompareOutcome {
 
 async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcome, ComparisonError> {
     let (node, newest) = match order.member {
-        ComparedMember::Secondary => ctx.source.reaching(order.at, None).await?,
+        ComparedMember::Secondary => ctx.source.reader_at(order.at, None).await?,
         ComparedMember::Primary => {
             let (primary, _) = ctx.source.primary().await?;
             let newest = primary.reach(order.at).await?;
@@ -130,7 +130,7 @@ async fn read(ctx: &StreamContext, order: &CompareOrder) -> Result<CompareOutcom
         CompareRead::Documents(read) if read.layout == Layout::Views => answer.views(read).await?,
         CompareRead::Documents(read) => {
             let _slot = ctx.budget.comparisons.take().await;
-            let is_recent = newest.ts.seconds() - order.at.seconds() <= OLDEST_S;
+            let is_recent = newest.ts.seconds() - order.at.seconds() <= SNAPSHOT_MAX_AGE_S;
             let at = (read.has_snapshots && is_recent).then_some(order.at);
             match answer.documents(read, at).await {
                 // A server rejects a cluster time from before its start or before a change of the definition, and every
@@ -286,7 +286,7 @@ impl Answer<'_> {
         Ok(())
     }
 
-    /// Of the frame's header only the number counts: the report has the position, and ends the answer.
+    /// Sends a frame. The service uses only the order's number from its header: the poll's report has the position and the end.
     async fn send(&self, slice: ClosedSlice) -> Result<(), ComparisonError> {
         Ok(documents::send(
             self.ctx,
@@ -319,7 +319,7 @@ fn find(read: &DocumentsRead, at: Option<Ts>) -> Result<RawDocumentBuf, SourceEr
     // One document more than the limit shows the service that the range is too large.
     let limit = limits::COMPARED_RANGE_MAX_DOCUMENTS as i64 + 1;
     let mut command = rawdoc! {
-        "find": uuid(read.collection), "batchSize": BATCH, "limit": limit, "readConcern": concern,
+        "find": uuid(read.collection), "batchSize": BATCH_DOCUMENTS, "limit": limit, "readConcern": concern,
     };
 
     match &read.wanted {

@@ -132,11 +132,14 @@ impl Demand {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamState {
+    /// The newest position that is known to be majority-committed at the source.
     pub(crate) source_last: Option<Optime>,
     /// What a majority has according to the secondary of a direct connection. That member may lag, so no read waits for this.
     pub(crate) heard_committed: Option<Optime>,
+    /// The newest position at the source, committed or not.
     pub(crate) source_newest: Option<Optime>,
     pub(crate) members: Vec<String>,
+    /// The address of the only member of a direct connection, if that is not the primary.
     pub(crate) only_secondary: Option<String>,
     /// When the source last answered.
     pub(crate) source_heard: Option<Instant>,
@@ -152,7 +155,7 @@ pub(crate) struct StreamState {
 
 impl StreamState {
     /// The progress of the scan, in which no document counts twice.
-    pub(crate) fn lasting_scan(&self) -> Option<ScanProgress> {
+    pub(crate) fn net_scan_progress(&self) -> Option<ScanProgress> {
         self.scan.map(|scan| ScanProgress {
             documents: scan.documents.saturating_sub(self.given_up.documents),
             bytes: scan.bytes.saturating_sub(self.given_up.bytes),
@@ -162,12 +165,12 @@ impl StreamState {
 }
 
 impl Status {
-    /// The status of a stream that was just opened. The service may have taken long since the source was `heard` at `last`.
-    pub(crate) fn opened(stalls: Stalls, peer_wait: PeerWait, last: Optime, heard: Instant) -> Status {
+    /// The status of a stream that was just opened. The source has reported the position `last` at `heard_at`.
+    pub(crate) fn opened(stalls: Stalls, peer_wait: PeerWait, last: Optime, heard_at: Instant) -> Status {
         Status {
             state: Mutex::new(StreamState {
                 source_last: Some(last),
-                source_heard: Some(heard),
+                source_heard: Some(heard_at),
                 ..StreamState::default()
             }),
             stalls,

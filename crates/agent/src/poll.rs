@@ -34,7 +34,7 @@ pub async fn run(ctx: &StreamContext) -> Result<Infallible, StreamError> {
 
 async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallible, StreamError> {
     let mut probe = ProbeResult::default();
-    let mut has_idled = false;
+    let mut was_idle_during_pause = false;
     let mut sessions = BTreeMap::new();
     loop {
         position::record(ctx).await;
@@ -42,7 +42,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         let asked_at = Instant::now();
 
         // A batch delays its reports, so only that of an idle and healthy stream goes into one.
-        let is_batched = std::mem::take(&mut has_idled)
+        let is_batched = std::mem::take(&mut was_idle_during_pause)
             && request.fault.is_none()
             && capacity::batches_polls(ctx.service.streams(), ctx.settings.poll_every);
         let reply = if is_batched {
@@ -80,7 +80,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         }
 
         if let Some(order) = reply.balancer
-            && asked_at.elapsed() < balancer::ORDER_HOLDS
+            && asked_at.elapsed() < balancer::ORDER_VALID_FOR
             && let Some(report) = balancer::carry_out(&ctx.source, &order).await
         {
             ctx.status.change(|state| state.balancer = Some(report));
@@ -100,13 +100,13 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         }
 
         for id in reply.sessions {
-            let found = async { ctx.source.foremost().await?.0.has_session(&id).await }.await;
+            let found = async { ctx.source.primary_or_only_member().await?.0.has_session(&id).await }.await;
             sessions.insert(id, found.ok());
         }
         if let Some(order) = reply.look {
             probe = position::probe(ctx, order).await;
             ctx.status
-                .want_until(looked.confirmed.unwrap_or_else(|| ctx.status.floor()));
+                .want_until(probe.confirmed.unwrap_or_else(|| ctx.status.floor()));
         }
         if reply.look.is_some() || !sessions.is_empty() {
             // A user waits for this report, so poll again at once.
@@ -114,7 +114,7 @@ async fn poll(ctx: &StreamContext, comparisons: &Comparisons) -> Result<Infallib
         }
 
         // A comparison waits for its report, so that ends the pause.
-        has_idled = tokio::time::timeout(pause, comparisons.ended()).await.is_err() && is_idle;
+        was_idle_during_pause = tokio::time::timeout(pause, comparisons.ended()).await.is_err() && is_idle;
     }
 }
 
@@ -134,11 +134,11 @@ fn report(
         source_silent_ms: state.source_heard.map_or(0, |heard| heard.elapsed().as_millis() as u64),
         clock_ms: Some(ctx.host.clock.now_ms()),
         source_ahead_ms: state.source_ahead_ms,
-        scan: state.lasting_scan(),
+        scan: state.net_scan_progress(),
         fault: state
             .fault
             .or_else(|| ctx.access.lack.clone())
-            .or_else(|| ctx.status.stalls.first()),
+            .or_else(|| ctx.status.stalls.problem_to_report()),
         written_noop: state.written_noop,
         balancer: state.balancer,
         compared: comparisons.report(),
@@ -184,8 +184,8 @@ async fn answer_fetch(ctx: &StreamContext, mut request: FetchRequest) -> Result<
     let rest = match listing::database_of(&node, request.collection).await? {
         Some(db) => match send_at_position_or_now(ctx, &node, &db, &mut request).await {
             Ok(rest) => rest,
-            Err(Stop::Gone) => None,
-            Err(Stop::End(error)) => return Err(error),
+            Err(FetchError::Gone) => None,
+            Err(FetchError::End(error)) => return Err(error),
         },
         None => None,
     };
@@ -201,20 +201,20 @@ async fn answer_fetch(ctx: &StreamContext, mut request: FetchRequest) -> Result<
 }
 
 /// Why the documents of a request could not be read.
-enum Stop {
+enum FetchError {
     /// Their collection was dropped.
     Gone,
     /// The request must be tried again.
     End(StreamError),
 }
 
-impl From<SourceError> for Stop {
+impl From<SourceError> for FetchError {
     fn from(error: SourceError) -> Self {
         // A rename ends the cursor too, but the documents still exist, so that case is retried.
         if error.is_dropped() {
-            Stop::Gone
+            FetchError::Gone
         } else {
-            Stop::End(error.into())
+            FetchError::End(error.into())
         }
     }
 }
@@ -225,7 +225,7 @@ async fn send_at_position_or_now(
     node: &Member,
     db: &str,
     request: &mut FetchRequest,
-) -> Result<Option<ClosedSlice>, Stop> {
+) -> Result<Option<ClosedSlice>, FetchError> {
     if request.at.is_some() {
         if let Ok(rest) = send_full_frames(ctx, node, db, request).await {
             return Ok(rest);
@@ -241,8 +241,8 @@ async fn send_full_frames(
     node: &Member,
     db: &str,
     request: &FetchRequest,
-) -> Result<Option<ClosedSlice>, Stop> {
-    let malformed = |reason| Stop::End(StreamError::Reopen(format!("a fetch request is malformed: {reason}")));
+) -> Result<Option<ClosedSlice>, FetchError> {
+    let malformed = |reason| FetchError::End(StreamError::Reopen(format!("a fetch request is malformed: {reason}")));
     let command = find(request).map_err(malformed)?;
     let mut batches = match node.stored_batches(db, command, &ctx.server_version).await {
         Err(error) if error.is_unauthorized() => {
@@ -266,7 +266,9 @@ async fn send_full_frames(
                 .into_iter()
                 .chain(slicer.add(document))
             {
-                send_frame(ctx, node, request, full, true).await.map_err(Stop::End)?;
+                send_frame(ctx, node, request, full, true)
+                    .await
+                    .map_err(FetchError::End)?;
             }
         }
     }

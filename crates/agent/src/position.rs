@@ -22,6 +22,8 @@ const PROBE_WITHIN: Duration = Duration::from_secs(3);
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 /// How long a majority may take to commit a no-op entry before it is written again.
 const NOOP_WITHIN_MS: i32 = 5_000;
+/// The `state` of the primary in the reply to `replSetGetStatus`.
+const STATE_PRIMARY: i32 = 1;
 
 /// What a secondary has heard of its primary.
 #[derive(Debug, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl PrimaryHeartbeat {
         let position = |member: &Document| optime(member.get_document("optime").ok()?);
         let primary = members
             .iter()
-            .find(|member| member.get_i32("state").is_ok_and(|state| state == 1))?;
+            .find(|member| member.get_i32("state").is_ok_and(|state| state == STATE_PRIMARY))?;
 
         // A member's own commit point ends where its own oplog does. The reply does not tell who votes, so all count.
         let mut positions: Vec<Optime> = members.iter().filter_map(|member| position(member)).collect();
@@ -72,7 +74,7 @@ impl PrimaryHeartbeat {
 pub(crate) async fn record(ctx: &StreamContext) {
     // An answer may wait through a pause of this process, so it counts as old as its request.
     let began = Instant::now();
-    let answer = match timeout(SOURCE_WITHIN, ctx.source.foremost()).await {
+    let answer = match timeout(SOURCE_WITHIN, ctx.source.primary_or_only_member()).await {
         found @ Ok(Ok(_)) => found,
         _ => timeout(SOURCE_WITHIN, ctx.source.reader()).await,
     };
@@ -117,7 +119,7 @@ pub(crate) async fn record(ctx: &StreamContext) {
 pub(crate) async fn probe(ctx: &StreamContext, order: ProbeOrder) -> ProbeResult {
     let probing = async {
         loop {
-            let at = confirmed(ctx).await;
+            let at = newest_confirmed(ctx).await;
             if at.is_some_and(|at| at >= order.at_least) {
                 return at;
             }
@@ -139,9 +141,9 @@ pub(crate) async fn probe(ctx: &StreamContext, order: ProbeOrder) -> ProbeResult
     }
 }
 
-/// A position after which no write lies that was confirmed before this call.
-async fn confirmed(ctx: &StreamContext) -> Option<Ts> {
-    let (node, hello) = ctx.source.foremost().await.ok()?;
+/// A position at or after every write that a majority had confirmed before this call.
+async fn newest_confirmed(ctx: &StreamContext) -> Option<Ts> {
+    let (node, hello) = ctx.source.primary_or_only_member().await.ok()?;
     if hello.primary {
         // A new primary knows the commit point only once a majority has an entry of its own term.
         let term = hello.newest?.term;

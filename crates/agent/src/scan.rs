@@ -49,9 +49,9 @@ pub async fn run(ctx: &Arc<StreamContext>, begun: &SyncBegun) -> Result<(), Stre
     let node = scan_node.get().await?;
     let listing = committed_listing(ctx, &node).await?;
     let small = small::run(ctx, &scan_node, &listing, begun).await?;
-    let (jobs, mut dropped) = plan(ctx, &scan_node.get().await?, &listing, begun, &small.collections).await?;
+    let (jobs, mut dropped) = plan_jobs(ctx, &scan_node.get().await?, &listing, begun, &small.collections).await?;
     // The small collections join the estimate only now. Before the others are in it, the scan would seem complete.
-    estimate(ctx, small.counted);
+    add_to_estimate(ctx, small.counted);
 
     let shared = ctx.clone();
     let outcomes = futures::stream::iter(jobs)
@@ -122,7 +122,7 @@ async fn require_dropped(
 }
 
 /// What to scan, the largest collections first, and which collections were dropped.
-async fn plan(
+async fn plan_jobs(
     ctx: &StreamContext,
     node: &Member,
     listing: &Listing,
@@ -140,7 +140,9 @@ async fn plan(
         let stored = progress.remove(uuid).unwrap_or_default();
         let left = plan::left(*uuid, &stored)?;
         count_stored(ctx, &stored);
-        if left == RemainingScan::Parts(Vec::new()) || (stored.is_empty() && sent.contains(uuid)) {
+        let is_complete = left == RemainingScan::Parts(Vec::new());
+        let is_sent_as_small = stored.is_empty() && sent.contains(uuid);
+        if is_complete || is_sent_as_small {
             continue;
         }
         let Some(found) = listing.collections.get(uuid) else {
@@ -161,7 +163,7 @@ async fn plan(
         };
 
         let size = method::size(node, found).await;
-        estimate(ctx, size);
+        add_to_estimate(ctx, size);
         let mut quick = None;
         let parts: Vec<(Part, StartGate)> = match left {
             RemainingScan::Parts(parts) => parts.into_iter().map(|part| (part, StartGate::Now)).collect(),
@@ -174,14 +176,14 @@ async fn plan(
             }
         };
 
-        let job = |(part, turn)| Job {
+        let job = |(part, start_gate)| Job {
             part,
             db: found.namespace.db.clone(),
             name: found.namespace.to_string(),
-            tokens: !found.is_clustered() || major_minor(&ctx.server_version) >= (6, 0),
+            has_resume_tokens: !found.is_clustered() || major_minor(&ctx.server_version) >= (6, 0),
             quick,
             rebuilt: rebuilt.clone(),
-            turn,
+            start_gate,
             document_bytes: size.average_bytes(),
             as_leaves: ctx.sends_leaves && !found.is_capped(),
         };
@@ -193,13 +195,13 @@ async fn plan(
 }
 
 fn count_stored(ctx: &StreamContext, stored: &[PartProgress]) {
-    for part in plan::counting(stored) {
+    for part in plan::parts_that_count(stored) {
         small::report(ctx, plan::counted(&part.resume));
     }
 }
 
 /// Adds to the size that the scan is expected to have.
-fn estimate(ctx: &StreamContext, size: DocumentCount) {
+fn add_to_estimate(ctx: &StreamContext, size: DocumentCount) {
     ctx.status.scan(|scan| {
         scan.documents_estimated += size.documents;
         scan.bytes_estimated += size.bytes;

@@ -63,7 +63,7 @@ pub struct Service {
 #[derive(Clone, Copy)]
 enum Queue {
     Orders,
-    /// Apart from reports, since opening a stream reads the store, which may be slow.
+    /// Separate from reports, since opening a stream reads the store, which may be slow.
     Opens,
     Reports,
     Oplog,
@@ -101,6 +101,7 @@ fn classify(status: u16, body: &[u8]) -> Verdict {
             }
             _ => Verdict::Refused(error),
         },
+        // The body is not from the service, so the status decides. 408, 425 and 429 mean timeout, too early and too many.
         Err(_) if status >= 500 || matches!(status, 408 | 425 | 429) => Verdict::Retry(format!("HTTP status {status}")),
         Err(_) => {
             let kind = match status {
@@ -141,8 +142,10 @@ fn json<B: Serialize>(body: &B) -> Result<Bytes, RequestError> {
 /// The longest pause between two attempts. It is short, so that a node that is back, or has taken over, gets data soon.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The fraction of the usual pause that the oplog waits after a node that is down. Such an attempt costs the service nothing, and the
-/// agent no more than a poll; so all streams together may try as often as they may poll, and each up to four times as often as usual.
+/// The factor that shortens the pause of an oplog upload after a failed connection, so that a failover delays it little.
+///
+/// Such an attempt costs no more than a poll. So all streams together may retry as often as they may poll, and each at most four
+/// times as often as usual.
 fn pause_factor(streams: usize) -> f64 {
     (streams as f64 / limits::IDLE_POLLS_PER_SECOND as f64).clamp(0.25, 1.0)
 }

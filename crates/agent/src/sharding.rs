@@ -15,7 +15,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads which members a cluster has, from a mongos or a config server.
 pub async fn read_topology(source: &Source, deployment: &DeploymentName) -> Result<ClusterReport, StreamError> {
-    let (node, hello) = source.foremost().await?;
+    let (node, hello) = source.primary_or_only_member().await?;
     let version = rows(&node, "config", "version").await?;
     let cluster = version.first().and_then(|row| row.get_object_id("clusterId").ok());
     let Some(cluster) = cluster else {

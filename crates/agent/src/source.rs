@@ -59,7 +59,7 @@ impl Source {
 
     /// The primary, or a mongos. A direct connection to another member has none: [`SourceError::NoPrimary`].
     pub async fn primary(&self) -> Result<(Member, Hello), SourceError> {
-        let (node, hello) = self.foremost().await?;
+        let (node, hello) = self.primary_or_only_member().await?;
         if hello.primary {
             Ok((node, hello))
         } else if self.is_direct() {
@@ -73,7 +73,7 @@ impl Source {
     }
 
     /// Of the servers that may be asked, the one with the newest data: the primary, or the only one of a direct connection.
-    pub async fn foremost(&self) -> Result<(Member, Hello), SourceError> {
+    pub async fn primary_or_only_member(&self) -> Result<(Member, Hello), SourceError> {
         self.choose(Target::Primary).await
     }
 
@@ -109,10 +109,10 @@ impl Source {
     /// A server to read from that already has everything that any server has shown as majority-committed, at least up
     /// to `floor`. Also returns the position that it has reached.
     pub async fn caught_up_reader(&self, floor: Ts, avoided: Option<&str>) -> Result<(Member, Ts), SourceError> {
-        let (foremost, _) = self.foremost().await?;
+        let (primary, _) = self.primary_or_only_member().await?;
         // The primary has everything that is majority-committed. If it is outdated itself, `floor` makes up for that.
-        let required = foremost.newest(ReadConcern::Local).await?.ts.max(floor);
-        Ok((self.reaching(required, avoided).await?.0, required))
+        let required = primary.newest(ReadConcern::Local).await?.ts.max(floor);
+        Ok((self.reader_at(required, avoided).await?.0, required))
     }
 
     /// The member with this address, if it is a secondary that answers and reaches a position.
@@ -126,10 +126,10 @@ impl Source {
 
     /// A server to read from, once it has reached a position, and its newest entry. If a secondary stands still or is `avoided`,
     /// another one is taken, and at last the primary.
-    pub async fn reaching(&self, at: Ts, avoided: Option<&str>) -> Result<(Member, Optime), SourceError> {
+    pub async fn reader_at(&self, at: Ts, avoided: Option<&str>) -> Result<(Member, Optime), SourceError> {
         let (first, hello) = self.reader().await?;
         let is_avoided = |node: &Member| Some(node.address()) == avoided;
-        if self.is_direct() || hello.primary && !is_avoided(&first) {
+        if self.is_direct() || (hello.primary && !is_avoided(&first)) {
             return first.reach(at).await.map(|newest| (first, newest));
         }
 

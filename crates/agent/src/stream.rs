@@ -29,6 +29,8 @@ use crate::{poll, scan, sharding, tail};
 const FAULT_PAUSE: Duration = Duration::from_secs(3);
 /// A stream is rejected for a moment when its lease or its order changes. A rejection that lasts this long is a problem.
 const REJECTED_FOR: Duration = Duration::from_secs(5);
+/// After a stream has run for so long, its next failure gets the shortest pause again.
+const STEADY_AFTER: Duration = Duration::from_secs(10);
 
 /// Streams one deployment without end. To stop it, drop the future.
 pub async fn run(
@@ -61,7 +63,7 @@ pub async fn run(
         let Err(error) = stream.open_stream().await else {
             continue;
         };
-        if started.elapsed() > Duration::from_secs(10) {
+        if started.elapsed() > STEADY_AFTER {
             backoff.reset();
         }
 
@@ -213,7 +215,10 @@ impl Stream {
 
         let by_uri = connect_to(&self.order.uri).await;
         let is_lost = match &by_uri {
-            Ok((_, _, hello)) => !hello.router && (hello.set.is_none() || !hello.primary && !hello.secondary),
+            Ok((_, _, hello)) => {
+                let is_data_member = hello.set.is_some() && (hello.primary || hello.secondary);
+                !hello.router && !is_data_member
+            }
             Err(error) => matches!(error, SourceError::Lost(_)),
         };
         if is_lost
@@ -350,8 +355,8 @@ impl Stream {
     }
 }
 
-/// Scan, tail and poll are each watched by themselves, since any of them keeps the stream's task awake.
-fn hung(stalled: Stalled) -> StreamError {
+/// The error for a scan, tail or poll that hangs. Each is watched separately, since the others keep the stream's task awake.
+fn hang_error(stalled: Stalled) -> StreamError {
     StreamError::Reopen(format!("a part of it hung: {stalled}"))
 }
 
@@ -366,8 +371,8 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
     let begun = sync.map(|sync| sync.begun.as_ref());
     let initial_sync = async {
         let ended = match begun {
-            Some(None) => unless_stalled(scan::begin::begin(&ctx)).await.map_err(hung)?,
-            Some(Some(begun)) if !begun.ended => unless_stalled(scan::run(&ctx, begun)).await.map_err(hung)?,
+            Some(None) => unless_stalled(scan::begin::begin(&ctx)).await.map_err(hang_error)?,
+            Some(Some(begun)) if !begun.ended => unless_stalled(scan::run(&ctx, begun)).await.map_err(hang_error)?,
             _ => Ok(()),
         };
         match &ended {
@@ -385,14 +390,14 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
 
     let tailing = async {
         match reply.tail.clone() {
-            Some(order) => unless_stalled(tail::run(&ctx, order)).await.map_err(hung)?,
+            Some(order) => unless_stalled(tail::run(&ctx, order)).await.map_err(hang_error)?,
             None => std::future::pending().await,
         }
     };
 
     let polling = async {
         loop {
-            match unless_stalled(poll::run(&ctx)).await.map_err(hung)? {
+            match unless_stalled(poll::run(&ctx)).await.map_err(hang_error)? {
                 // The source may be gone for good, and the end of the stream would drop what the tail has read.
                 Err(StreamError::Fault(StreamProblem::Unreachable { .. }))
                     if ctx.status.unacknowledged.load(std::sync::atomic::Ordering::Relaxed) > 0 =>
@@ -406,7 +411,7 @@ async fn run_parts(ctx: Arc<StreamContext>, reply: OpenReply) -> Result<(), Stre
 
     tokio::select! {
         end = initial_sync => end,
-        end = ctx.access.outdated(&ctx.source) => Err(end),
+        end = ctx.access.wait_until_outdated(&ctx.source) => Err(end),
         end = tailing => end.map(|never| match never {}),
         end = polling => end.map(|never| match never {}),
     }

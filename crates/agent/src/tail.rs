@@ -57,7 +57,7 @@ impl From<SourceError> for Stop {
 pub async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible, StreamError> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
     loop {
-        match steps(ctx, order.clone()).await {
+        match read_seal_and_ship(ctx, order.clone()).await {
             Ok(never) => match never {},
             Err(Stop::End(error)) => return Err(error),
             Err(Stop::Elsewhere(tail)) => {
@@ -79,12 +79,13 @@ pub async fn run(ctx: &StreamContext, mut order: TailOrder) -> Result<Infallible
     }
 }
 
-async fn steps(ctx: &StreamContext, order: TailOrder) -> Result<Infallible, Stop> {
+async fn read_seal_and_ship(ctx: &StreamContext, order: TailOrder) -> Result<Infallible, Stop> {
     let (runs_in, runs) = mpsc::channel(READ_AHEAD);
     let (frames_in, frames) = mpsc::channel(SEALED_AHEAD);
     let slice_age = read::slice_age(order.slice_age_ms);
     ctx.status.unacknowledged.store(0, Ordering::Relaxed);
 
+    // An error of reading is wrapped in `Ok`, so that it does not cancel the two steps that still have slices to send.
     let (Err(error), (), ()) = tokio::try_join!(
         read::run(ctx, order.after, slice_age, runs_in).map(Ok),
         chain::seal(ctx, order.clone(), runs, frames_in),

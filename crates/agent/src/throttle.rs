@@ -77,11 +77,11 @@ const RECENT_ANSWERS: usize = 4;
 /// The times of smaller answers say more about the network than about the server.
 const LEAST_BYTES: u64 = MIB as u64;
 /// A server that needs less time for one MiB, in seconds, is not under load, however fast it was before.
-const FAST: f64 = 0.01;
+const FAST_SECONDS_PER_MIB: f64 = 0.01;
 /// How many times longer than usual an answer may take. That much depends on the documents and on the cache.
-const NORMAL: f64 = 4.0;
-/// The longest pause, in times of the answer before it: a scan never becomes slower than a fifth of what the server allows.
-const LONGEST: f64 = 4.0;
+const TOLERATED_SLOWDOWN: f64 = 4.0;
+/// The longest pause, as a multiple of the answer's time: a scan never becomes slower than a fifth of what the server allows.
+const MAX_PAUSE_FACTOR: f64 = 4.0;
 
 impl ServerLoad {
     /// How long the reader of these bytes pauses before it reads on, if the server took so long to send them.
@@ -99,8 +99,9 @@ impl ServerLoad {
 
         self.recent.rotate_right(1);
         self.recent[0] = seconds_per_mib;
-        let slowdown = self.recent.into_iter().fold(seconds_per_mib, f64::min) / self.usual.max(FAST);
-        took.mul_f64((slowdown / NORMAL - 1.0).clamp(0.0, LONGEST))
+        let slowdown = self.recent.into_iter().fold(seconds_per_mib, f64::min) / self.usual.max(FAST_SECONDS_PER_MIB);
+        // An answer that is 8 times slower than usual is followed by a pause of its own length.
+        took.mul_f64((slowdown / TOLERATED_SLOWDOWN - 1.0).clamp(0.0, MAX_PAUSE_FACTOR))
     }
 }
 

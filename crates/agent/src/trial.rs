@@ -15,7 +15,7 @@ use crate::stream::set_of;
 use crate::tail::resume_point::{ResumePoint, locate};
 
 /// The limit for a trial. The driver needs 10 s to report that no server answers, for a cluster and again for its members.
-const WITHIN: Duration = Duration::from_secs(24);
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(24);
 /// How long a member may lag behind the last stored entry before that entry counts as lost.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,14 +31,14 @@ pub async fn carry_out(connect: &dyn Connect, timeout: Duration, order: SourceTr
         machines: Vec::new(),
     };
 
-    let fault = match tokio::time::timeout(WITHIN, inspect_source(connect, timeout, &order, &mut result)).await {
+    let fault = match tokio::time::timeout(TRIAL_TIMEOUT, inspect_source(connect, timeout, &order, &mut result)).await {
         Ok(Ok(())) => None,
         Ok(Err(StreamError::Fault(problem))) => Some(problem),
         Ok(Err(StreamError::Reopen(reason))) => Some(StreamProblem::Unreachable { detail: reason }),
         Err(_) => Some(StreamProblem::Unreachable {
             detail: format!(
                 "the source did not complete the connection test within {} s",
-                WITHIN.as_secs()
+                TRIAL_TIMEOUT.as_secs()
             ),
         }),
     };
@@ -99,7 +99,7 @@ async fn require_entry(source: &Source, after: Optime) -> Result<(), StreamError
             ResumePoint::Wait(detail) if tokio::time::Instant::now() < deadline => detail,
             // If the primary has the entry, it only waits for a majority, as the tail would: after a restart that can
             // take minutes.
-            ResumePoint::Wait(_) if source.foremost().await?.0.has(after).await? => return Ok(()),
+            ResumePoint::Wait(_) if source.primary_or_only_member().await?.0.has(after).await? => return Ok(()),
             ResumePoint::Wait(detail) | ResumePoint::Unknown(detail) | ResumePoint::Lost(detail) => {
                 return Err(StreamError::Fault(StreamProblem::OplogLost { detail }));
             }

@@ -1,7 +1,8 @@
-//! The slots of scans, which a replica set must not keep while the daemons take none of its slices.
+//! Limits how many scans run at once. Each needs a *slot*, which stands for the memory of its buffers.
 //!
-//! Such a scan has full buffers, so it can give its slot up only by ending. It does so if another replica set waits. Until one of
-//! its slices is accepted, it then shares a single slot with all others that are blocked.
+//! A replica set is *blocked* if no daemon has accepted its slice for minutes. Its scan has full buffers, so it can give its slot
+//! up only by ending, which it does if another replica set waits. From then on, until one of its slices is accepted, it takes
+//! turns with all other blocked replica sets, so that together they use one slot at most.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use super::{Slot, Slots};
 use crate::context::StreamError;
 
-/// An upload that takes longer is blocked. This outlasts a failover, and the attempts until a slow daemon gets a whole minute.
+/// An upload that takes longer is blocked. This outlasts a failover, and the retries until their timeout has grown to a minute.
 const BLOCKED_AFTER: Duration = Duration::from_secs(180);
 
 /// Room for the scans of all streams.
@@ -56,7 +57,7 @@ impl ScanSlots {
             slot: Mutex::default(),
             retry: Mutex::default(),
         };
-        slot.queue().await;
+        slot.acquire().await;
         slot
     }
 
@@ -83,7 +84,7 @@ impl ScanSlots {
 }
 
 impl ScanSlot<'_> {
-    async fn queue(&self) {
+    async fn acquire(&self) {
         let _waiting = self.slots.note_waiting(self.set);
         if self.slots.is_blocked(self.set) {
             let retry = self.slots.retry.take().await;
@@ -100,7 +101,7 @@ impl ScanSlot<'_> {
     pub(crate) async fn give_way(&self) {
         *self.slot.lock() = None;
         *self.retry.lock() = None;
-        self.queue().await;
+        self.acquire().await;
     }
 
     /// Waits for the upload of a slice. It fails if that is blocked while another replica set waits for a slot.

@@ -121,7 +121,7 @@ async fn describe_collections(ctx: &StreamContext, node: &Member) -> Result<(Vec
         }
 
         for index in &indexes {
-            listing.remarks.of_index(&name, index);
+            listing.remarks.check_index(&name, index);
         }
         let meta = CollectionMeta {
             db: found.namespace.db.clone(),

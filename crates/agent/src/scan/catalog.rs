@@ -17,7 +17,7 @@ use crate::source::member::major_minor;
 use crate::source::{Member, SourceError};
 
 /// The first version with `$listCatalog`.
-const SINCE: (u32, u32) = (6, 0);
+const LIST_CATALOG_SINCE: (u32, u32) = (6, 0);
 
 /// The specifications of the indexes of each collection.
 type Indexes = BTreeMap<CollectionUuid, Vec<RawDocumentBuf>>;
@@ -29,8 +29,8 @@ pub async fn indexes(
     collections: &[&FoundCollection],
 ) -> Result<Indexes, SourceError> {
     let mut stored = Indexes::new();
-    if collections.len() >= ctx.settings.many_collections && major_minor(&ctx.server_version) >= SINCE {
-        match read(node).await {
+    if collections.len() >= ctx.settings.many_collections && major_minor(&ctx.server_version) >= LIST_CATALOG_SINCE {
+        match read_catalog(node).await {
             Ok(read) => stored = read,
             Err(error) => {
                 tracing::info!(set = %ctx.set, "the indexes are listed for one collection at a time: {error}")
@@ -40,13 +40,13 @@ pub async fn indexes(
 
     let groups = group_by_definition(collections, &stored);
     let firsts: Vec<&FoundCollection> = groups.iter().map(|group| group[0]).collect();
-    let mut listed = one_by_one(ctx, node, &firsts).await?;
+    let mut listed = list_one_by_one(ctx, node, &firsts).await?;
     let left = reuse(&groups, &stored, &mut listed);
-    listed.extend(one_by_one(ctx, node, &left).await?);
+    listed.extend(list_one_by_one(ctx, node, &left).await?);
     Ok(listed)
 }
 
-async fn one_by_one(
+async fn list_one_by_one(
     ctx: &StreamContext,
     node: &Member,
     collections: &[&FoundCollection],
@@ -63,8 +63,8 @@ async fn one_by_one(
         .collect())
 }
 
-/// The indexes in the catalog, of the collections that build none.
-async fn read(node: &Member) -> Result<Indexes, SourceError> {
+/// The indexes in the catalog, by collection. A collection with an unfinished index build is left out.
+async fn read_catalog(node: &Member) -> Result<Indexes, SourceError> {
     let command = rawdoc! {
         "aggregate": 1, "cursor": {}, "readConcern": { "level": "local" },
         "pipeline": [{ "$listCatalog": {} }, { "$project": { "md.options.uuid": 1, "md.indexes.spec": 1, "md.indexes.ready": 1 } }],

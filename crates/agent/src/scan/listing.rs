@@ -96,8 +96,8 @@ impl Listing {
             if namespace.is_backed_up() {
                 let options = options(item);
                 let name = namespace.to_string();
-                self.remarks.of_type(&name, kind);
-                self.remarks.of_options(&name, &options);
+                self.remarks.check_type(&name, kind);
+                self.remarks.check_options(&name, &options);
                 let found = FoundCollection {
                     namespace,
                     uuid,

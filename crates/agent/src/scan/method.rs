@@ -53,6 +53,7 @@ pub async fn choose(
         return Ok(Method::Natural);
     }
 
+    // A large collection is split: into stretches in natural order if possible, and otherwise into ranges of `_id`.
     let parts = plan::parts_wanted(size.bytes, settings.split_over_bytes, settings.split_max_parts);
     if parts > 1 {
         let ids = sample(node, found, parts * SAMPLE_PER_PART).await?;
@@ -68,6 +69,7 @@ pub async fn choose(
         return Ok(planned.map_or(Method::Ranges(bounds), Method::Stretches));
     }
 
+    // Any other is read in natural order if the sorting window can make up for its disorder.
     let window_bytes = settings.window_bytes() as u64;
     let document_bytes = size.average_bytes();
     if !ctx.sends_leaves || size.bytes <= window_bytes / 2 {
@@ -87,7 +89,7 @@ pub async fn choose(
     Ok(Method::Ranges(boundaries(node, found, parts).await.unwrap_or_default()))
 }
 
-/// As many stretches as `bounds` make ranges, from a sample of ids. `None` if the server does not tell its record ids.
+/// Plans `bounds.len() + 1` stretches of similar size from a sample of ids. `None` if the server does not tell its record ids.
 async fn stretches(
     node: &Member,
     found: &FoundCollection,
@@ -131,7 +133,8 @@ async fn record_ids_of_ends(node: &Member, found: &FoundCollection) -> Result<Ve
     record_ids(node, found, &ids).await
 }
 
-/// By how many documents one is stored before another with a lower `_id`, at most. `records` are in the order of `_id`.
+/// How far the natural order is from that of `_id`, in documents. `records` are record ids in the order of `_id`, and the result
+/// is the greatest step back from an earlier one: 0 for `[1, 2, 9]`, and 7 for `[1, 9, 2]`.
 fn disorder(records: &[u64]) -> u64 {
     let behind = |greatest: &mut u64, record_id: &u64| {
         *greatest = (*greatest).max(*record_id);

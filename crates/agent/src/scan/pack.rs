@@ -1,5 +1,8 @@
 //! Turns the pieces that a scan reads into slices of sorted leaves. Pure.
 //!
+//! A *leaf* is a compressed block of documents in the order of `_id`. Documents pass from the sorting *window* to the open leaf,
+//! and finished leaves gather in the next slice.
+//!
 //! Documents wait in the sorting window and in the open leaf, so a slice cannot carry the position of the newest piece. It
 //! carries that of the newest piece up to which every document is in a finished leaf. A scan that continues there sends some
 //! documents again, which is harmless.
@@ -32,7 +35,7 @@ pub struct Packer {
     /// The position after each piece of the window.
     waiting: VecDeque<Document>,
     /// The position after the pieces that have left the window.
-    taken: Document,
+    position_after_taken: Document,
     /// The position up to which all documents are in a slice.
     resume: Document,
     writer: LeafWriter,
@@ -49,7 +52,7 @@ impl Packer {
             window: Window::default(),
             window_bytes,
             waiting: VecDeque::new(),
-            taken: resume.clone(),
+            position_after_taken: resume.clone(),
             resume,
             writer: LeafWriter::default(),
             slice: Finished::default(),
@@ -73,7 +76,7 @@ impl Packer {
                 self.writer.end_leaf();
             }
 
-            let position_before = std::mem::replace(&mut self.taken, position_after);
+            let position_before = std::mem::replace(&mut self.position_after_taken, position_after);
             for leaf in std::mem::take(&mut self.writer.finished) {
                 if self.is_full() {
                     slices.push(self.close(false));
@@ -84,7 +87,7 @@ impl Packer {
             }
 
             if self.writer.open_bytes() == 0 {
-                self.resume.clone_from(&self.taken);
+                self.resume.clone_from(&self.position_after_taken);
             }
             if last || self.is_full() {
                 slices.push(self.close(last));
@@ -102,7 +105,7 @@ impl Packer {
         }
     }
 
-    /// Each slice becomes a pack, so its compressed size counts. The first ones are smaller, so that progress shows early.
+    /// Each slice becomes a pack in the store, so its compressed size counts. Early ones are smaller, to show progress soon.
     fn is_full(&self) -> bool {
         let times = (self.slices + 1).min(limits::SYNC_LEAVES_MAX_RATIO);
         self.slice.stored_bytes >= self.slice_bytes || self.slice.bytes >= times * self.slice_bytes

@@ -1,4 +1,6 @@
 //! Scans one part of a collection: reads, seals and sends slices, all at the same time and in order.
+//!
+//! To *seal* a slice is to encode it as a frame with a checksum.
 
 use std::sync::Arc;
 
@@ -35,13 +37,13 @@ pub struct Job {
     /// Its name when it was listed; only shown to people.
     pub name: String,
     /// Whether the server returns resume tokens for it.
-    pub tokens: bool,
+    pub has_resume_tokens: bool,
     /// Set if the first attempt does without them.
     pub quick: Option<QuickScan>,
     /// The documents themselves, for a collection of views or versions that the agent may not read.
     pub rebuilt: Option<Vec<RawDocumentBuf>>,
     /// When the part may start.
-    pub turn: StartGate,
+    pub start_gate: StartGate,
     /// The average size of its documents; 0 if it is not known.
     pub document_bytes: u64,
     /// Whether it is sent as leaves, and not as plain documents.
@@ -102,8 +104,8 @@ pub async fn run(
     let host = ctx.host.clone();
     let task = host.spawn(async move {
         // This wait is not watched for hangs. It comes before taking a slot, or waiting parts could starve the first.
-        job.turn.wait().await;
-        watched(Box::pin(steps(&ctx, &scan_node, job))).await
+        job.start_gate.wait().await;
+        watch_for_hang(Box::pin(read_seal_and_ship(&ctx, &scan_node, job))).await
     });
 
     match excused(task).await {
@@ -114,17 +116,17 @@ pub async fn run(
 }
 
 /// Gives up a part that hangs. The watch costs extra polls, so it begins only once a part has taken long.
-async fn watched<F: Future + Unpin>(mut work: F) -> Result<F::Output, Stalled> {
+async fn watch_for_hang<F: Future + Unpin>(mut work: F) -> Result<F::Output, Stalled> {
     if let Ok(output) = tokio::time::timeout(PATIENCE, &mut work).await {
         return Ok(output);
     }
     unless_stalled(work).await
 }
 
-async fn steps(ctx: &StreamContext, scan_node: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
+async fn read_seal_and_ship(ctx: &StreamContext, scan_node: &ScanNode, mut job: Job) -> Result<Outcome, StreamError> {
     let slot = ctx.budget.scans.take(&ctx.set).await;
 
-    let gate = std::mem::replace(&mut job.turn, StartGate::Now);
+    let gate = std::mem::replace(&mut job.start_gate, StartGate::Now);
     let (pieces_in, pieces) = mpsc::channel(PIECES_AT_ONCE);
     let (sealed_in, sealed) = mpsc::channel(1);
     let sealer = Sealer::new(ctx, &job);
@@ -155,7 +157,7 @@ impl Sealer {
         let part = &job.part;
         let settings = &ctx.settings;
         let window = if part.is_natural() { settings.window_bytes() } else { 0 };
-        let packer = || Packer::new(part.resume(&part.place, part.counted), settings.slice_bytes, window);
+        let packer = || Packer::new(part.resume(&part.position, part.counted), settings.slice_bytes, window);
 
         Sealer {
             name: job.name.clone(),
@@ -193,18 +195,22 @@ impl Sealer {
         let mut sealed = Vec::new();
         for run in runs {
             let slices: Result<Vec<Sealed>, FrameError> = match &mut self.form {
-                Form::Plain(gatherer) => gatherer.add(run).into_iter().map(|slice| self.plain(slice)).collect(),
+                Form::Plain(gatherer) => gatherer
+                    .add(run)
+                    .into_iter()
+                    .map(|slice| self.seal_plain(slice))
+                    .collect(),
                 Form::Leaves(packer) => {
-                    let packed = packer.add(run).map_err(|error| unusable(&self.name, error))?;
-                    packed.into_iter().map(|slice| self.leaves(slice)).collect()
+                    let packed = packer.add(run).map_err(|error| document_error(&self.name, error))?;
+                    packed.into_iter().map(|slice| self.seal_leaves(slice)).collect()
                 }
             };
-            sealed.extend(slices.map_err(unsealable)?);
+            sealed.extend(slices.map_err(seal_error)?);
         }
         Ok(sealed)
     }
 
-    fn plain(&mut self, Gathered { slice, resume, last }: Gathered) -> Result<Sealed, FrameError> {
+    fn seal_plain(&mut self, Gathered { slice, resume, last }: Gathered) -> Result<Sealed, FrameError> {
         let header = self.header(slice.count, resume, last);
         Ok(Sealed {
             frame: frame::seal(FrameKind::SyncSlice, &header, &slice.payload)?,
@@ -213,7 +219,7 @@ impl Sealer {
         })
     }
 
-    fn leaves(&mut self, Packed { finished, resume, last }: Packed) -> Result<Sealed, FrameError> {
+    fn seal_leaves(&mut self, Packed { finished, resume, last }: Packed) -> Result<Sealed, FrameError> {
         let header = self.header(finished.documents, resume, last);
         let leaves = vec![(header.collection, finished.leaves)];
         Ok(Sealed {
@@ -225,12 +231,12 @@ impl Sealer {
 }
 
 /// The error for a slice that exceeds a limit of frames.
-pub fn unsealable(error: FrameError) -> StreamError {
+pub fn seal_error(error: FrameError) -> StreamError {
     StreamError::Reopen(format!("a sync slice cannot be sealed: {error}"))
 }
 
 /// The problem for a document that has no key.
-pub fn unusable(collection: &str, error: BsonError) -> StreamError {
+pub fn document_error(collection: &str, error: BsonError) -> StreamError {
     StreamError::refused(
         format!("a document of collection {collection} cannot be backed up: {error}"),
         "run the validate command on this collection, and repair or delete the document",
@@ -285,7 +291,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_part_that_hangs_is_given_up() {
-        assert_eq!(watched(std::future::pending::<()>()).await, Err(Stalled));
+        assert_eq!(watch_for_hang(std::future::pending::<()>()).await, Err(Stalled));
     }
 
     #[tokio::test(start_paused = true)]
@@ -297,7 +303,7 @@ mod tests {
             drop(taken);
         };
 
-        let (waited, ()) = tokio::join!(watched(Box::pin(slots.take())), long_scan);
+        let (waited, ()) = tokio::join!(watch_for_hang(Box::pin(slots.take())), long_scan);
         assert!(waited.is_ok());
     }
 }

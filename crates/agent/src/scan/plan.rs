@@ -1,5 +1,9 @@
 //! Plans a scan: which parts a collection has, and where each continues. Pure functions.
 //!
+//! A part is a *range* of `_id`, or a *stretch* of the natural order, in which the server stores the documents. A plan with the
+//! ends `[100, 200]` and one boundary `m` has five parts. Parts 0 to 2 are the stretches of the record ids up to 100, up to 200
+//! and above. Parts 3 and 4 are the ranges below `m` and from `m` on, which are read only if a stretch fails.
+//!
 //! An interrupted scan knows only the `resume` document of the last slice of each part that the service has stored. So
 //! this document holds everything: the boundaries of all parts, the position in this one, and how much was counted.
 //! BSON values of the source are written in it as hexadecimal text, because it returns as JSON, which would change
@@ -49,13 +53,13 @@ impl Stretches {
         self.ends.len() as u32 + 1
     }
 
-    fn encoded(&self) -> RawDocumentBuf {
+    fn encode(&self) -> RawDocumentBuf {
         let ends: RawArrayBuf = self.ends.iter().copied().collect();
         let bounds: RawArrayBuf = self.bounds.iter().cloned().collect();
         rawdoc! { "member": self.member.as_str(), "process": self.process.as_str(), "ends": ends, "bounds": bounds }
     }
 
-    fn decoded(plan: &RawDocumentBuf) -> Option<Stretches> {
+    fn decode(plan: &RawDocumentBuf) -> Option<Stretches> {
         let list = |name: &str| plan.get_array(name).ok().map(IntoIterator::into_iter);
         Some(Stretches {
             member: plan.get_str("member").ok()?.to_owned(),
@@ -80,23 +84,32 @@ impl Method {
                 }
                 hasher.finalize().to_hex()[..32].to_owned()
             }
-            Method::Stretches(plan) => blake3::hash(plan.encoded().as_bytes()).to_hex()[..32].to_owned(),
+            Method::Stretches(plan) => blake3::hash(plan.encode().as_bytes()).to_hex()[..32].to_owned(),
         }
     }
 
-    /// The number of its parts in natural order, which come first, and the boundaries of its ranges.
-    fn parts(&self) -> (u32, &[RawDocumentBuf]) {
+    /// The number of its parts in natural order. They come before the ranges.
+    fn natural_parts(&self) -> u32 {
         match self {
-            Method::Natural => (1, &[]),
-            Method::Ranges(bounds) => (0, bounds),
-            Method::Stretches(plan) => (plan.count(), &plan.bounds),
+            Method::Natural => 1,
+            Method::Ranges(_) => 0,
+            Method::Stretches(plan) => plan.count(),
+        }
+    }
+
+    /// The boundaries between its ranges.
+    fn range_bounds(&self) -> &[RawDocumentBuf] {
+        match self {
+            Method::Natural => &[],
+            Method::Ranges(bounds) => bounds,
+            Method::Stretches(plan) => &plan.bounds,
         }
     }
 
     /// Where a part begins.
     pub fn start(&self, part: u32) -> ScanPosition {
         match self {
-            _ if part >= self.parts().0 => ScanPosition::Range(None),
+            _ if part >= self.natural_parts() => ScanPosition::Range(None),
             Method::Stretches(plan) if part > 0 => ScanPosition::Natural(Some(ResumeToken {
                 token: rawdoc! { "$recordId": plan.ends[part as usize - 1] },
                 process: plan.process.clone(),
@@ -152,7 +165,7 @@ pub struct Part {
     /// How it is read.
     pub method: Method,
     /// Where it continues.
-    pub place: ScanPosition,
+    pub position: ScanPosition,
     /// What earlier slices contain.
     pub counted: DocumentCount,
 }
@@ -185,14 +198,18 @@ pub enum RemainingScan {
 impl Part {
     /// Lower and upper boundary of a range.
     pub fn bounds(&self) -> (Option<&RawDocumentBuf>, Option<&RawDocumentBuf>) {
-        let (natural, bounds) = self.method.parts();
-        let bound = |first: u32| bounds.get(self.part.checked_sub(first)? as usize);
-        (bound(natural + 1), bound(natural))
+        let Some(range) = self.part.checked_sub(self.method.natural_parts()) else {
+            return (None, None);
+        };
+
+        let bounds = self.method.range_bounds();
+        let lower = range.checked_sub(1).and_then(|previous| bounds.get(previous as usize));
+        (lower, bounds.get(range as usize))
     }
 
     /// Whether it is read in natural order, and not by `_id`.
     pub fn is_natural(&self) -> bool {
-        self.part < self.method.parts().0
+        self.part < self.method.natural_parts()
     }
 
     /// Its plan, if it is a stretch.
@@ -216,7 +233,7 @@ impl Part {
             Method::Natural => doc! {},
             Method::Ranges(bounds) => doc! { "bounds": bounds.iter().map(to_hex).collect::<Vec<_>>() },
             // An older agent fails at these bounds. Without them, it would take the first stretch for the whole collection.
-            Method::Stretches(plan) => doc! { "bounds": ["needs 0.3.0"], "stretches": to_hex(&plan.encoded()) },
+            Method::Stretches(plan) => doc! { "bounds": ["needs 0.3.0"], "stretches": to_hex(&plan.encode()) },
         });
         resume.extend(match position {
             ScanPosition::Range(Some(after)) => doc! { "after": to_hex(after) },
@@ -230,18 +247,19 @@ impl Part {
 
 /// The parts of a collection whose scan has not begun.
 pub fn fresh(collection: CollectionUuid, method: Method) -> Vec<Part> {
-    unread(collection, &method, matches!(method, Method::Ranges(_)))
+    unread_parts(collection, &method, matches!(method, Method::Ranges(_)))
 }
 
-fn unread(collection: CollectionUuid, method: &Method, with_ranges: bool) -> Vec<Part> {
-    let (natural, bounds) = method.parts();
+fn unread_parts(collection: CollectionUuid, method: &Method, with_ranges: bool) -> Vec<Part> {
+    let natural = method.natural_parts();
+    let bounds = method.range_bounds();
     let ranges = if with_ranges { bounds.len() as u32 + 1 } else { 0 };
     let part = |part| Part {
         collection,
         part,
         number: 0,
         method: method.clone(),
-        place: method.start(part),
+        position: method.start(part),
         counted: DocumentCount::default(),
     };
     (0..natural + ranges).map(part).collect()
@@ -256,16 +274,16 @@ pub fn left(collection: CollectionUuid, progress: &[PartProgress]) -> Result<Rem
 
     let method = method(&any_part.resume)?;
     let is_abandoned = is_abandoned(progress);
-    let mut parts = unread(collection, &method, is_abandoned || matches!(method, Method::Ranges(_)));
+    let mut parts = unread_parts(collection, &method, is_abandoned || matches!(method, Method::Ranges(_)));
     for part in &mut parts {
         if let Some(progress) = known.get(&part.part) {
             part.number = progress.next_number;
-            part.place = position(part, &progress.resume)?;
+            part.position = position(part, &progress.resume)?;
             part.counted = counted(&progress.resume);
         }
         // The service requires an end of every part that has begun.
         if is_abandoned && part.is_natural() {
-            part.place = ScanPosition::Abandoned;
+            part.position = ScanPosition::Abandoned;
         }
     }
 
@@ -278,9 +296,9 @@ fn is_abandoned(progress: &[PartProgress]) -> bool {
 }
 
 /// The stored parts of a collection that count as progress: not those that are read again.
-pub fn counting(progress: &[PartProgress]) -> impl Iterator<Item = &PartProgress> {
+pub fn parts_that_count(progress: &[PartProgress]) -> impl Iterator<Item = &PartProgress> {
     let first = match progress.first() {
-        Some(part) if is_abandoned(progress) => method(&part.resume).map_or(0, |method| method.parts().0),
+        Some(part) if is_abandoned(progress) => method(&part.resume).map_or(0, |method| method.natural_parts()),
         _ => 0,
     };
     progress.iter().filter(move |part| part.part >= first)
@@ -297,7 +315,7 @@ pub fn member(progress: &[PartProgress]) -> Option<String> {
 
 fn method(resume: &Document) -> Result<Method, SourceError> {
     Ok(match (resume.get("stretches"), resume.get_array("bounds")) {
-        (Some(plan), _) => Method::Stretches(Stretches::decoded(&from_hex(plan)?).ok_or_else(unreadable)?),
+        (Some(plan), _) => Method::Stretches(Stretches::decode(&from_hex(plan)?).ok_or_else(unreadable)?),
         (None, Ok(bounds)) => Method::Ranges(bounds.iter().map(from_hex).collect::<Result<_, _>>()?),
         (None, Err(_)) => Method::Natural,
     })

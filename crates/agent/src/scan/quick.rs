@@ -1,8 +1,8 @@
 //! Decides when a collection is read without resume tokens. Pure.
 //!
 //! A server builds a token for every document, which adds 40 % to its work for small documents. So a collection that will be read
-//! within [`LONGEST`] gets a *quick scan*, which asks for none. If that is interrupted or too slow, the collection is read again
-//! from its start, with tokens. Stretches always have tokens, since a server starts a cursor at a record id only with them.
+//! within [`MAX_DURATION`] gets a *quick scan*, which asks for none. If that is interrupted or too slow, the collection is read
+//! again, with tokens. Stretches always have tokens, since a server starts a cursor at a record id only with them.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use super::plan::{DocumentCount, Method};
 use crate::AgentSettings;
 
 /// The most work that an interruption of a quick scan may lose.
-const LONGEST: Duration = Duration::from_secs(120);
+const MAX_DURATION: Duration = Duration::from_secs(120);
 /// The pace of the first seconds says little, since connections are opened and caches are cold.
-const JUDGED_AFTER: Duration = Duration::from_secs(10);
+const WARM_UP: Duration = Duration::from_secs(10);
 /// The tokens of fewer documents cost a server less than 40 ms.
 const MIN_DOCUMENTS: u64 = 100_000;
 
@@ -32,11 +32,11 @@ impl QuickScan {
         })
     }
 
-    /// Whether the scan takes longer than [`LONGEST`] at its pace so far.
+    /// Whether the scan takes longer than [`MAX_DURATION`] at its pace so far.
     pub fn is_too_slow(self, elapsed: Duration, read_bytes: u64) -> bool {
         // The collection may be larger than its statistics say.
         let share_read = (read_bytes as f64 / self.expected_bytes.max(1) as f64).min(1.0);
-        elapsed > JUDGED_AFTER && elapsed > LONGEST.mul_f64(share_read)
+        elapsed > WARM_UP && elapsed > MAX_DURATION.mul_f64(share_read)
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! An attempt counts as progress only if it gets further than all before it. Without progress, the next ones use another member
 //! or another shape of the query, and then the status names the collection.
+//!
+//! A part continues after its last `_id` or resume token. A token is valid only for the server process that issued it. With
+//! another process, a whole collection *starts over*, and a stretch is *abandoned*; `plan.rs` explains both.
 
 use std::time::Duration;
 
@@ -43,9 +46,9 @@ const BATCH_MIN_DOCUMENTS: u64 = 16;
 /// After so many attempts without progress another member is read. One failure may be chance, and a part in natural order has to
 /// begin again there.
 const OTHER_MEMBER_AFTER: u32 = 3;
-/// After so many the status names the collection: two members have failed, or one for some seconds.
+/// After so many attempts the status names the collection: two members have failed, or one for some seconds.
 const STALLED_AFTER: u32 = 6;
-/// After more than these without an answer of the source, the stream is opened again.
+/// After more attempts than these without an answer of the source, the stream is opened again.
 const REOPEN_AFTER: u32 = 8;
 /// How often a part may reset its record of progress when it begins again after the loss of its server. Servers do restart, but
 /// a document that crashes each of them must not keep a scan going round for ever.
@@ -64,12 +67,12 @@ pub async fn run(
     out: mpsc::Sender<ScannedRun>,
 ) -> Result<Outcome, StreamError> {
     let part_id = Some((job.part.collection, job.part.part));
-    let outcome = attempts(ctx, scan_node, job, slot, out).await?;
+    let outcome = read_with_retries(ctx, scan_node, job, slot, out).await?;
     ctx.status.stalls.progress(part_id);
     Ok(outcome)
 }
 
-async fn attempts(
+async fn read_with_retries(
     ctx: &StreamContext,
     scan_node: &ScanNode,
     job: Job,
@@ -95,7 +98,7 @@ async fn attempts(
             Ok(node) => match reader.read(ctx, scan_node, &node).await {
                 Ok(()) => {
                     reader.finish().await;
-                    let was_abandoned = reader.job.part.place == ScanPosition::Abandoned;
+                    let was_abandoned = reader.job.part.position == ScanPosition::Abandoned;
                     if reader.position == ScanPosition::Abandoned && !was_abandoned {
                         return Ok(Outcome::Abandoned);
                     }
@@ -142,7 +145,7 @@ async fn attempts(
         // Query settings hold for every member, so another one would reject the command too.
         if let Some(node) = node
             && backoff.failures() >= OTHER_MEMBER_AFTER
-            && !error.is_rejected()
+            && !error.is_rejected_by_query_settings()
         {
             scan_node.avoid(&node).await;
         }
@@ -173,13 +176,13 @@ async fn recover(
             }
         }
         // Without `$_startAt`, a stretch cannot begin after a document that was deleted.
-        _ if error.is_place_lost() && reader.job.part.stretches().is_some() && reader.position == reader.start() => {
+        _ if error.is_position_lost() && reader.job.part.stretches().is_some() && reader.position == reader.start() => {
             reader.abandon("the document before one of its parts was deleted");
         }
         // The position to continue from is gone.
-        _ if error.is_place_lost() => reader.start_over(ctx),
+        _ if error.is_position_lost() => reader.start_over(ctx),
         // Query settings reject the shape of the command.
-        _ if error.is_rejected() => reader.has_other_shape = !reader.has_other_shape,
+        _ if error.is_rejected_by_query_settings() => reader.has_other_shape = !reader.has_other_shape,
         _ if error.is_unauthorized() => {
             if Namespace::parse(&reader.job.name).is_some_and(|name| name.is_private_to_servers()) {
                 reader.finish().await;
@@ -199,14 +202,15 @@ struct Reader {
     position: ScanPosition,
     /// Whether the server is taken to know `$_startAt`.
     has_start_at: bool,
-    /// Whether the command has a limit that it never reaches, or lacks that of a stretch. Query settings tell these shapes apart.
+    /// Whether the command's `limit` is toggled. Query settings reject commands by their shape, which includes having a limit.
     has_other_shape: bool,
     /// What was read since the beginning of the part.
     counted: DocumentCount,
     /// The most documents that `counted` ever had.
     furthest: u64,
-    /// Whether the last attempt lost its server, and how often that has reset `furthest`.
+    /// Whether the last attempt lost its server.
     has_lost_server: bool,
+    /// How often the loss of a server has reset `furthest`.
     fresh_starts: u32,
     /// Whether the present attempt has raised `furthest`.
     has_advanced: bool,
@@ -216,7 +220,7 @@ struct Reader {
 
 impl Reader {
     fn new(job: Job, piece_bytes: usize, out: mpsc::Sender<ScannedRun>) -> Self {
-        let position = job.part.place.clone();
+        let position = job.part.position.clone();
         let counted = job.part.counted;
         Reader {
             position,
@@ -266,8 +270,9 @@ impl Reader {
         Ok(false)
     }
 
+    /// Makes one attempt to read the rest of the part from this server.
     async fn read(&mut self, ctx: &StreamContext, scan_node: &ScanNode, node: &Member) -> Result<(), SourceError> {
-        if self.job.tokens && self.read_quickly(ctx, scan_node, node).await? {
+        if self.job.has_resume_tokens && self.read_quickly(ctx, scan_node, node).await? {
             return Ok(());
         }
 
@@ -299,11 +304,16 @@ impl Reader {
                 self.fresh_starts += 1;
             }
         } else if self.position == self.start() {
+            // An earlier attempt may have read documents without getting a position. They must not be counted twice.
             self.start_over(ctx);
         }
 
         let mut batches = node
-            .stored_batches(&self.job.db, self.command(self.job.tokens), &ctx.server_version)
+            .stored_batches(
+                &self.job.db,
+                self.command(self.job.has_resume_tokens),
+                &ctx.server_version,
+            )
             .await?;
         // If the process is the same before and after, the cursor belongs to it.
         if self.process(node).await? != process {
@@ -350,7 +360,7 @@ impl Reader {
 
     /// The id of the server process, if resume tokens are used.
     async fn process(&self, node: &Member) -> Result<Option<String>, SourceError> {
-        if self.job.tokens && self.job.part.is_natural() {
+        if self.job.has_resume_tokens && self.job.part.is_natural() {
             Ok(node.hello().await?.process)
         } else {
             Ok(None)
@@ -364,9 +374,15 @@ impl Reader {
             "batchSize": (BATCH_BYTES / self.job.document_bytes.max(1)).max(BATCH_MIN_DOCUMENTS) as i32,
         };
 
-        // A limit ends the cursor with its stretch, unless documents of that were deleted.
+        // A limit ends the cursor with its stretch, unless documents of the stretch were deleted. In the other shape, a stretch
+        // has no limit, and any other part has one that it never reaches.
         let limit = self.job.part.records_left(&self.position);
-        if limit.is_some() != self.has_other_shape {
+        let has_limit = if self.has_other_shape {
+            limit.is_none()
+        } else {
+            limit.is_some()
+        };
+        if has_limit {
             command.append(cstr!("limit"), limit.unwrap_or(i64::MAX / 2));
         }
 

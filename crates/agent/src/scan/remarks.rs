@@ -1,5 +1,5 @@
-//! What a listing shows and a backup cannot take, or this release does not know, for the log of the agent. Newer servers
-//! bring new kinds of collections, and new options of collections and indexes. Pure.
+//! Warnings for the agent's log about collections that cannot be backed up, and about types and options that this release does
+//! not know. Newer servers bring new kinds of collections, and new options of collections and indexes. Pure.
 
 use std::collections::BTreeMap;
 
@@ -21,21 +21,21 @@ impl Warnings {
     }
 
     /// Adds a type of collections that is not known.
-    pub fn of_type(&mut self, name: &str, kind: &str) {
+    pub fn check_type(&mut self, name: &str, kind: &str) {
         if !TYPES.contains(&kind) {
             self.unknown(format!("the type {kind}"), name);
         }
     }
 
     /// Adds the options of a collection that are not known.
-    pub fn of_options(&mut self, name: &str, options: &RawDocument) {
+    pub fn check_options(&mut self, name: &str, options: &RawDocument) {
         for option in names(options).filter(|option| !OPTIONS.contains(&option.as_str())) {
             self.unknown(format!("the option {option}"), name);
         }
     }
 
     /// Adds the options of an index that are not known.
-    pub fn of_index(&mut self, name: &str, index: &RawDocument) {
+    pub fn check_index(&mut self, name: &str, index: &RawDocument) {
         for option in names(index).filter(|option| !INDEX_OPTIONS.contains(&option.as_str())) {
             self.unknown(format!("the index option {option}"), name);
         }
@@ -134,13 +134,13 @@ mod tests {
     fn what_is_not_known_is_named_once_with_an_example() {
         let mut remarks = Warnings::default();
         for name in ["d.a", "d.b"] {
-            remarks.of_options(name, &rawdoc! { "capped": true, "size": 1, "brandNew": 7 });
-            remarks.of_index(
+            remarks.check_options(name, &rawdoc! { "capped": true, "size": 1, "brandNew": 7 });
+            remarks.check_index(
                 name,
                 &rawdoc! { "v": 2, "key": { "a": 1 }, "name": "a_1", "newer": { "x": 1 } },
             );
-            remarks.of_type(name, "collection");
-            remarks.of_type(name, "graph");
+            remarks.check_type(name, "collection");
+            remarks.check_type(name, "graph");
         }
         let lines: Vec<String> = remarks.lines().collect();
         let is_about = |line: &String| {

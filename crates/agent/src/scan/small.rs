@@ -20,14 +20,14 @@ use tokio::sync::mpsc;
 use super::listing::{FoundCollection, Listing};
 use super::method;
 use super::node::ScanNode;
-use super::part::{unsealable, unusable};
+use super::part::{document_error, seal_error};
 use super::plan::{self, DocumentCount};
 use crate::budget::ScanSlot;
 use crate::context::{StreamContext, StreamError};
 use crate::source::{Member, Piece, SourceError, uuid};
 
 /// A collection with so many documents is not small.
-const DOCUMENTS: i32 = 2048;
+const LARGE_FROM_DOCUMENTS: i32 = 2048;
 /// The most collections in a slice: about a second of work is lost if the scan is interrupted.
 const COLLECTIONS_PER_SLICE: usize = 2048;
 
@@ -130,7 +130,7 @@ async fn gather(
 
     let discarded = AtomicUsize::new(0);
     let reads = futures::stream::iter(0..candidates.len())
-        .map(|index| read(ctx, scan_node, &node, candidates[index], &discarded));
+        .map(|index| read_if_small(ctx, scan_node, &node, candidates[index], &discarded));
     let mut reads = reads.buffer_unordered(ctx.settings.scans_at_once.max(1));
 
     let mut gathered = WholeCollections::new();
@@ -144,6 +144,7 @@ async fn gather(
             Err(error) if !(error.is_dropped() || error.is_plan_killed() || error.is_unauthorized()) => {
                 return Err(error);
             }
+            // The collection is large, gone, renamed or forbidden, and is left to the ordinary scan.
             _ => {}
         }
 
@@ -163,7 +164,7 @@ async fn gather(
 
 /// All documents of a collection, if it is small. Trying costs less than asking for the size first, until a slice's worth of
 /// larger collections was read and `discarded`.
-async fn read(
+async fn read_if_small(
     ctx: &StreamContext,
     scan_node: &ScanNode,
     node: &Member,
@@ -173,13 +174,13 @@ async fn read(
     let max_bytes = ctx.settings.slice_bytes;
     if discarded.load(Ordering::Relaxed) > max_bytes {
         let size = method::size(node, found).await;
-        if size.documents >= DOCUMENTS as u64 || size.bytes > max_bytes as u64 {
+        if size.documents >= LARGE_FROM_DOCUMENTS as u64 || size.bytes > max_bytes as u64 {
             return Ok(None);
         }
     }
 
     let command = rawdoc! {
-        "find": uuid(found.uuid), "hint": { "$natural": 1 }, "limit": DOCUMENTS, "batchSize": DOCUMENTS + 1,
+        "find": uuid(found.uuid), "hint": { "$natural": 1 }, "limit": LARGE_FROM_DOCUMENTS, "batchSize": LARGE_FROM_DOCUMENTS + 1,
         "readConcern": { "level": "majority" },
     };
     let asked_at = tokio::time::Instant::now();
@@ -197,7 +198,7 @@ async fn read(
             bytes += piece.bytes;
             pieces.push(piece);
         }
-        is_small = count < DOCUMENTS as usize && bytes <= max_bytes;
+        is_small = count < LARGE_FROM_DOCUMENTS as usize && bytes <= max_bytes;
     }
 
     if !is_small {
@@ -223,7 +224,7 @@ async fn send(
             let mut writer = LeafWriter::default();
             for Piece { reply, spans, .. } in pieces {
                 let pushed = window.push_within(reply, &spans);
-                pushed.map_err(|error| unusable(&uuid.to_string(), error))?;
+                pushed.map_err(|error| document_error(&uuid.to_string(), error))?;
             }
 
             writer.add(&window.take_all());
@@ -249,7 +250,7 @@ async fn send(
         resume: sent.resume(all),
         last: false,
     };
-    let slice = LeafSlice { header, leaves }.seal().map_err(unsealable)?;
+    let slice = LeafSlice { header, leaves }.seal().map_err(seal_error)?;
     slot.upload(ctx.service.sync_slice(&ctx.set, slice)).await?;
 
     sent.slices += 1;

@@ -32,7 +32,7 @@ impl Stalls {
     }
 
     /// The stall to report; one that names a collection, if there is any.
-    pub fn first(&self) -> Option<StreamProblem> {
+    pub fn problem_to_report(&self) -> Option<StreamProblem> {
         self.0.lock().last_key_value().map(|(_, problem)| problem.clone())
     }
 }
@@ -42,9 +42,11 @@ pub(super) fn problem(collection: &str, error: &SourceError) -> StreamProblem {
     let detail = format!("the initial sync makes no progress in {collection}: {error}");
     let cure = match error {
         _ if error.is_server_gone() => return StreamProblem::Unreachable { detail },
-        _ if error.is_rejected() => "remove the query settings that reject it, with removeQuerySettings",
+        _ if error.is_rejected_by_query_settings() => {
+            "remove the query settings that reject it, with removeQuerySettings"
+        }
         _ if error.is_overloaded() => "lower the load of the source, or raise its rate limit",
-        _ if error.is_place_lost() => {
+        _ if error.is_position_lost() => {
             "its documents are deleted faster than they are read: raise --limit-rate, or enlarge it if it is capped"
         }
         _ => "check the server's log, and run the validate command on this collection",

@@ -27,7 +27,7 @@ impl Report {
     }
 
     /// The service takes a report for the present state, so each attempt updates its times.
-    fn aged(&self, now_ms: i64) -> PollRequest {
+    fn request_at(&self, now_ms: i64) -> PollRequest {
         PollRequest {
             source_silent_ms: self.request.source_silent_ms + self.created_at.elapsed().as_millis() as u64,
             clock_ms: self.request.clock_ms.map(|_| now_ms),
@@ -56,7 +56,7 @@ impl Service {
     }
 
     async fn send_alone(&self, report: Report) -> Result<PollReply, RequestError> {
-        let body = || json(&report.aged(self.host.clock.now_ms()));
+        let body = || json(&report.request_at(self.host.clock.now_ms()));
         self.call_with(Queue::Reports, &path(&report.set, "poll"), JSON, body)
             .await
     }
@@ -90,7 +90,7 @@ impl Service {
             let now_ms = self.host.clock.now_ms();
             let polls = waiting
                 .iter()
-                .map(|(report, _)| (report.set.clone(), report.aged(now_ms)));
+                .map(|(report, _)| (report.set.clone(), report.request_at(now_ms)));
             json(&PollBatch { polls: polls.collect() })
         };
 

@@ -45,7 +45,7 @@ impl Batches {
                 reply: Bytes::from_owner(reply),
             })),
             Ok(Some(Err(error))) => Err(error),
-            Err(_) => Err(self.node.silent()),
+            Err(_) => Err(self.node.timeout_error()),
         }
     }
 }

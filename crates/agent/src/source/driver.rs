@@ -22,7 +22,7 @@ pub type Reply = mongodb::raw_batch_cursor::RawBatch;
 
 const SELECT_WITHIN: Duration = Duration::from_secs(10);
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-const CONNECTIONS: u32 = 64;
+const MAX_POOL_SIZE: u32 = 64;
 const IDLE_FOR: Duration = Duration::from_secs(headwater_model::limits::SOURCE_CONNECTION_IDLE_SECONDS);
 /// How long to wait for a member with the requested tags, since servers answer one after another.
 const TAGGED_WITHIN: Duration = Duration::from_secs(3);
@@ -61,7 +61,7 @@ impl Connect for Driver {
         options.app_name = Some("headwater-agent".to_owned());
         options.server_selection_timeout = Some(SELECT_WITHIN);
         options.connect_timeout = Some(CONNECT_WITHIN);
-        options.max_pool_size = Some(CONNECTIONS);
+        options.max_pool_size = Some(MAX_POOL_SIZE);
         options.max_idle_time.get_or_insert(IDLE_FOR);
         parsed.compress_if_remote(&mut options).await;
 
@@ -87,7 +87,7 @@ impl Connect for Driver {
 }
 
 /// Whether two addresses are equal. The driver writes IPv6 addresses without brackets, servers with them.
-fn is_same(one: &str, other: &str) -> bool {
+fn is_same_address(one: &str, other: &str) -> bool {
     let plain = |address: &str| address.to_lowercase().replace(['[', ']'], "");
     plain(one) == plain(other)
 }
@@ -99,7 +99,7 @@ fn criteria(to: &Target, reading: &Reading) -> Option<SelectionCriteria> {
         Target::Member(wanted) => {
             let wanted = wanted.clone();
             Some(SelectionCriteria::Predicate(Arc::new(move |server| {
-                is_same(&server.address().to_string(), &wanted)
+                is_same_address(&server.address().to_string(), &wanted)
             })))
         }
         Target::Only => None,
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn an_address_is_the_same_with_and_without_brackets() {
-        assert!(is_same("::1:27017", "[::1]:27017"));
-        assert!(is_same("DB1:27017", "db1:27017"));
-        assert!(!is_same("db1:27017", "db1:27018"));
+        assert!(is_same_address("::1:27017", "[::1]:27017"));
+        assert!(is_same_address("DB1:27017", "db1:27017"));
+        assert!(!is_same_address("db1:27017", "db1:27018"));
     }
 }

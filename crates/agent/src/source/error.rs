@@ -95,23 +95,23 @@ impl SourceError {
         SourceError::Answer(error.to_string())
     }
 
-    fn is(&self, wanted: i32) -> bool {
+    fn has_code(&self, wanted: i32) -> bool {
         matches!(self, SourceError::Server { code, .. } if *code == wanted)
     }
 
     /// Whether the login lacks a privilege.
     pub fn is_unauthorized(&self) -> bool {
-        self.is(UNAUTHORIZED)
+        self.has_code(UNAUTHORIZED)
     }
 
     /// Whether the server's replica set has no configuration yet.
     pub fn is_not_initiated(&self) -> bool {
-        self.is(NOT_YET_INITIALIZED)
+        self.has_code(NOT_YET_INITIALIZED)
     }
 
     /// Whether the configuration of the server's replica set does not list it.
     pub fn is_not_listed(&self) -> bool {
-        self.is(INVALID_REPLICA_SET_CONFIG)
+        self.has_code(INVALID_REPLICA_SET_CONFIG)
     }
 
     /// Whether the server asks for a pause.
@@ -121,37 +121,37 @@ impl SourceError {
 
     /// Whether the server does not answer, or shuts down.
     pub fn is_server_gone(&self) -> bool {
-        matches!(self, SourceError::Lost(_)) || SHUTTING_DOWN.into_iter().any(|code| self.is(code))
+        matches!(self, SourceError::Lost(_)) || SHUTTING_DOWN.into_iter().any(|code| self.has_code(code))
     }
 
     /// Whether query settings reject every command of this shape.
-    pub fn is_rejected(&self) -> bool {
-        self.is(REJECTED_BY_QUERY_SETTINGS)
+    pub fn is_rejected_by_query_settings(&self) -> bool {
+        self.has_code(REJECTED_BY_QUERY_SETTINGS)
     }
 
     /// Whether the collection no longer exists.
     pub fn is_dropped(&self) -> bool {
-        self.is(NAMESPACE_NOT_FOUND)
+        self.has_code(NAMESPACE_NOT_FOUND)
     }
 
     /// Whether the server is too old for an option of the command.
     pub fn is_unknown_option(&self) -> bool {
-        self.is(UNKNOWN_FIELD) || self.is(FAILED_TO_PARSE)
+        self.has_code(UNKNOWN_FIELD) || self.has_code(FAILED_TO_PARSE)
     }
 
     /// Whether the command reached its own time limit.
     pub fn is_time_limit(&self) -> bool {
-        self.is(MAX_TIME_EXPIRED)
+        self.has_code(MAX_TIME_EXPIRED)
     }
 
     /// Whether the collection was renamed or dropped while a cursor was open.
     pub fn is_plan_killed(&self) -> bool {
-        self.is(QUERY_PLAN_KILLED)
+        self.has_code(QUERY_PLAN_KILLED)
     }
 
     /// Whether the position at which a scan should continue is gone, so that it must start again.
-    pub fn is_place_lost(&self) -> bool {
-        self.is(KEY_NOT_FOUND) || self.is(CAPPED_POSITION_LOST) || self.is(FOREIGN_TOKEN)
+    pub fn is_position_lost(&self) -> bool {
+        self.has_code(KEY_NOT_FOUND) || self.has_code(CAPPED_POSITION_LOST) || self.has_code(FOREIGN_TOKEN)
     }
 
     /// The problem to report when retries did not help.
@@ -165,13 +165,13 @@ impl SourceError {
                 detail: self.to_string(),
                 cure: "correct the deployment's connection string".to_owned(),
             },
-            _ if self.is(SHARED_TIER_ERROR) => StreamProblem::Refused {
+            _ if self.has_code(SHARED_TIER_ERROR) => StreamProblem::Refused {
                 detail: "the source is a free or Flex cluster of Atlas, which is not supported: it forbids reading \
                          the database admin"
                     .to_owned(),
                 cure: "move to a dedicated cluster (M10 or larger), or use mongodump".to_owned(),
             },
-            _ if self.is(MAJORITY_READS_OFF) => StreamProblem::Refused {
+            _ if self.has_code(MAJORITY_READS_OFF) => StreamProblem::Refused {
                 detail: "the source does not support majority reads: it was started with \
                          enableMajorityReadConcern: false"
                     .to_owned(),

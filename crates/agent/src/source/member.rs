@@ -44,7 +44,7 @@ impl Member {
         let running = self.servers.command(&self.to, db, without_time_limit(command));
         match tokio::time::timeout(self.timeout, running).await {
             Ok(result) => result,
-            Err(_) => Err(self.silent()),
+            Err(_) => Err(self.timeout_error()),
         }
     }
 
@@ -70,7 +70,7 @@ impl Member {
         match tokio::time::timeout(self.timeout, running).await {
             Ok(Ok(replies)) => Ok(Batches::new(replies, self.clone())),
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(self.silent()),
+            Err(_) => Err(self.timeout_error()),
         }
     }
 
@@ -96,7 +96,7 @@ impl Member {
         self.batches(db, command, None).await
     }
 
-    pub(super) fn silent(&self) -> SourceError {
+    pub(super) fn timeout_error(&self) -> SourceError {
         SourceError::Lost(format!(
             "{} did not answer within {} s",
             self.address,

@@ -1,4 +1,6 @@
-//! The wait for a peer that cannot be asked. It outlasts errors and streams, or an unsteady source would prolong it for ever.
+//! Limits how long the tail waits for an unreachable member (a *peer*) that may have oplog entries which its own server has lost.
+//!
+//! The deadline outlasts errors and streams, or an unsteady source would prolong the wait for ever.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! Looks among the other members for the entries that the only member of a direct connection lacks, as after it was synced again.
 //!
-//! Their names may lead anywhere from here, and a clone has the same `replicaSetId`. So a peer must also have both ends of the gap:
-//! the last entry of the backup, and the first one of that member.
+//! The address of such a *peer* may lead to another server from the agent's network, and a clone has the same `replicaSetId`. So
+//! a peer must also have both ends of the gap: the last entry of the backup, and the first one of the directly connected member.
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use headwater_model::Optime;
 
-use super::resume_point::{ResumeCheck, ResumePoint, read_around};
+use super::resume_point::{ResumeCheck, ResumePoint, check_entry};
 use crate::source::{Hello, Member, SourceError};
 
 /// What a peer must have.
@@ -57,7 +57,7 @@ async fn ask(member: &Member, address: &str, gap: &Gap) -> Result<Option<Member>
     }
 
     for end in [gap.after, gap.until] {
-        match read_around(&peer, end).await? {
+        match check_entry(&peer, end).await? {
             ResumeCheck::Here => {}
             ResumeCheck::Gone(_) => return Ok(None),
             ResumeCheck::Behind => return Err(SourceError::Lost(format!("{address} is not yet at {end}"))),

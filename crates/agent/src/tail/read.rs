@@ -1,4 +1,8 @@
 //! Reads entries and groups them into runs, by size or age. Survives elections, lost connections and lagging servers.
+//!
+//! A *run* has the entries of one oplog slice. `Reader::follow` finds a server that has the last entry that was read, and
+//! `Reader::read` tails it until an error or a `Pause`. Then `run` flushes the open run, and either tries again or ends the
+//! stream. `waits.rs` decides how long a run stays open, and `width.rs` how large it gets.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -133,7 +137,7 @@ struct Reader<'a> {
     ctx: &'a StreamContext,
     /// The last entry that was read.
     last: Optime,
-    /// Whether an entry has carried the filter. The entries before may be those of an agent with another one.
+    /// Whether the filter was attached to an entry. The first one gets it, since an earlier agent may have had another filter.
     has_announced: bool,
     width: Width<'a>,
     splitter: RunSplitter,
@@ -216,7 +220,7 @@ impl Reader<'_> {
                 let at = position(entry)?;
                 if !is_continuous {
                     // The oplog may have been truncated after the check and before the cursor was opened.
-                    if resume_point::judge(self.last, Some(at), None) != ResumeCheck::Here {
+                    if resume_point::classify_first_entry(self.last, Some(at), None) != ResumeCheck::Here {
                         return Ok(Pause::Behind(format!(
                             "{} no longer begins at {}",
                             node.address(),
@@ -241,7 +245,7 @@ impl Reader<'_> {
                 }
 
                 has_new_entries = true;
-                let entry = self.filtered(entry.as_bytes()).map_err(SourceError::answer)?;
+                let entry = self.apply_filter(entry.as_bytes()).map_err(SourceError::answer)?;
                 if let Some(run) = self.splitter.close_if_full(entry.len()) {
                     self.send(Some(run)).await;
                 }
@@ -258,7 +262,7 @@ impl Reader<'_> {
                 heard_at = Instant::now();
                 self.ctx.status.source_at(self.last);
             } else if heard_at.elapsed() > SILENCE {
-                if let Some(reason) = self.overtaken(&node).await? {
+                if let Some(reason) = self.check_overtaken(&node).await? {
                     return Ok(Pause::Overtaken(reason));
                 }
                 heard_at = Instant::now();
@@ -297,7 +301,7 @@ impl Reader<'_> {
     /// A reason to stop reading that the entries themselves do not show.
     async fn check_lag_and_version(&self, node: &Member) -> Option<Pause> {
         // Without a primary to compare with, no better server is known.
-        if let Ok(Some(reason)) = self.lags(node).await {
+        if let Ok(Some(reason)) = self.check_lag(node).await {
             return Some(Pause::Overtaken(reason));
         }
 
@@ -307,7 +311,7 @@ impl Reader<'_> {
     }
 
     /// The entry as it is stored.
-    fn filtered<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonError> {
+    fn apply_filter<'e>(&mut self, entry: &'e [u8]) -> Result<Cow<'e, [u8]>, BsonError> {
         let StreamContext {
             filter: wanted, access, ..
         } = self.ctx;
@@ -338,7 +342,7 @@ impl Reader<'_> {
 
     /// A server that is isolated from the others keeps answering with nothing. Asks the primary whether there are newer
     /// entries.
-    async fn overtaken(&self, node: &Member) -> Result<Option<String>, SourceError> {
+    async fn check_overtaken(&self, node: &Member) -> Result<Option<String>, SourceError> {
         let Some(primary) = self.reachable_primary().await? else {
             return Ok(None);
         };
@@ -356,7 +360,7 @@ impl Reader<'_> {
     }
 
     /// A server that is slow, or delayed on purpose, keeps sending entries, but old ones. Compares it with the primary.
-    async fn lags(&self, node: &Member) -> Result<Option<String>, SourceError> {
+    async fn check_lag(&self, node: &Member) -> Result<Option<String>, SourceError> {
         let Some(primary) = self.reachable_primary().await? else {
             return Ok(None);
         };
@@ -389,6 +393,7 @@ struct RunSplitter {
     slicer: Slicer,
     first: Optime,
     last: Optime,
+    /// When the open run got its first entry; `None` while it is empty.
     since: Option<Instant>,
     waits: Waits,
     content: Content,
@@ -420,7 +425,7 @@ impl RunSplitter {
         Some(self.since? + self.waits.of(self.first.ts, self.content))
     }
 
-    fn run(&mut self, slice: Option<ClosedSlice>) -> Option<Run> {
+    fn finish_run(&mut self, slice: Option<ClosedSlice>) -> Option<Run> {
         let slice = slice?;
         self.since = None;
         Some(Run {
@@ -432,7 +437,7 @@ impl RunSplitter {
 
     fn close_if_full(&mut self, len: usize) -> Option<Run> {
         let slice = self.slicer.close_if_full(len);
-        self.run(slice)
+        self.finish_run(slice)
     }
 
     fn add(&mut self, at: Optime, entry: &[u8]) -> Option<Run> {
@@ -451,7 +456,7 @@ impl RunSplitter {
 
         self.last = at;
         let slice = self.slicer.add(entry);
-        self.run(slice)
+        self.finish_run(slice)
     }
 
     /// Called after each batch. The end of a backlog is due at once, since its entries have waited at the server already.
@@ -463,7 +468,7 @@ impl RunSplitter {
 
     fn flush(&mut self) -> Option<Run> {
         let slice = self.slicer.close();
-        self.run(slice)
+        self.finish_run(slice)
     }
 }
 

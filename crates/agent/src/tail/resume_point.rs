@@ -22,7 +22,7 @@ pub enum ResumeCheck {
 ///
 /// Only the exact entry proves that nothing is missing. Positions are not consecutive, so a gap does not show, and a
 /// read from a truncated position silently starts later.
-pub fn judge(after: Optime, first: Option<Optime>, newest: Option<Optime>) -> ResumeCheck {
+pub fn classify_first_entry(after: Optime, first: Option<Optime>, newest: Option<Optime>) -> ResumeCheck {
     match first {
         Some(first) if first == after => ResumeCheck::Here,
         Some(first) if first.ts == after.ts => ResumeCheck::Gone(format!(
@@ -63,7 +63,7 @@ pub enum ResumePoint {
     Lost(String),
 }
 
-pub(super) async fn read_around(node: &Member, after: Optime) -> Result<ResumeCheck, SourceError> {
+pub(super) async fn check_entry(node: &Member, after: Optime) -> Result<ResumeCheck, SourceError> {
     let first = node.entry_from(after.ts).await?;
     let newest = if first.is_none() {
         Some(node.newest(ReadConcern::Majority).await?)
@@ -71,7 +71,7 @@ pub(super) async fn read_around(node: &Member, after: Optime) -> Result<ResumeCh
         None
     };
 
-    Ok(match judge(after, first, newest) {
+    Ok(match classify_first_entry(after, first, newest) {
         // An oplog that is too small loses its oldest entries first.
         ResumeCheck::Gone(_) if node.oldest().await?.ts <= after.ts => ResumeCheck::Gone(format!(
             "the oplog has earlier entries, but not {after}: the source was restored or rolled back"
@@ -88,7 +88,7 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
         source.reader().await?
     };
 
-    let first_check = read_around(&preferred, after).await?;
+    let first_check = check_entry(&preferred, after).await?;
     let detail = match first_check {
         ResumeCheck::Here => return Ok(ResumePoint::At(preferred)),
         ResumeCheck::Behind => format!("{} is not yet at {after}", preferred.address()),
@@ -108,7 +108,7 @@ pub async fn locate(source: &Source, after: Optime, primary_first: bool) -> Resu
         .filter(|address| address.to_lowercase() != preferred.address())
     {
         let node = source.member(address);
-        match read_around(&node, after).await {
+        match check_entry(&node, after).await {
             Ok(ResumeCheck::Here) => return Ok(ResumePoint::At(node)),
             Ok(ResumeCheck::Behind) => {}
             Ok(ResumeCheck::Gone(_)) => {
@@ -136,24 +136,39 @@ mod tests {
 
     #[test]
     fn only_the_exact_entry_proves_that_nothing_is_missing() {
-        assert_eq!(judge(at(5, 2), Some(at(5, 2)), None), ResumeCheck::Here);
+        assert_eq!(classify_first_entry(at(5, 2), Some(at(5, 2)), None), ResumeCheck::Here);
         assert!(
-            matches!(judge(at(5, 2), Some(at(6, 2)), None), ResumeCheck::Gone(_)),
+            matches!(
+                classify_first_entry(at(5, 2), Some(at(6, 2)), None),
+                ResumeCheck::Gone(_)
+            ),
             "truncated"
         );
         assert!(
-            matches!(judge(at(5, 2), Some(at(5, 3)), None), ResumeCheck::Gone(_)),
+            matches!(
+                classify_first_entry(at(5, 2), Some(at(5, 3)), None),
+                ResumeCheck::Gone(_)
+            ),
             "another term"
         );
     }
 
     #[test]
     fn an_empty_answer_means_behind_unless_the_terms_prove_another_oplog() {
-        assert_eq!(judge(at(5, 2), None, Some(at(4, 2))), ResumeCheck::Behind);
-        assert_eq!(judge(at(5, 2), None, Some(at(4, 1))), ResumeCheck::Behind);
-        assert!(matches!(judge(at(5, 2), None, Some(at(4, 3))), ResumeCheck::Gone(_)));
         assert_eq!(
-            judge(at(5, 2), None, Some(at(6, 3))),
+            classify_first_entry(at(5, 2), None, Some(at(4, 2))),
+            ResumeCheck::Behind
+        );
+        assert_eq!(
+            classify_first_entry(at(5, 2), None, Some(at(4, 1))),
+            ResumeCheck::Behind
+        );
+        assert!(matches!(
+            classify_first_entry(at(5, 2), None, Some(at(4, 3))),
+            ResumeCheck::Gone(_)
+        ));
+        assert_eq!(
+            classify_first_entry(at(5, 2), None, Some(at(6, 3))),
             ResumeCheck::Behind,
             "it came meanwhile"
         );

@@ -7,7 +7,7 @@ use headwater_oplog::entry::Entry;
 
 use crate::context::Demand;
 
-/// A run that a user waits for is closed as soon as on a bucket by default.
+/// The longest wait of a run that a user needs. It equals the default for stores that bill each request.
 const WANTED_WITHIN: Duration = Duration::from_millis(limits::OPLOG_SLICE_MAX_AGE_BILLED_MS);
 
 /// What a run has, from the least urgent to the most.

@@ -16,7 +16,7 @@ use crate::budget::{Slot, Slots};
 const WIDE_ENTRIES: usize = 16_384;
 /// A server limits a batch only by its entries, so a narrow one begins with few, until their size is known.
 const FIRST_NARROW_ENTRIES: usize = 16;
-/// A cursor begins with an entry that was read before.
+/// A cursor begins with an entry that was read before, so a batch of one would bring nothing new.
 const FEWEST_ENTRIES: usize = 2;
 /// By how much a narrow batch grows at once. A few small entries say little about the next thousand.
 const GROWTH: usize = 4;
@@ -85,7 +85,8 @@ impl<'a> Width<'a> {
             self.narrow_entries = (self.narrow_entries * GROWTH).min(WIDE_ENTRIES);
         }
 
-        if load.has_queue || is_full && !may_grow {
+        let needs_wider_batches = is_full && !may_grow;
+        if load.has_queue || needs_wider_batches {
             self.last_backlog = Instant::now();
             self.wide = self.wide.take().or_else(|| self.slots.try_take());
         } else if load.streams > self.slots.count && self.last_backlog.elapsed() >= CALM_AFTER {

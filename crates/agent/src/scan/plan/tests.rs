@@ -40,18 +40,18 @@ fn a_collection_without_stored_slices_is_planned_again() {
 #[test]
 fn a_part_continues_exactly_where_its_last_stored_slice_says() {
     let natural = fresh(C, Method::Natural).remove(0);
-    let place = ScanPosition::Natural(Some(token()));
+    let position = ScanPosition::Natural(Some(token()));
     let counted = DocumentCount {
         documents: 9,
         bytes: 900,
     };
-    let resume = natural.resume(&place, counted);
+    let resume = natural.resume(&position, counted);
     let parts = parts_left(&[progress(0, 3, resume, false)]);
     assert_eq!(
         parts,
         [Part {
             number: 3,
-            place,
+            position,
             counted,
             ..natural
         }]
@@ -61,15 +61,15 @@ fn a_part_continues_exactly_where_its_last_stored_slice_says() {
 #[test]
 fn a_place_survives_the_way_through_json() {
     let part = fresh(C, Method::Natural).remove(0);
-    let place = ScanPosition::Natural(Some(token()));
+    let position = ScanPosition::Natural(Some(token()));
     let counted = DocumentCount {
         documents: 9,
         bytes: 1 << 40,
     };
-    let stored = progress(0, 1, part.resume(&place, counted), false);
+    let stored = progress(0, 1, part.resume(&position, counted), false);
     let back: PartProgress = serde_json::from_str(&serde_json::to_string(&stored).unwrap()).unwrap();
     let parts = parts_left(&[back]);
-    assert_eq!((&parts[0].place, parts[0].counted), (&place, counted));
+    assert_eq!((&parts[0].position, parts[0].counted), (&position, counted));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_token_that_does_not_say_which_process_gave_it_is_no_place() {
         fresh(C, Method::Natural)[0].resume(&ScanPosition::Natural(Some(token())), DocumentCount::default());
     resume.remove("process");
     let parts = parts_left(&[progress(0, 3, resume, false)]);
-    assert_eq!((parts[0].number, &parts[0].place), (3, &ScanPosition::Natural(None)));
+    assert_eq!((parts[0].number, &parts[0].position), (3, &ScanPosition::Natural(None)));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn the_boundaries_of_all_parts_are_known_from_any_one_stored_slice() {
     let parts = parts_left(&[progress(1, 1, stored.clone(), false)]);
     assert_eq!(parts.len(), 3);
     assert_eq!(parts[0], planned[0]);
-    assert_eq!(parts[1].place, ScanPosition::Range(Some(id(12_i64))));
+    assert_eq!(parts[1].position, ScanPosition::Range(Some(id(12_i64))));
     assert_eq!(parts[2].bounds(), (Some(&id("m")), None));
 
     let parts = parts_left(&[progress(1, 2, stored, true)]);
@@ -113,7 +113,7 @@ fn stretches_touch_each_other_and_are_known_from_any_one_stored_slice() {
     let parts = stretches();
     let spans = parts
         .iter()
-        .map(|part| (part.place.record(), part.records_left(&part.place)));
+        .map(|part| (part.position.record(), part.records_left(&part.position)));
     assert_eq!(
         Vec::from_iter(spans),
         [(Some(0), Some(70)), (Some(70), Some(130)), (Some(200), None)]
@@ -130,7 +130,7 @@ fn stretches_touch_each_other_and_are_known_from_any_one_stored_slice() {
 
 #[test]
 fn after_one_abandoned_stretch_the_others_end_and_every_range_is_read() {
-    let resume = |place| stretches()[0].resume(&place, DocumentCount::default());
+    let resume = |position| stretches()[0].resume(&position, DocumentCount::default());
     let stored = [
         progress(0, 4, resume(ScanPosition::Natural(Some(token()))), true),
         progress(1, 1, resume(ScanPosition::Abandoned), true),
@@ -138,14 +138,18 @@ fn after_one_abandoned_stretch_the_others_end_and_every_range_is_read() {
     ];
     let parts = parts_left(&stored);
     assert_eq!(
-        Vec::from_iter(parts.iter().map(|part| (part.part, part.place.clone(), part.bounds()))),
+        Vec::from_iter(
+            parts
+                .iter()
+                .map(|part| (part.part, part.position.clone(), part.bounds()))
+        ),
         [
             (2, ScanPosition::Abandoned, (None, None)),
             (3, ScanPosition::Range(Some(id(2))), (None, Some(&id(5)))),
             (4, ScanPosition::Range(None), (Some(&id(5)), None)),
         ]
     );
-    assert_eq!(Vec::from_iter(counting(&stored).map(|part| part.part)), [3]);
+    assert_eq!(Vec::from_iter(parts_that_count(&stored).map(|part| part.part)), [3]);
 }
 
 #[test]
