@@ -15,7 +15,7 @@ pub fn plain(message: &str) -> String {
     let mut rest = message;
     while let Some(at) = rest.find(LABELS) {
         kept.push_str(&rest[..at]);
-        // A raw response is always at the end of the message.
+        // The driver's additions reach from `LABELS` to `END`. Without `END`, a raw response fills the rest of the message.
         rest = rest[at..].split_once(END).map_or("", |(_, rest)| rest);
     }
     kept.push_str(rest);

@@ -47,7 +47,7 @@ impl Namespace {
 
     /// Whether a backup keeps anything of this database. Databases that only their own server can use are left out.
     pub fn is_backed_up_database(name: &str) -> bool {
-        name == SEARCH_DATABASE || name != "local" && !name.starts_with(INTERNAL_PREFIX)
+        name == SEARCH_DATABASE || (name != "local" && !name.starts_with(INTERNAL_PREFIX))
     }
 
     /// Whether it is in a database of MongoDB's own services.
@@ -88,13 +88,14 @@ impl Namespace {
 
     /// Whether its documents define something: views, accounts, settings, routing tables.
     pub fn holds_definitions(&self) -> bool {
-        self.coll == "system.views" || matches!(self.db.as_str(), "admin" | "config") && self.is_backed_up()
+        let is_in_server_database = matches!(self.db.as_str(), "admin" | "config");
+        self.coll == "system.views" || (is_in_server_database && self.is_backed_up())
     }
 
     /// Whether a backup keeps the documents of this namespace, by the table in `docs/internals/oplog.md`, "Namespaces".
     ///
-    /// Only for the result of applied oplog entries, never for an entry: a rename can turn a temporary collection into
-    /// a user's.
+    /// Do not use this to drop oplog entries, but only on the collections that result from applying them: a later rename can turn
+    /// a temporary collection into a user's.
     pub fn is_backed_up(&self) -> bool {
         match self.db.as_str() {
             db if !Namespace::is_backed_up_database(db) => false,

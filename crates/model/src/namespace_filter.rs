@@ -101,8 +101,9 @@ fn is_transient(coll: &str) -> bool {
         "system.buckets.resharding.",
         "headwater-restore.",
     ];
-    prefixes.iter().any(|prefix| coll.starts_with(prefix))
-        || coll.starts_with("tmp") && (coll.ends_with(".renameCollection") || coll.contains(".convertToCapped."))
+    let is_temporary_copy =
+        coll.starts_with("tmp") && (coll.ends_with(".renameCollection") || coll.contains(".convertToCapped."));
+    is_temporary_copy || prefixes.iter().any(|prefix| coll.starts_with(prefix))
 }
 
 impl fmt::Display for NamespaceFilter {

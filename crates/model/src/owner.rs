@@ -48,7 +48,7 @@ impl Namespace {
         let rest = self.coll.strip_prefix(STATE)?;
         let (owner, kind) = match rest.strip_suffix(COMPACTING).and_then(|rest| rest.strip_suffix('.')) {
             Some(owner) => (owner, COMPACTING),
-            // Any last word counts. Stored filters rely on that, and the kinds differ between releases of MongoDB.
+            // Any last part counts as a kind. Stored filters rely on that, and the kinds differ between releases of MongoDB.
             None => rest.rsplit_once('.')?,
         };
         Some((Namespace::new(&self.db, owner), Role::State(kind)))

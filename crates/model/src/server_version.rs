@@ -25,7 +25,7 @@ impl Support {
     }
 }
 
-/// The series that are known, oldest first: the first two numbers of their versions, the mark of replica sets, and that
+/// The series that are known, oldest first: the first two numbers of their versions, the support of replica sets, and that
 /// of sharded clusters.
 const SERIES: [((u32, u32), Support, Support); 9] = [
     ((4, 4), Tested, FromSourceCode),

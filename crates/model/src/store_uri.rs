@@ -197,11 +197,11 @@ impl FromStr for StoreUri {
     fn from_str(text: &str) -> Result<Self, String> {
         let scheme = text.split_once(':').map_or("", |(scheme, _)| scheme);
         match scheme {
-            "file" => file(&text["file:".len()..]),
-            "mongodb" | "mongodb+srv" => mongodb(text).map(StoreUri::Mongodb),
-            "s3" => s3(text).map(StoreUri::S3),
-            "gs" => google(text).map(StoreUri::Google),
-            "az" => azure(text).map(StoreUri::Azure),
+            "file" => parse_file(&text["file:".len()..]),
+            "mongodb" | "mongodb+srv" => parse_mongodb(text).map(StoreUri::Mongodb),
+            "s3" => parse_s3(text).map(StoreUri::S3),
+            "gs" => parse_google(text).map(StoreUri::Google),
+            "az" => parse_azure(text).map(StoreUri::Azure),
             _ => Err(
                 "write file:/path/to/directory, mongodb://host1,host2,host3/database, s3://bucket/prefix, \
                  gs://bucket/prefix or az://container/prefix"
@@ -211,7 +211,7 @@ impl FromStr for StoreUri {
     }
 }
 
-fn file(rest: &str) -> Result<StoreUri, String> {
+fn parse_file(rest: &str) -> Result<StoreUri, String> {
     match rest.strip_prefix("//").unwrap_or(rest) {
         "" => Err("the path is missing; write file:/path/to/directory".to_owned()),
         path if path.contains("?asOf=") => Err("asOf needs an s3:// bucket with versioning".to_owned()),
@@ -232,7 +232,7 @@ fn split(text: &str) -> Option<(&str, &str, &str, Pairs<'_>)> {
     Some((scheme, authority, path, options.collect()))
 }
 
-fn mongodb(text: &str) -> Result<MongodbStore, String> {
+fn parse_mongodb(text: &str) -> Result<MongodbStore, String> {
     const FORM: &str = "write mongodb://host1,host2,host3/database";
     let (scheme, authority, database, options) = split(text).ok_or(FORM)?;
     if authority.is_empty() || database.is_empty() || database.contains(['/', '@']) {
@@ -245,7 +245,7 @@ fn mongodb(text: &str) -> Result<MongodbStore, String> {
     for (name, value) in options {
         // The driver ignores the case of names too.
         match name.to_lowercase().as_str() {
-            "passwordfile" => password_file = Some(PathBuf::from(decoded(value)?)),
+            "passwordfile" => password_file = Some(PathBuf::from(percent_decode(value)?)),
             "w" | "j" | "journal" | "readpreference" | "readconcernlevel" | "directconnection" => {
                 return Err(format!(
                     "the option {name} must not be set: Headwater sets it to keep the store consistent"
@@ -262,12 +262,12 @@ fn mongodb(text: &str) -> Result<MongodbStore, String> {
     };
     Ok(MongodbStore {
         connection: format!("{scheme}://{authority}/{database}{options}"),
-        database: decoded(database)?,
+        database: percent_decode(database)?,
         password_file,
     })
 }
 
-fn s3(text: &str) -> Result<S3Store, String> {
+fn parse_s3(text: &str) -> Result<S3Store, String> {
     const FORM: &str = "write s3://bucket/prefix?region=…&endpoint=…";
     const AS_OF: &str = "asOf must be a time with its zone, such as 2026-03-01T09:30:00Z";
     let (_, authority, path, options) = split(text).ok_or(FORM)?;
@@ -282,29 +282,29 @@ fn s3(text: &str) -> Result<S3Store, String> {
 
     let mut store = S3Store {
         bucket: bucket.to_owned(),
-        prefix: prefix(path)?,
+        prefix: parse_prefix(path)?,
         ..S3Store::default()
     };
     if let Some(key) = key {
         let (id, secret) = key
             .split_once(':')
             .ok_or("the credentials before the @ must be KEYID:SECRET; prefer the environment or credentialsFile")?;
-        store.key = Some((decoded(id)?, decoded(secret)?));
+        store.key = Some((percent_decode(id)?, percent_decode(secret)?));
     }
 
     for (name, value) in options {
-        let value = decoded(value)?;
+        let value = percent_decode(value)?;
         match (name, value.as_str()) {
             ("region", _) => store.region = Some(value),
-            ("endpoint", _) => store.endpoint = Some(endpoint(&value)?),
+            ("endpoint", _) => store.endpoint = Some(parse_endpoint(&value)?),
             ("pathStyle", "true") => store.path_style = Some(true),
             ("pathStyle", "false") => store.path_style = Some(false),
             ("caFile", _) => store.ca_file = Some(value.into()),
             ("credentialsFile", _) => store.credentials_file = Some(value.into()),
             ("profile", _) => store.profile = Some(value),
-            ("proxy", _) => store.proxy = Some(proxy(value)?),
+            ("proxy", _) => store.proxy = Some(parse_proxy(value)?),
             ("pathStyle", _) => return Err("pathStyle must be true or false".to_owned()),
-            ("conditions", _) => store.conditions = conditions(&value)?,
+            ("conditions", _) => store.conditions = parse_conditions(&value)?,
             ("checksum", "crc64nvme") => store.checksum = Some(ChecksumKind::Crc64Nvme),
             ("checksum", "sha256") => store.checksum = Some(ChecksumKind::Sha256),
             ("checksum", "none") => store.checksum = Some(ChecksumKind::None),
@@ -334,7 +334,7 @@ fn s3(text: &str) -> Result<S3Store, String> {
     Ok(store)
 }
 
-fn google(text: &str) -> Result<GoogleStore, String> {
+fn parse_google(text: &str) -> Result<GoogleStore, String> {
     const FORM: &str = "write gs://bucket/prefix?credentialsFile=…";
     let (_, bucket, path, options) = split(text).ok_or(FORM)?;
     if !is_name(bucket) {
@@ -343,17 +343,17 @@ fn google(text: &str) -> Result<GoogleStore, String> {
 
     let mut store = GoogleStore {
         bucket: bucket.to_owned(),
-        prefix: prefix(path)?,
+        prefix: parse_prefix(path)?,
         ..GoogleStore::default()
     };
     for (name, value) in options {
-        let value = decoded(value)?;
+        let value = percent_decode(value)?;
         match name {
             "credentialsFile" => store.credentials_file = Some(value.into()),
-            "endpoint" => store.endpoint = Some(endpoint(&value)?),
+            "endpoint" => store.endpoint = Some(parse_endpoint(&value)?),
             "caFile" => store.ca_file = Some(value.into()),
-            "proxy" => store.proxy = Some(proxy(value)?),
-            "conditions" => store.conditions = conditions(&value)?,
+            "proxy" => store.proxy = Some(parse_proxy(value)?),
+            "conditions" => store.conditions = parse_conditions(&value)?,
             _ => {
                 return Err(format!(
                     "unknown option {name:?}; supported options are credentialsFile, endpoint, caFile, proxy, \
@@ -365,7 +365,7 @@ fn google(text: &str) -> Result<GoogleStore, String> {
     Ok(store)
 }
 
-fn azure(text: &str) -> Result<AzureStore, String> {
+fn parse_azure(text: &str) -> Result<AzureStore, String> {
     const FORM: &str = "write az://container/prefix?account=…&keyFile=…";
     let (_, container, path, options) = split(text).ok_or(FORM)?;
     if !is_name(container) {
@@ -373,18 +373,18 @@ fn azure(text: &str) -> Result<AzureStore, String> {
     }
     let mut store = AzureStore {
         container: container.to_owned(),
-        prefix: prefix(path)?,
+        prefix: parse_prefix(path)?,
         ..AzureStore::default()
     };
     for (name, value) in options {
-        let value = decoded(value)?;
+        let value = percent_decode(value)?;
         match name {
             "account" => store.account = Some(value),
             "keyFile" => store.key_file = Some(value.into()),
-            "endpoint" => store.endpoint = Some(endpoint(&value)?),
+            "endpoint" => store.endpoint = Some(parse_endpoint(&value)?),
             "caFile" => store.ca_file = Some(value.into()),
-            "proxy" => store.proxy = Some(proxy(value)?),
-            "conditions" => store.conditions = conditions(&value)?,
+            "proxy" => store.proxy = Some(parse_proxy(value)?),
+            "conditions" => store.conditions = parse_conditions(&value)?,
             _ => {
                 return Err(format!(
                     "unknown option {name:?}; supported options are account, keyFile, endpoint, caFile, proxy, \
@@ -401,7 +401,7 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(is_allowed)
 }
 
-fn prefix(path: &str) -> Result<String, String> {
+fn parse_prefix(path: &str) -> Result<String, String> {
     let prefix = path.trim_matches('/');
     if prefix.is_empty() || prefix.split('/').all(is_name) {
         Ok(prefix.to_owned())
@@ -410,7 +410,7 @@ fn prefix(path: &str) -> Result<String, String> {
     }
 }
 
-fn endpoint(value: &str) -> Result<String, String> {
+fn parse_endpoint(value: &str) -> Result<String, String> {
     if value.starts_with("http://") || value.starts_with("https://") {
         Ok(value.trim_end_matches('/').to_owned())
     } else {
@@ -419,7 +419,7 @@ fn endpoint(value: &str) -> Result<String, String> {
 }
 
 /// The error does not quote the value, which may contain a password.
-fn proxy(value: String) -> Result<String, String> {
+fn parse_proxy(value: String) -> Result<String, String> {
     const FORM: &str = "write proxy=http://host:port, with user:password@ before the host if the proxy requires them";
     let rest = value.strip_prefix("http://").or_else(|| value.strip_prefix("https://"));
     let authority = rest.ok_or(FORM)?.trim_end_matches('/');
@@ -443,7 +443,7 @@ fn proxy(value: String) -> Result<String, String> {
     }
 }
 
-fn conditions(value: &str) -> Result<Conditions, String> {
+fn parse_conditions(value: &str) -> Result<Conditions, String> {
     match value {
         "required" => Ok(Conditions::Required),
         "warn" => Ok(Conditions::Warn),
@@ -452,7 +452,7 @@ fn conditions(value: &str) -> Result<Conditions, String> {
 }
 
 /// Decodes percent-encoding.
-fn decoded(text: &str) -> Result<String, String> {
+fn percent_decode(text: &str) -> Result<String, String> {
     const BAD_ESCAPE: &str = "a % is not followed by two hexadecimal digits; write a % itself as %25";
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -6,7 +6,8 @@ const MIB: u64 = super::MIB as u64;
 pub const FREE_AFTER_BACKUPS: u64 = 64 * MIB;
 /// A groom leaves this much free, so it has room for two packs when backups have stopped.
 pub const FREE_AFTER_GROOMS: u64 = 24 * MIB;
-/// Small records, without which nothing is deleted, leave two segments of the control state's database.
+/// Small records leave this much free: two segments of the control state's database. They may use more of the disk than grooms,
+/// since nothing can be deleted without writing them.
 pub const FREE_AFTER_RECORDS: u64 = 16 * MIB;
 
 /// The ballast: space that a daemon reserves in case another program fills its disk. Backups cannot use it once it is released.

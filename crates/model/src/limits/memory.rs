@@ -12,7 +12,7 @@ pub const BYTES_PER_SCAN: usize = 320 * MIB;
 pub const BYTES_PER_WIDE_TAIL: usize = 256 * MIB;
 /// An agent runs one read of a comparison for so much memory. Each holds a reply of up to 16 MiB.
 pub const BYTES_PER_COMPARISON: usize = 256 * MIB;
-/// The size of the batches and slices of any other tail. It holds about eight, so 50 tails take 200 MiB.
+/// The size of the batches and slices of a tail that is not wide. Such a tail holds about eight of them, so 50 take 200 MiB.
 pub const NARROW_TAIL_BYTES: usize = MIB / 2;
 
 /// The block caches of a daemon share its memory divided by this, and the memtables get as much. Either may take twice that for a

@@ -6,8 +6,8 @@ pub(super) struct Parts<'a> {
     pub scheme: Option<&'a str>,
     /// All that may be a login: what lies between the scheme and the last `@`.
     pub login: Option<&'a str>,
-    /// The hosts and the path. `None` if a `?` precedes the last `@`, since the one may belong to a password or the other to an
-    /// option.
+    /// The hosts and the path. `None` if a `?` precedes the last `@`: either the `?` is part of a password, or the `@` is part of
+    /// an option, so the hosts cannot be told from the secrets.
     pub address: Option<&'a str>,
     /// All that may be options: what follows the first `?`.
     options: &'a str,
@@ -22,7 +22,9 @@ impl<'a> Parts<'a> {
         let (before_options, options) = rest.split_once('?').unwrap_or((rest, ""));
 
         let login = rest.rsplit_once('@').map(|(login, _)| login);
-        let address = before_options.get(login.map_or(0, |login| login.len() + 1)..);
+        let address_start = login.map_or(0, |login| login.len() + 1);
+        // If the `@` comes after the `?`, the start is out of range, which gives `None`.
+        let address = before_options.get(address_start..);
         Parts {
             scheme,
             login,
@@ -48,5 +50,6 @@ impl<'a> Parts<'a> {
 /// Whether an option has a password, or the properties of a mechanism, among which may be a token.
 pub(super) fn is_secret(option: &str) -> bool {
     let option = option.to_lowercase();
-    option.contains("password") && option != "passwordfile" || option.contains("properties")
+    let is_password = option.contains("password") && option != "passwordfile";
+    is_password || option.contains("properties")
 }

@@ -25,9 +25,9 @@ impl Redactor {
         if let Some(login) = parts.login {
             if let Some((_, password)) = login.split_once(':') {
                 secrets.push(password.to_owned());
-                secrets.push(percent_decoded(password));
+                secrets.push(percent_decode(password));
                 pieces.extend(pieces_of(password));
-                pieces.extend(pieces_of(&percent_decoded(password)));
+                pieces.extend(pieces_of(&percent_decode(password)));
                 // The driver also quotes a single character that it takes for a database name.
                 let punctuation = password.chars().filter(|c| !c.is_alphanumeric());
                 secrets.extend(punctuation.map(|c| format!("database name: {c}")));
@@ -37,7 +37,7 @@ impl Redactor {
 
         for value in parts.secret_values() {
             secrets.push(value.to_owned());
-            secrets.push(percent_decoded(value));
+            secrets.push(percent_decode(value));
         }
         secrets.push(uri.to_owned());
 
@@ -69,7 +69,7 @@ fn longest_first(mut secrets: Vec<String>) -> Vec<String> {
 fn pieces_of(password: &str) -> Vec<String> {
     let without_percent = |c: char| c != '%' && SEPARATORS.contains(&c);
     let pieces = password.split(SEPARATORS).map(str::to_owned);
-    let decoded = password.split(without_percent).map(percent_decoded);
+    let decoded = password.split(without_percent).map(percent_decode);
     pieces.chain(decoded).map(|piece| piece.to_ascii_lowercase()).collect()
 }
 
@@ -94,7 +94,7 @@ fn without_piece(text: &str, piece: &str) -> String {
     out + &text[copied_until..]
 }
 
-fn percent_decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let bytes = text.as_bytes();
     let mut at = 0;
