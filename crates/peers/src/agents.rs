@@ -16,7 +16,7 @@ use crate::sharding;
 /// How soon a running agent takes up a new deployment. It asks for orders once a second, and the leader grants leases as often.
 const TAKEN_UP_WITHIN_MS: i64 = 3_000;
 /// How many agents a node remembers.
-const REMEMBERED: usize = 256;
+const AGENTS_REMEMBERED: usize = 256;
 
 /// An agent that asked this node for orders.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl KnownAgents {
         agents.retain(|(id, _), other| *id != key.0 || is_running(other));
         agents.insert(key, agent);
 
-        if agents.len() > REMEMBERED {
+        if agents.len() > AGENTS_REMEMBERED {
             // Agents that have gone leave first.
             let is_any_gone = !agents.values().all(is_running);
             let candidates = agents.iter().filter(|(_, agent)| !is_any_gone || !is_running(agent));
@@ -89,7 +89,7 @@ impl KnownAgents {
                 continue;
             };
             contact.silent_ms = contact.silent_ms.min(silent_ms);
-            // The empty scope means all deployments, and sorts first.
+            // The empty scope means all deployments, and must stay empty. It sorts first, so it is never the one added.
             if !contact.scope.is_empty() {
                 contact.scope.extend(scope);
             }
@@ -108,7 +108,7 @@ impl KnownAgents {
         let heard = self.contacts();
         let is_heard = |agent: &str| heard.get(agent).is_some_and(|heard| heard.silent_ms < AGENT_LOST_MS);
         // A new leader cannot call an agent missing before every running one has had time to reach it.
-        let has_led = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
+        let has_led_long_enough = leads_for.is_some_and(|span| span.as_millis() >= u128::from(AGENT_LOST_MS));
 
         let active = state.deployments.iter().filter(|(_, deployment)| deployment.active);
         let decided = active.filter_map(|(name, deployment)| {
@@ -126,7 +126,7 @@ impl KnownAgents {
 
             let is_taken_up = state.leases.get(name).is_some_and(|lease| is_heard(&lease.agent));
             let is_new = now_ms - deployment.created_ms < TAKEN_UP_WITHIN_MS && !heard.is_empty();
-            match (is_taken_up || is_new, has_led) {
+            match (is_taken_up || is_new, has_led_long_enough) {
                 (true, _) => Some((name, Vec::new())),
                 (false, true) => Some((name, vec![self.no_agent(name, deployment.created_ms)])),
                 (false, false) => None,

@@ -16,13 +16,13 @@ use crate::rpc::Pong;
 
 /// What this node knows of another one.
 #[derive(Debug)]
-struct Seen {
+struct PeerRecord {
     /// When it last answered a ping.
-    answered: Instant,
+    last_answer_at: Instant,
     /// When its last request arrived.
-    heard: Instant,
+    last_request_at: Instant,
     /// Since when it has answered without a pause.
-    since: Instant,
+    steady_since: Instant,
     leaving: bool,
     /// The program that it runs; `None` before it answered.
     program: Option<Program>,
@@ -41,7 +41,7 @@ struct Seen {
 /// What this node has seen of the others.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
-    nodes: BTreeMap<NodeId, Seen>,
+    nodes: BTreeMap<NodeId, PeerRecord>,
     last_tick: Option<Instant>,
     /// When the last pause of this process began and ended.
     pause: Option<(Instant, Instant)>,
@@ -59,14 +59,14 @@ impl Heartbeats {
         if let Some(pause) = self.present_pause(now) {
             self.pause = Some(pause);
             for seen in self.nodes.values_mut() {
-                seen.answered = now;
-                seen.heard = now;
+                seen.last_answer_at = now;
+                seen.last_request_at = now;
             }
         }
         self.last_tick = Some(now);
 
         for node in nodes {
-            self.nodes.entry(node).or_insert(Seen::now(now));
+            self.nodes.entry(node).or_insert(PeerRecord::new(now));
         }
     }
 
@@ -77,7 +77,7 @@ impl Heartbeats {
             .map(|last| (last, now))
     }
 
-    /// For how many milliseconds this process has run since an instant, as far as it can tell.
+    /// The milliseconds since an instant. Right after a pause of this process it is 0, since the silence was its own.
     fn silence_ms(&self, since: Instant) -> u64 {
         let now = Instant::now();
         if self.present_pause(now).is_some() {
@@ -91,12 +91,12 @@ impl Heartbeats {
     /// only from now on.
     pub fn ping_answered(&mut self, node: NodeId, pong: &Pong, pause_ms: u64) {
         let now = Instant::now();
-        let seen = self.nodes.entry(node).or_insert(Seen::now(now));
-        if ms(now - seen.answered) >= pause_ms {
-            seen.since = now;
+        let seen = self.nodes.entry(node).or_insert(PeerRecord::new(now));
+        if ms(now - seen.last_answer_at) >= pause_ms {
+            seen.steady_since = now;
         }
 
-        seen.answered = now;
+        seen.last_answer_at = now;
         seen.leaving = pong.leaving;
         seen.refuses = false;
         seen.program = Some(pong.program.unwrap_or(Program::FIRST));
@@ -117,7 +117,7 @@ impl Heartbeats {
     pub fn ping_refused(&mut self, node: NodeId) {
         if let Some(seen) = self.nodes.get_mut(&node).filter(|seen| seen.program.is_some()) {
             seen.refuses = true;
-            seen.since = Instant::now();
+            seen.steady_since = Instant::now();
         }
     }
 
@@ -130,9 +130,9 @@ impl Heartbeats {
     /// The voters whose connections `node` refuses, in ascending order. `None` unless they are a majority, and it also
     /// refuses this node, `own`.
     pub fn refused_majority(&self, node: NodeId, own: NodeId, voters: &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
-        let last_answer = self.nodes.get(&node).filter(|seen| seen.refuses)?.answered;
+        let last_answer = self.nodes.get(&node).filter(|seen| seen.refuses)?.last_answer_at;
         // A report from before the node's last answer is about an earlier outage.
-        let confirms = |seen: &Seen| seen.answered > last_answer && seen.refused_by.contains(&node);
+        let confirms = |seen: &PeerRecord| seen.last_answer_at > last_answer && seen.refused_by.contains(&node);
         let is_refused = |voter: &NodeId| *voter == own || self.nodes.get(voter).is_some_and(confirms);
         let refused: Vec<NodeId> = voters.iter().copied().filter(is_refused).collect();
         (refused.len() > voters.len() / 2).then_some(refused)
@@ -142,17 +142,19 @@ impl Heartbeats {
     /// only from now on.
     pub fn request_received(&mut self, node: NodeId, pause_ms: u64) {
         let now = Instant::now();
-        let seen = self.nodes.entry(node).or_insert(Seen::now(now));
-        if ms(now - seen.heard) >= pause_ms {
-            seen.since = now;
+        let seen = self.nodes.entry(node).or_insert(PeerRecord::new(now));
+        if ms(now - seen.last_request_at) >= pause_ms {
+            seen.steady_since = now;
         }
-        seen.heard = now;
+        seen.last_request_at = now;
         seen.refuses = false;
     }
 
     /// For how many milliseconds no request of `node` has arrived.
     pub fn ms_since_last_request(&self, node: NodeId) -> u64 {
-        self.nodes.get(&node).map_or(0, |seen| self.silence_ms(seen.heard))
+        self.nodes
+            .get(&node)
+            .map_or(0, |seen| self.silence_ms(seen.last_request_at))
     }
 
     /// The earliest time at which a request that is read now may have arrived. One that is read right after a
@@ -196,21 +198,21 @@ impl Heartbeats {
         self.nodes
             .get(&node)
             .map_or_else(NodeHealth::default, |known| NodeHealth {
-                silent_ms: self.silence_ms(known.answered.min(known.heard)),
-                steady_ms: ms(known.since.elapsed()),
+                silent_ms: self.silence_ms(known.last_answer_at.min(known.last_request_at)),
+                steady_ms: ms(known.steady_since.elapsed()),
                 leaving: known.leaving,
                 ..NodeHealth::default()
             })
     }
 }
 
-impl Seen {
+impl PeerRecord {
     /// A node that is met for the first time.
-    fn now(now: Instant) -> Seen {
-        Seen {
-            answered: now,
-            heard: now,
-            since: now,
+    fn new(now: Instant) -> PeerRecord {
+        PeerRecord {
+            last_answer_at: now,
+            last_request_at: now,
+            steady_since: now,
             leaving: false,
             program: None,
             refuses: false,

@@ -58,7 +58,7 @@ pub enum JoinError {
     Store(StoreError),
     /// A store besides the blockstore failed: that of oplog or sync slices.
     #[error("cannot use the store of oplog or sync slices: {0}")]
-    Apart(StoreError),
+    SeparateStore(StoreError),
 }
 
 impl From<IdentityError> for JoinError {
@@ -157,7 +157,7 @@ pub async fn claim_separate_stores(
     let had_stores = identity.had_stores(kv)?;
     for store in separate_stores {
         let claimed = claim_for(store.as_ref(), identity, had_stores, ownership::lost_separate_store).await;
-        claimed.map_err(JoinError::Apart)?;
+        claimed.map_err(JoinError::SeparateStore)?;
     }
 
     if had_stores || !identity.founder {
@@ -184,14 +184,14 @@ async fn claim_for(
     objects: &dyn Objects,
     identity: &Identity,
     had_stores: bool,
-    lost: fn() -> StoreError,
+    lost_claim_error: fn() -> StoreError,
 ) -> Result<(), StoreError> {
     match ownership::owner(objects).await? {
         None if identity.founder && !had_stores => ownership::write_owner(objects, &identity.cluster).await,
         None => match ownership::reclaim(objects, &identity.cluster).await? {
             ClusterTraces::Of(owner) if owner == identity.cluster => Ok(()),
             ClusterTraces::Of(owner) => Err(ownership::another(&owner)),
-            ClusterTraces::Unknown => Err(lost()),
+            ClusterTraces::Unknown => Err(lost_claim_error()),
             ClusterTraces::None if identity.founder => Err(claim_missing(&identity.cluster)),
             ClusterTraces::None => Err(ownership::unclaimed(&identity.cluster)),
         },

@@ -95,6 +95,7 @@ pub fn kind(deployment: &Deployment) -> &'static str {
 
 /// Why the control state rejects a report. New shards are then not backed up.
 pub(super) fn rejection(state: &State, report: &ClusterReport) -> Option<String> {
+    // The default interval does not affect a rejection, so 0 stands in for it.
     let command = sharding::plan(state, &report.deployment, &sharding_of(report), 0)?;
     match apply(&mut state.clone(), &command) {
         Response::Refused { message, .. } => Some(message),
@@ -111,13 +112,13 @@ pub async fn record_clusters(ctx: &NodeContext, request: &OrdersRequest) {
         .map(|report| (&report.deployment, report))
         .collect();
     for (name, report) in reports {
-        let streams = state.leases.get(name).is_some_and(|lease| lease.agent == request.agent);
+        let holds_lease = state.leases.get(name).is_some_and(|lease| lease.agent == request.agent);
         let default_s = ctx.tuning.snapshot_interval_s;
         let Some(command) = sharding::plan(&state, name, &sharding_of(report), default_s) else {
             continue;
         };
         // A report that would be rejected is not submitted; the status shows the reason.
-        if !streams || rejection(&state, report).is_some() {
+        if !holds_lease || rejection(&state, report).is_some() {
             continue;
         }
 

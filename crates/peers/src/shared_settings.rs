@@ -27,7 +27,7 @@ pub struct SharedSettings {
 }
 
 /// Daemons of different releases compare this text, so it names a newer tier only if that is on.
-fn described(copy: &CopyTarget) -> String {
+fn describe_copy(copy: &CopyTarget) -> String {
     let mut periods = Vec::new();
     for period in PERIODS {
         let count = period.of(copy.retention);
@@ -49,7 +49,7 @@ fn described(copy: &CopyTarget) -> String {
     )
 }
 
-fn listed(items: impl Iterator<Item = String>) -> String {
+fn join_sorted(items: impl Iterator<Item = String>) -> String {
     match Vec::from_iter(BTreeSet::from_iter(items)) {
         all if all.is_empty() => "none".to_owned(),
         all => all.join(", "),
@@ -62,14 +62,14 @@ impl SharedSettings {
         let seconds = |count: u64| format!("{count} s");
         let channels = tuning.channels.all.iter().map(|channel| channel.name().to_owned());
         let values = [
-            ("store.copies", listed(tuning.copies.iter().map(described))),
+            ("store.copies", join_sorted(tuning.copies.iter().map(describe_copy))),
             (
                 "store.deletionDelay",
-                listed(tuning.deletion_delay_s.into_iter().map(seconds)),
+                join_sorted(tuning.deletion_delay_s.into_iter().map(seconds)),
             ),
             (
                 "store.extendLocks",
-                listed(tuning.locked_buckets.iter().map(|bucket| bucket.shown.clone())),
+                join_sorted(tuning.locked_buckets.iter().map(|bucket| bucket.shown.clone())),
             ),
             ("encryption.byDefault", tuning.encrypt.to_string()),
             ("snapshots.interval", seconds(tuning.snapshot_interval_s)),
@@ -84,7 +84,7 @@ impl SharedSettings {
             ("alerts.oplogLag", seconds(tuning.thresholds.oplog_behind_s)),
             ("alerts.agentDown", seconds(tuning.thresholds.agent_down_s)),
             ("alerts.nodeDown", seconds(tuning.thresholds.node_down_s)),
-            ("the channels in alerts", listed(channels)),
+            ("the channels in alerts", join_sorted(channels)),
         ];
 
         let setting = |copy: &CopyTarget| (copy.name.clone(), (copy.uri.to_string(), copy.interval.as_secs()));
