@@ -1,4 +1,4 @@
-//! Checks whether the caller may make a request: by the API key, the right that the endpoint needs, and the deployments that
+//! Checks whether the caller may make a request: by the API key, the permission that the endpoint needs, and the deployments that
 //! the key is for.
 
 use std::str::FromStr;
@@ -14,14 +14,14 @@ use headwater_protocol::error::{RequestError, RequestErrorKind};
 use crate::connections::{self, Owner};
 use crate::error::ApiError;
 use crate::permissions::Permission;
-use crate::{audit, secrets, wired};
+use crate::{app_data, audit, secrets};
 
 /// The longest key that is hashed; keys that this service makes have 76 bytes.
 const KEY_MAX_BYTES: usize = 512;
 
 /// Whether a daemon serves an action from its own state when it has no majority: it changes no backup.
-pub(crate) fn needs_no_majority(right: Permission, action: &str) -> bool {
-    right == Permission::View || is_read(action) || action == "namespaces" || action.starts_with("restore ")
+pub(crate) fn needs_no_majority(permission: Permission, action: &str) -> bool {
+    permission == Permission::View || is_read(action) || action == "namespaces" || action.starts_with("restore ")
 }
 
 /// A request whose caller may make it. Only [`authorize`] creates one, and handlers of endpoints that need a key reach the engine
@@ -64,25 +64,25 @@ impl Authorized {
     }
 }
 
-/// Checks a request to an endpoint that needs `right`. `action` is for the log of refused requests.
-pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> Result<Authorized, ApiError> {
+/// Checks a request to an endpoint that needs `permission`. `action` is for the log of refused requests.
+pub(crate) fn authorize(http: HttpRequest, permission: Permission, action: &str) -> Result<Authorized, ApiError> {
     let header = http.headers().get(header::AUTHORIZATION);
     let key = bearer(header.map(header::HeaderValue::as_bytes))?;
-    let api = wired::<Api>(&http)?;
+    let api = app_data::<Api>(&http)?;
     let caller = api.access.bearer(key);
 
     // A daemon without a majority never becomes ready, but it still serves restores and reads to a known key.
-    let serves_alone = needs_no_majority(right, action) && caller.is_some() && api.cluster.lacks_majority();
+    let serves_alone = needs_no_majority(permission, action) && caller.is_some() && api.cluster.lacks_majority();
     if !serves_alone {
         api.cluster.ready()?;
     }
 
     let caller = caller.ok_or_else(ApiError::unknown_key)?;
-    connections::used_by(&http, Owner::Key(caller.id.clone()));
+    connections::record_use(&http, Owner::Key(caller.id.clone()));
     secrets::reject_in_url(&http)?;
 
     let named = http.match_info().get("name").or(http.match_info().get("deployment"));
-    if let Err(error) = permit(&caller, right, named) {
+    if let Err(error) = check_permission(&caller, permission, named) {
         audit::log_denied(&caller, action, http.path(), &error);
         return Err(error);
     }
@@ -91,10 +91,10 @@ pub(crate) fn authorize(http: HttpRequest, right: Permission, action: &str) -> R
     Ok(Authorized { http, api, caller })
 }
 
-/// Checks that a key has the right, and that it is for the deployment that the path names.
-fn permit(caller: &Principal, right: Permission, named: Option<&str>) -> Result<(), ApiError> {
-    if !right.is_of(caller.role) {
-        return Err(ApiError::other_role(caller.role, right.text()));
+/// Checks that a key has the permission, and that it is for the deployment that the path names.
+fn check_permission(caller: &Principal, permission: Permission, named: Option<&str>) -> Result<(), ApiError> {
+    if !permission.is_granted_to(caller.role) {
+        return Err(ApiError::other_role(caller.role, permission.text()));
     }
 
     let covered = |named| caller.scope.is_empty() || DeploymentName::new(named).is_ok_and(|name| caller.covers(&name));
@@ -161,13 +161,13 @@ mod tests {
         assert_eq!(status(bearer(Some(long.as_bytes()))), 401);
     }
 
-    fn right(method: &Method, path: &str) -> Permission {
+    fn permission(method: &Method, path: &str) -> Permission {
         let endpoints = crate::api::endpoints();
         let found = endpoints.iter().find(|one| one.method == method && one.path == path);
-        found.unwrap().right.unwrap()
+        found.unwrap().permission.unwrap()
     }
 
-    /// Repeats the most important rights, so that no change of the table weakens them unnoticed.
+    /// Repeats the most important permissions, so that no change of the table weakens them unnoticed.
     #[test]
     fn a_role_opens_what_is_its_and_says_what_it_lacks() {
         use KeyRole::{Admin, Agent, Operator, Restorer, Viewer};
@@ -184,12 +184,12 @@ mod tests {
         ];
         for (method, pattern, roles) in rows {
             for role in KeyRole::ALL {
-                let outcome = permit(&holder(role, &[]), right(method, pattern), None);
+                let outcome = check_permission(&holder(role, &[]), permission(method, pattern), None);
                 let wanted = if roles.contains(&role) { 200 } else { 403 };
                 assert_eq!(status(outcome), wanted, "{role} {method} {pattern}");
             }
         }
-        let refused = permit(&holder(Viewer, &[]), Permission::Restore, Some("shop"));
+        let refused = check_permission(&holder(Viewer, &[]), Permission::Restore, Some("shop"));
         let message = refused.err().map(|error| error.to_string()).unwrap_or_default();
         assert_eq!(
             message,
@@ -206,7 +206,7 @@ mod tests {
             (&["shop"], "", 403),
             (&[], "blog", 200),
         ] {
-            let outcome = permit(&holder(KeyRole::Agent, scope), Permission::Ship, Some(named));
+            let outcome = check_permission(&holder(KeyRole::Agent, scope), Permission::Ingest, Some(named));
             assert_eq!(status(outcome), wanted, "{scope:?} {named}");
         }
     }

@@ -1,7 +1,7 @@
 //! Every endpoint of the HTTP API, except the one for calls between daemons ([`crate::internal`]).
 //!
 //! Each module here is about one subject. Its table is the only definition of its endpoints: their routes, the check of
-//! the caller's right, the audit log and the documentation use it. To add an endpoint, write a handler (see
+//! the caller's permission, the audit log and the documentation use it. To add an endpoint, write a handler (see
 //! [`crate::endpoint`]) and add a line to the table above it.
 
 mod agents;
@@ -58,7 +58,7 @@ mod tests {
     use actix_web::test::{TestRequest, call_service, init_service};
 
     use super::*;
-    use crate::permissions::Permission::Ship;
+    use crate::permissions::Permission::Ingest;
 
     #[test]
     fn the_audit_log_gets_every_change_and_everything_by_which_data_leaves() {
@@ -82,7 +82,7 @@ mod tests {
         }
         for endpoint in endpoints.iter().filter(|endpoint| endpoint.method != Method::GET) {
             let shows_names_only = ["restore plan", "namespaces"].contains(&endpoint.action);
-            let is_expected = endpoint.is_audited || endpoint.right == Some(Ship) || shows_names_only;
+            let is_expected = endpoint.is_audited || endpoint.permission == Some(Ingest) || shows_names_only;
             assert!(is_expected, "{}", endpoint.action);
         }
     }
@@ -107,7 +107,7 @@ mod tests {
                     .method(method.clone())
                     .uri(&path.replace(['{', '}'], "x"));
                 let status = call_service(&app, request.to_request()).await.status();
-                let is_expected = match defined.map(|endpoint| endpoint.right) {
+                let is_expected = match defined.map(|endpoint| endpoint.permission) {
                     Some(Some(_)) => status == StatusCode::UNAUTHORIZED,
                     // Without an engine, some of these answer that the daemon is still starting.
                     Some(None) => matches!(status, StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE),

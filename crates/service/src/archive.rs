@@ -33,12 +33,16 @@ impl Output for Archive {
     }
 
     fn into_response(self, entry: &mut Option<Entry>) -> HttpResponse {
-        streamed("application/octet-stream", self.0, entry.take())
+        streaming_response("application/octet-stream", self.0, entry.take())
     }
 }
 
 /// An answer whose body is a stream.
-pub(crate) fn streamed(media_type: &'static str, stream: ArchiveStream, entry: Option<Entry>) -> HttpResponse {
+pub(crate) fn streaming_response(
+    media_type: &'static str,
+    stream: ArchiveStream,
+    entry: Option<Entry>,
+) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(media_type)
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))

@@ -52,13 +52,17 @@ pub(crate) struct Entry {
 }
 
 /// Writes the entry for an action that is about to be carried out. If this fails, the action must not be carried out.
-pub(crate) async fn begin(request: Authorized, right: Permission, action: &'static str) -> Result<Entry, ApiError> {
+pub(crate) async fn begin(
+    request: Authorized,
+    permission: Permission,
+    action: &'static str,
+) -> Result<Entry, ApiError> {
     let api = &request.api;
     let caller = &request.caller;
     let path = request.http.path();
     let deployment = request.deployment().ok();
 
-    let ticket = if needs_no_majority(right, action) && api.cluster.lacks_majority() {
+    let ticket = if needs_no_majority(permission, action) && api.cluster.lacks_majority() {
         log(
             caller,
             action,

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::body_budget::{BodyBudget, BodyPermit};
 use crate::error::ApiError;
-use crate::{secrets, wired};
+use crate::{app_data, secrets};
 
 /// The largest JSON body, without the rules of a restore.
 const JSON_MAX_BYTES: usize = limits::MIB;
@@ -42,7 +42,7 @@ pub(crate) struct FrameBudget {
     document_bytes: Shares,
 }
 
-/// The permits of one frame.
+/// The permits of one frame: that of `documents`, which an oplog frame does not need, and that of `all`.
 type FramePermits = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 impl Default for FrameBudget {
@@ -77,10 +77,10 @@ pub(crate) struct FrameBody {
 
 /// Reads a frame.
 pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<FrameBody, ApiError> {
-    let declared = declared(req);
+    let declared = content_length(req);
     check_length(declared, limits::FRAME_MAX_BYTES)?;
 
-    let budget = wired::<FrameBudget>(req)?;
+    let budget = app_data::<FrameBudget>(req)?;
     let memory = if req.path().ends_with("/oplog") {
         &budget.oplog_bytes
     } else {
@@ -90,10 +90,13 @@ pub(crate) async fn frame(req: &HttpRequest, payload: web::Payload) -> Result<Fr
     let share = memory
         .take(req.match_info().query("deployment"), max_bytes as u32)
         .await;
-    let share = share.map_err(|_| ApiError::not_wired())?;
+    let share = share.map_err(|_| ApiError::still_starting())?;
 
     let bytes = read(payload, declared, max_bytes).await?;
-    let permits = budget.acquire(req.path()).await.map_err(|_| ApiError::not_wired())?;
+    let permits = budget
+        .acquire(req.path())
+        .await
+        .map_err(|_| ApiError::still_starting())?;
     Ok(FrameBody {
         bytes,
         _permits: (share, permits),
@@ -114,7 +117,7 @@ pub(crate) async fn call(
     callers: &BodyBudget,
 ) -> Result<CallBody, ApiError> {
     let from = req.peer_addr().map(|from| from.ip());
-    let declared = declared(req);
+    let declared = content_length(req);
     let limit = callers.limit(from, kind);
     check_length(declared, limit)?;
 
@@ -136,7 +139,7 @@ pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::P
         .is_some_and(|route| route.ends_with("/restores") || route.ends_with("/restores/plan"));
     let for_rules = if may_have_rules { limits::RULES_MAX_BYTES } else { 0 };
 
-    let bytes = read(payload, declared(req), JSON_MAX_BYTES + for_rules).await?;
+    let bytes = read(payload, content_length(req), JSON_MAX_BYTES + for_rules).await?;
     if str::from_utf8(&bytes).is_ok_and(headwater_model::redact::may_have_secret)
         && let Ok(mut value) = serde_json::from_slice(&bytes)
     {
@@ -152,7 +155,7 @@ pub(crate) async fn json<T: DeserializeOwned>(req: &HttpRequest, payload: web::P
 }
 
 /// The length of the body according to its header.
-fn declared(req: &HttpRequest) -> Option<u64> {
+fn content_length(req: &HttpRequest) -> Option<u64> {
     req.headers().get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 

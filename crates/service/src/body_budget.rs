@@ -1,5 +1,6 @@
-//! Limits the memory for calls of other daemons until the caller is verified. The seal covers the body, so the whole body must be
-//! read first. Callers without the cluster's key must neither fill the memory nor use up the budget of the cluster's nodes.
+//! Limits the memory for calls of other daemons until the caller is verified. A call has a *seal*, an authentication code that is
+//! made with the cluster's key. It covers the body, so the whole body must be read first. Callers without that key must neither
+//! fill the memory nor use up the budget of the cluster's nodes.
 //!
 //! Short calls need no budget, so votes, heartbeats and pings always get through; with all connections in use they take 64 MiB. A
 //! valid seal proves that there is a node at the caller's address, and longer calls from such addresses have a budget of their
@@ -70,7 +71,7 @@ impl BodyBudget {
             &self.unauthenticated
         };
         let permit = budget.clone().acquire_many_owned(mib(length) as u32).await;
-        permit.map(Some).map_err(|_| ApiError::not_wired())
+        permit.map(Some).map_err(|_| ApiError::still_starting())
     }
 
     /// Records that a call with a valid seal came from this address.

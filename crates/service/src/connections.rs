@@ -96,7 +96,7 @@ impl Table {
 }
 
 /// Records who has sent a request on its connection.
-pub(crate) fn used_by(http: &HttpRequest, owner: Owner) {
+pub(crate) fn record_use(http: &HttpRequest, owner: Owner) {
     // The simulation has no connections.
     let Some(connections) = http.app_data::<web::Data<Connections>>() else {
         return;

@@ -18,7 +18,7 @@ fn page(name: &str) -> PathBuf {
 }
 
 /// Fails unless a page is `wanted`, or writes it if `HEADWATER_DOCS` is `write`.
-fn require(name: &str, wanted: &str) {
+fn check_or_write(name: &str, wanted: &str) {
     if std::env::var_os("HEADWATER_DOCS").is_some_and(|mode| mode == "write") {
         std::fs::write(page(name), wanted).unwrap();
     }
@@ -31,13 +31,13 @@ fn require(name: &str, wanted: &str) {
 }
 
 /// Fails unless a page has `wanted` between its two markers, or writes it there.
-fn require_section(name: &str, section: &str, wanted: &str) {
+fn check_or_write_section(name: &str, section: &str, wanted: &str) {
     let begin = format!("<!-- {section}: written by `cargo xtask api` -->\n");
     let end = format!("<!-- end of {section} -->");
     let present = std::fs::read_to_string(page(name)).unwrap();
     let (before, rest) = present.split_once(&begin).expect("no marker");
     let (_, after) = rest.split_once(&end).expect("no second marker");
-    require(name, &format!("{before}{begin}\n{wanted}\n{end}{after}"));
+    check_or_write(name, &format!("{before}{begin}\n{wanted}\n{end}{after}"));
 }
 
 /// Sorts the fields of all objects. Whether `serde_json` keeps their order depends on the packages that are built together.
@@ -54,7 +54,7 @@ fn request(endpoint: &Endpoint) -> String {
 /// it is for browsers.
 fn public_endpoints() -> Vec<Endpoint> {
     let mut endpoints = endpoints();
-    endpoints.retain(|endpoint| endpoint.right != Some(Permission::Ship) && endpoint.path != "/");
+    endpoints.retain(|endpoint| endpoint.permission != Some(Permission::Ingest) && endpoint.path != "/");
     endpoints
 }
 
@@ -64,9 +64,9 @@ fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
     let mut text = format!("| request | {roles} |\n|---|---|---|---|---|---|\n");
     let mut without_key = String::new();
     for endpoint in endpoints() {
-        match endpoint.right {
-            Some(right) => {
-                let cells = KeyRole::ALL.map(|role| if right.is_of(role) { "yes" } else { "-" });
+        match endpoint.permission {
+            Some(permission) => {
+                let cells = KeyRole::ALL.map(|role| if permission.is_granted_to(role) { "yes" } else { "-" });
                 text += &format!("| {} | {} |\n", request(&endpoint), cells.join(" | "));
             }
             None => without_key += &format!("- {}\n", request(&endpoint)),
@@ -74,7 +74,7 @@ fn the_page_about_access_shows_which_roles_may_call_each_endpoint() {
     }
 
     let text = format!("{text}\nThese need no key:\n\n{without_key}");
-    require_section("reference/permissions.md", "endpoints", &text);
+    check_or_write_section("reference/permissions.md", "endpoints", &text);
 }
 
 #[test]
@@ -89,13 +89,13 @@ fn the_page_about_the_api_shows_every_endpoint() {
             endpoint.summary
         );
     }
-    require_section("reference/api.md", "endpoints", &text);
+    check_or_write_section("reference/api.md", "endpoints", &text);
 }
 
 fn content(content: Content) -> String {
     match content {
         Content::Nothing => "-".to_owned(),
-        Content::Json(name) => types::text(&openapi::schema(name)),
+        Content::Json(name) => types::type_text(&openapi::schema(name)),
         Content::Query(name) => {
             let schema = openapi::component(name);
             let names = schema["properties"]
@@ -110,11 +110,11 @@ fn content(content: Content) -> String {
 
 #[test]
 fn the_page_about_the_api_shows_every_type() {
-    require_section("reference/api.md", "types", &types::page());
+    check_or_write_section("reference/api.md", "types", &types::page());
 }
 
 #[test]
 fn the_openapi_document_shows_every_endpoint() {
     let document = serde_json::to_string_pretty(&sorted(openapi::document())).unwrap();
-    require("openapi.json", &(document + "\n"));
+    check_or_write("openapi.json", &(document + "\n"));
 }

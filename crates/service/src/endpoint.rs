@@ -34,8 +34,8 @@ pub(crate) struct Endpoint {
     pub(crate) method: Method,
     /// The path, with its parameters in braces.
     pub(crate) path: &'static str,
-    /// The right that a key needs; `None` where no key is needed.
-    pub(crate) right: Option<Permission>,
+    /// The permission that a key needs; `None` where no key is needed.
+    pub(crate) permission: Option<Permission>,
     /// The action, as the command line names it, for the audit log and the log of refused requests.
     pub(crate) action: &'static str,
     /// Whether the audit log gets an entry for each request.
@@ -66,12 +66,12 @@ pub(crate) enum Content {
 }
 
 impl Endpoint {
-    /// An endpoint for keys that have `right`. The audit log gets an entry for every change, and for every request by which
+    /// An endpoint for keys that have `permission`. The audit log gets an entry for every change, and for every request by which
     /// data leaves the backup.
     pub(crate) fn new<In, Out: Output>(
         method: Method,
         path: &'static str,
-        right: Permission,
+        permission: Permission,
         action: &'static str,
         summary: &'static str,
         handler: impl Handler<In, Out>,
@@ -81,19 +81,19 @@ impl Endpoint {
         });
 
         Endpoint {
-            is_audited: match right {
-                Permission::View | Permission::Ship => false,
+            is_audited: match permission {
+                Permission::View | Permission::Ingest => false,
                 Permission::Operate | Permission::Administer => method != Method::GET,
                 Permission::Restore => true,
             },
             method,
             path,
-            right: Some(right),
+            permission: Some(permission),
             action,
             summary,
             input: handler.input(),
             output: Out::content(),
-            make_route: guarded(right, action, respond),
+            make_route: route_factory(permission, action, respond),
         }
     }
 
@@ -112,7 +112,7 @@ impl Endpoint {
         Endpoint {
             method: Method::GET,
             path,
-            right: None,
+            permission: None,
             action: "",
             is_audited: false,
             summary,
@@ -134,21 +134,21 @@ impl Endpoint {
     }
 }
 
-/// A handler without the types of its input and output. Otherwise [`guarded`] and the generic code of actix-web would be
+/// A handler without the types of its input and output. Otherwise [`route_factory`] and the generic code of actix-web would be
 /// compiled once for each endpoint.
 type Respond =
     Rc<dyn Fn(Authorized, web::Payload, &mut Option<audit::Entry>) -> LocalBoxFuture<'_, Answer<HttpResponse>>>;
 
 /// Creates routes that check the key and write the audit log around a handler.
-fn guarded(right: Permission, action: &'static str, respond: Respond) -> Box<dyn Fn(bool) -> Route> {
+fn route_factory(permission: Permission, action: &'static str, respond: Respond) -> Box<dyn Fn(bool) -> Route> {
     Box::new(move |is_audited| {
         let respond = respond.clone();
         web::to(move |http, payload| {
             let respond = respond.clone();
             async move {
-                let request = access::authorize(http, right, action)?;
+                let request = access::authorize(http, permission, action)?;
                 let mut entry = if is_audited {
-                    Some(audit::begin(request.clone(), right, action).await?)
+                    Some(audit::begin(request.clone(), permission, action).await?)
                 } else {
                     None
                 };
@@ -163,38 +163,38 @@ fn guarded(right: Permission, action: &'static str, respond: Respond) -> Box<dyn
     })
 }
 
-/// A row in a table of endpoints, with the method GET: the path, the right that a key needs, the action for the audit
+/// A row in a table of endpoints, with the method GET: the path, the permission that a key needs, the action for the audit
 /// log, a summary, and the handler.
 pub(crate) fn get<In, Out: Output>(
     path: &'static str,
-    right: Permission,
+    permission: Permission,
     action: &'static str,
     summary: &'static str,
     handler: impl Handler<In, Out>,
 ) -> Endpoint {
-    Endpoint::new(Method::GET, path, right, action, summary, handler)
+    Endpoint::new(Method::GET, path, permission, action, summary, handler)
 }
 
 /// Like [`get`], with the method POST.
 pub(crate) fn post<In, Out: Output>(
     path: &'static str,
-    right: Permission,
+    permission: Permission,
     action: &'static str,
     summary: &'static str,
     handler: impl Handler<In, Out>,
 ) -> Endpoint {
-    Endpoint::new(Method::POST, path, right, action, summary, handler)
+    Endpoint::new(Method::POST, path, permission, action, summary, handler)
 }
 
 /// Like [`get`], with the method DELETE.
 pub(crate) fn delete<In, Out: Output>(
     path: &'static str,
-    right: Permission,
+    permission: Permission,
     action: &'static str,
     summary: &'static str,
     handler: impl Handler<In, Out>,
 ) -> Endpoint {
-    Endpoint::new(Method::DELETE, path, right, action, summary, handler)
+    Endpoint::new(Method::DELETE, path, permission, action, summary, handler)
 }
 
 /// An async function that answers a request. `In` is [`NoInput`], or a tuple of the one thing that is read from the request.

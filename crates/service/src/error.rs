@@ -78,7 +78,7 @@ impl ApiError {
         RequestError::new(RequestErrorKind::Invalid, message).into()
     }
 
-    pub(crate) fn not_wired() -> Self {
+    pub(crate) fn still_starting() -> Self {
         RequestError::new(RequestErrorKind::Unavailable, "this node is still starting").into()
     }
 

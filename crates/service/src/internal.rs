@@ -12,7 +12,7 @@ use headwater_protocol::internal::{self, ClusterKey, Envelope};
 use crate::body_budget::BodyBudget;
 use crate::connections::{self, Owner};
 use crate::error::ApiError;
-use crate::{body, resource, wired};
+use crate::{app_data, body, resource};
 
 /// What the endpoint for other daemons needs.
 #[derive(Clone)]
@@ -32,8 +32,8 @@ pub(crate) fn routes(cfg: &mut web::ServiceConfig) {
 }
 
 async fn call(req: HttpRequest, payload: web::Payload) -> Result<HttpResponse, ApiError> {
-    let endpoint = wired::<PeerEndpoint>(&req)?;
-    let callers = wired::<BodyBudget>(&req)?;
+    let endpoint = app_data::<PeerEndpoint>(&req)?;
+    let callers = app_data::<BodyBudget>(&req)?;
     let (envelope, seal) = envelope(&req).ok_or_else(ApiError::no_key)?;
     endpoint.check_recipient(&envelope)?;
 
@@ -43,7 +43,7 @@ async fn call(req: HttpRequest, payload: web::Payload) -> Result<HttpResponse, A
     }
 
     callers.record_verified(req.peer_addr().map(|from| from.ip()));
-    connections::used_by(&req, Owner::Node(envelope.from));
+    connections::record_use(&req, Owner::Node(envelope.from));
     // Release the memory budget now, because serving this call may wait for other calls.
     drop(call.permit);
 

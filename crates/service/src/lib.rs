@@ -4,7 +4,7 @@
 //! into HTTP. Begin with the tables of endpoints in `api`.
 //!
 //! * `api`: the endpoints and their handlers, by subject; `endpoint`: what an endpoint is, and how its handler is called.
-//! * `access`: checks whether the caller may make a request; `permissions`: the rights of each role; `audit`: the audit log.
+//! * `access`: checks whether the caller may make a request; `permissions`: the permissions of each role; `audit`: the audit log.
 //! * `probes`, `console`: what needs no key.
 //! * `body`: bodies with a limit and a deadline; `secrets`: rejects a secret in the wrong field.
 //! * `error`: every answer other than 2xx is a `RequestError` in JSON, whatever went wrong.
@@ -73,7 +73,7 @@ pub fn wiring(api: Arc<Api>, peers: PeerEndpoint) -> impl Fn(&mut web::ServiceCo
 /// Adds every route.
 fn configure(cfg: &mut web::ServiceConfig) {
     let scope = web::scope("")
-        .wrap(middleware::from_fn(panic_middleware::refuse_panics))
+        .wrap(middleware::from_fn(panic_middleware::catch_panics))
         .wrap(middleware::from_fn(request_id::number))
         .configure(internal::routes)
         .configure(routes)
@@ -88,7 +88,7 @@ fn routes(cfg: &mut web::ServiceConfig) {
     // calls of agents.
     endpoints.sort_by_key(|endpoint| {
         let is_frequent = matches!(endpoint.action, "oplog" | "poll" | "polls");
-        (!is_frequent, endpoint.right != Some(Permission::Ship))
+        (!is_frequent, endpoint.permission != Some(Permission::Ingest))
     });
 
     while let Some(first) = endpoints.first() {
@@ -117,8 +117,8 @@ async fn no_such_endpoint(req: HttpRequest) -> Result<String, ApiError> {
 }
 
 /// A part of the state that [`wiring`] adds, such as the services that answer this request.
-fn wired<T: 'static>(req: &HttpRequest) -> Result<&web::Data<T>, ApiError> {
-    req.app_data::<web::Data<T>>().ok_or_else(ApiError::not_wired)
+fn app_data<T: 'static>(req: &HttpRequest) -> Result<&web::Data<T>, ApiError> {
+    req.app_data::<web::Data<T>>().ok_or_else(ApiError::still_starting)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use crate::error::ApiError;
 
 /// Catches a panic of the handler. The whole state of the request is dropped, so no later request sees it half changed.
-pub(crate) async fn refuse_panics<B: MessageBody>(
+pub(crate) async fn catch_panics<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, actix_web::Error> {
@@ -35,7 +35,7 @@ mod tests {
     #[actix_web::test]
     async fn a_panic_becomes_a_refusal_without_details() {
         let scope = web::scope("")
-            .wrap(middleware::from_fn(refuse_panics))
+            .wrap(middleware::from_fn(catch_panics))
             .route("/bad", web::get().to(bad));
         let app = test::init_service(App::new().service(scope)).await;
         let request = test::TestRequest::get().uri("/bad").to_request();

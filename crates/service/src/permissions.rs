@@ -1,8 +1,8 @@
-//! The rights that endpoints need, and those that each role has.
+//! The permissions that endpoints need, and those that each role has.
 
 use headwater_model::KeyRole;
 
-/// A right that an endpoint can require.
+/// A permission that an endpoint can require.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
     /// Read the state of the service, but no document.
@@ -14,25 +14,25 @@ pub(crate) enum Permission {
     /// Change API keys and the nodes of the cluster.
     Administer,
     /// Send slices, as an agent.
-    Ship,
+    Ingest,
 }
 
 impl Permission {
-    /// What the right allows, for sentences with "the right to".
+    /// What the permission allows, as the end of "this key is not allowed to …".
     pub(crate) fn text(self) -> &'static str {
         match self {
             Permission::View => "view",
             Permission::Operate => "change backups",
             Permission::Restore => "restore",
             Permission::Administer => "administer keys and nodes",
-            Permission::Ship => "send data as an agent",
+            Permission::Ingest => "send data as an agent",
         }
     }
 
-    /// Whether the role has this right.
-    pub(crate) fn is_of(self, role: KeyRole) -> bool {
-        let rights: &[Permission] = match role {
-            KeyRole::Agent => &[Permission::Ship],
+    /// Whether the role has this permission.
+    pub(crate) fn is_granted_to(self, role: KeyRole) -> bool {
+        let permissions: &[Permission] = match role {
+            KeyRole::Agent => &[Permission::Ingest],
             KeyRole::Viewer => &[Permission::View],
             KeyRole::Operator => &[Permission::View, Permission::Operate],
             KeyRole::Restorer => &[Permission::View, Permission::Restore],
@@ -43,6 +43,6 @@ impl Permission {
                 Permission::Administer,
             ],
         };
-        rights.contains(&self)
+        permissions.contains(&self)
     }
 }

@@ -4,23 +4,23 @@
 use actix_web::{HttpRequest, HttpResponse};
 use headwater_api::Api;
 
+use crate::app_data;
 use crate::endpoint::Answer;
-use crate::wired;
 
 pub(crate) async fn livez(http: HttpRequest) -> Answer<HttpResponse> {
-    if let Ok(api) = wired::<Api>(&http) {
+    if let Ok(api) = app_data::<Api>(&http) {
         api.cluster.live()?;
     }
     Ok(text("live\n".to_owned()))
 }
 
 pub(crate) async fn readyz(http: HttpRequest) -> Answer<HttpResponse> {
-    wired::<Api>(&http)?.cluster.ready()?;
+    app_data::<Api>(&http)?.cluster.ready()?;
     Ok(text("ready\n".to_owned()))
 }
 
 pub(crate) async fn metrics(http: HttpRequest) -> Answer<HttpResponse> {
-    let metrics = wired::<Api>(&http)?.metrics.metrics().await + &memory();
+    let metrics = app_data::<Api>(&http)?.metrics.metrics().await + &memory();
     Ok(HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(metrics))

@@ -14,24 +14,26 @@ use serde::de::DeserializeOwned;
 use crate::access::Authorized;
 use crate::body::FrameBody;
 use crate::endpoint::{Answer, Endpoint, Handler, post};
-use crate::permissions::Permission::Ship;
+use crate::permissions::Permission::Ingest;
 
+/// Each row has the path, the permission, the name of the action in logs, the summary for the manual, and the handler.
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     vec![
-        post("/agent/v1/orders", Ship, "orders", "Reports an agent as alive, and returns the deployments to stream.", orders),
-        post("/agent/v1/{deployment}/{set}/open", Ship, "open", "Opens the stream of a replica set.", json::<_, OpenReply>(PeerRequest::Open)),
-        post("/agent/v1/{deployment}/{set}/sync/begin", Ship, "sync begin", "Begins an initial sync.", frame::<Accepted>(PeerRequest::SyncBegin)),
-        post("/agent/v1/{deployment}/{set}/sync/slice", Ship, "sync slice", "Stores documents of an initial sync.", frame::<Accepted>(PeerRequest::SyncSlice)),
-        post("/agent/v1/{deployment}/{set}/sync/end", Ship, "sync end", "Ends the scan of an initial sync.", json::<_, Accepted>(PeerRequest::SyncEnd)),
-        post("/agent/v1/{deployment}/{set}/oplog", Ship, "oplog", "Stores oplog entries.", frame::<OplogAck>(PeerRequest::Oplog)),
-        post("/agent/v1/{deployment}/{set}/documents", Ship, "documents", "Stores documents that the service has asked for.", frame::<Accepted>(PeerRequest::Documents)),
-        post("/agent/v1/{deployment}/{set}/poll", Ship, "poll", "Reports the progress of a stream, and asks what else the service needs.", poll),
-        post("/agent/v1/polls", Ship, "polls", "Polls for several streams at once.", polls),
+        post("/agent/v1/orders", Ingest, "orders", "Reports an agent as alive, and returns the deployments to stream.", orders),
+        post("/agent/v1/{deployment}/{set}/open", Ingest, "open", "Opens the stream of a replica set.", json::<_, OpenReply>(PeerRequest::Open)),
+        post("/agent/v1/{deployment}/{set}/sync/begin", Ingest, "sync begin", "Begins an initial sync.", frame::<Accepted>(PeerRequest::SyncBegin)),
+        post("/agent/v1/{deployment}/{set}/sync/slice", Ingest, "sync slice", "Stores documents of an initial sync.", frame::<Accepted>(PeerRequest::SyncSlice)),
+        post("/agent/v1/{deployment}/{set}/sync/end", Ingest, "sync end", "Ends the scan of an initial sync.", json::<_, Accepted>(PeerRequest::SyncEnd)),
+        post("/agent/v1/{deployment}/{set}/oplog", Ingest, "oplog", "Stores oplog entries.", frame::<OplogAck>(PeerRequest::Oplog)),
+        post("/agent/v1/{deployment}/{set}/documents", Ingest, "documents", "Stores documents that the service has asked for.", frame::<Accepted>(PeerRequest::Documents)),
+        post("/agent/v1/{deployment}/{set}/poll", Ingest, "poll", "Reports the progress of a stream, and asks what else the service needs.", poll),
+        post("/agent/v1/polls", Ingest, "polls", "Polls for several streams at once.", polls),
     ]
 }
 
 async fn orders(request: Authorized, mut orders: OrdersRequest) -> Answer<OrdersReply> {
+    // The key decides which deployments an agent may serve, whatever its request claims.
     orders.scope.clone_from(&request.caller.scope);
     Ok(request.api.ingest.orders(orders).await?)
 }

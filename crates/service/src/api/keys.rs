@@ -25,9 +25,9 @@ async fn caller(request: Authorized) -> Answer<CallerView> {
         name: key.name,
         role: key.role,
         deployments: key.scope.into_iter().collect(),
-        may_operate: Operate.is_of(key.role),
-        may_restore: Restore.is_of(key.role),
-        may_administer: Administer.is_of(key.role),
+        may_operate: Operate.is_granted_to(key.role),
+        may_restore: Restore.is_granted_to(key.role),
+        may_administer: Administer.is_granted_to(key.role),
     })
 }
 

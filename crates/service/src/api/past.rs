@@ -11,7 +11,7 @@ use headwater_protocol::undo::UndoRequest;
 use headwater_restorer::pipe::ArchiveStream;
 
 use crate::access::Authorized;
-use crate::archive::{Archive, streamed};
+use crate::archive::{Archive, streaming_response};
 use crate::audit::{Details, Entry};
 use crate::endpoint::{Answer, Content, Endpoint, Output, post};
 use crate::permissions::Permission::Restore;
@@ -41,7 +41,7 @@ impl Output for Lines {
     }
 
     fn into_response(self, entry: &mut Option<Entry>) -> HttpResponse {
-        streamed(JSON_LINES, self.0, entry.take())
+        streaming_response(JSON_LINES, self.0, entry.take())
     }
 }
 

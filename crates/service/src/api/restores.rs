@@ -120,9 +120,13 @@ async fn plan_promotion(request: Authorized, body: PromotionRequest) -> Answer<P
 
 async fn promote(request: Authorized, body: PromotionRequest) -> Answer<RestoreView> {
     let view = request.api.restores.promote(&request.deployment()?, &body).await?;
-    let about = format!("promotion of {} ordered, at {}", named(&view), Ts::from(view.plan.at));
+    let about = format!(
+        "promotion of {} ordered, at {}",
+        audit_text(&view),
+        Ts::from(view.plan.at)
+    );
     add_restore_to_audit(&request, &view, about);
-    Ok(shown(&request, view))
+    Ok(for_caller(&request, view))
 }
 
 async fn restores(request: Authorized) -> Answer<Vec<RestoreView>> {

@@ -4,12 +4,12 @@ use headwater_protocol::admin::Rewrapped;
 use headwater_protocol::trash::{TrashEntryView, TrashPurge, TrashRestore, TrashView};
 
 use crate::access::Authorized;
+use crate::app_data;
 use crate::audit::Details;
 use crate::endpoint::{Answer, Endpoint, get, post};
 use crate::error::ApiError;
 use crate::internal::PeerEndpoint;
 use crate::permissions::Permission::{Administer, Operate, View};
-use crate::wired;
 
 #[rustfmt::skip]
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -53,7 +53,7 @@ async fn restore(request: Authorized, wanted: TrashRestore) -> Answer<TrashEntry
 
 async fn purge(request: Authorized, wanted: TrashPurge) -> Answer<TrashEntryView> {
     let entry = entry(&request)?;
-    let peers = wired::<PeerEndpoint>(&request.http)?;
+    let peers = app_data::<PeerEndpoint>(&request.http)?;
     request.api.trash.purge(entry.id, &peers.key, &wanted.seal).await?;
     Ok(entry)
 }

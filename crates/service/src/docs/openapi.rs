@@ -24,12 +24,12 @@ pub(super) fn schema(type_name: &str) -> Value {
 
     // This fails if the document lacks the type.
     component(type_name);
-    json!({ "$ref": format!("#/components/schemas/{}", short(type_name)) })
+    json!({ "$ref": format!("#/components/schemas/{}", short_name(type_name)) })
 }
 
 /// The definition of a Rust type, by its full name.
 pub(super) fn component(type_name: &str) -> Value {
-    let schema = schemas()[short(type_name)].take();
+    let schema = schemas()[short_name(type_name)].take();
     assert!(
         schema.is_object(),
         "add {type_name} to crates/protocol/tests/schemas.rs"
@@ -37,7 +37,7 @@ pub(super) fn component(type_name: &str) -> Value {
     schema
 }
 
-fn short(type_name: &str) -> &str {
+fn short_name(type_name: &str) -> &str {
     type_name.rsplit("::").next().unwrap()
 }
 
@@ -84,9 +84,9 @@ fn operation(endpoint: &Endpoint) -> Value {
         },
     });
 
-    match endpoint.right {
-        Some(right) => {
-            let roles = KeyRole::ALL.into_iter().filter(|role| right.is_of(*role));
+    match endpoint.permission {
+        Some(permission) => {
+            let roles = KeyRole::ALL.into_iter().filter(|role| permission.is_granted_to(*role));
             let roles = roles.map(KeyRole::text).collect::<Vec<_>>().join(", ");
             operation["description"] = format!("For keys with one of these roles: {roles}.").into();
         }
@@ -104,7 +104,7 @@ fn operation(endpoint: &Endpoint) -> Value {
 
 /// `snapshotTake` for the action `snapshot take`, and `livez` for the path `/livez`.
 fn operation_id(endpoint: &Endpoint) -> String {
-    let name = match endpoint.right {
+    let name = match endpoint.permission {
         // `open` has two routes, and an id must be unique.
         Some(_) if endpoint.action != "open" => endpoint.action,
         _ => endpoint.path.rsplit('/').next().unwrap_or_default(),

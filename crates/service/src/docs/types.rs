@@ -27,7 +27,7 @@ fn section(name: &str, schema: &Value) -> String {
             let optional = if is_required { "" } else { ", optional" };
             out += &format!(
                 "| `{field}` | {}{optional} | {} |\n",
-                text(field_schema),
+                type_text(field_schema),
                 description(field_schema)
             );
         }
@@ -36,7 +36,7 @@ fn section(name: &str, schema: &Value) -> String {
     if let Some(variants) = schema["oneOf"].as_array() {
         out += "\n| value | |\n|---|---|\n";
         for variant in variants {
-            out += &format!("| {} | {} |\n", value(variant), description(variant));
+            out += &format!("| {} | {} |\n", variant_text(variant), description(variant));
         }
     }
     out
@@ -51,30 +51,30 @@ fn description(schema: &Value) -> String {
 }
 
 /// A variant of an enum as it is written in JSON.
-fn value(variant: &Value) -> String {
+fn variant_text(variant: &Value) -> String {
     if let Some(name) = variant["const"].as_str() {
         return format!("`\"{name}\"`");
     }
 
     let fields = variant["properties"].as_object().cloned().unwrap_or_default();
     let (name, field_schema) = fields.iter().next().expect("a variant is a text or has one field");
-    format!("`{{\"{name}\": …}}` with {}", text(field_schema))
+    format!("`{{\"{name}\": …}}` with {}", type_text(field_schema))
 }
 
 /// The name of a type, with a link if it has a section.
-pub(super) fn text(schema: &Value) -> String {
+pub(super) fn type_text(schema: &Value) -> String {
     if let Some(path) = schema["$ref"].as_str() {
         let name = path.rsplit('/').next().unwrap_or_default();
         return format!("[{name}](#{})", name.to_lowercase());
     }
     if let Some(choices) = schema["anyOf"].as_array() {
-        return choices.iter().map(text).collect::<Vec<_>>().join(" or ");
+        return choices.iter().map(type_text).collect::<Vec<_>>().join(" or ");
     }
 
     let name_of = |kind: &str| match kind {
-        "array" => format!("list of {}", text(&schema["items"])),
+        "array" => format!("list of {}", type_text(&schema["items"])),
         "object" => match &schema["additionalProperties"] {
-            values @ Value::Object(_) => format!("object of {}", text(values)),
+            values @ Value::Object(_) => format!("object of {}", type_text(values)),
             _ => "object".to_owned(),
         },
         kind => kind.to_owned(),
