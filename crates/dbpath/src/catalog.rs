@@ -14,7 +14,7 @@ use crate::index::{IndexKeyError, Multikey, Spec};
 use crate::report::{Builder, UnwrittenIndex, Written};
 use crate::seed::{Builds, build_id};
 use crate::table::{Compressor, Finished, Layout, Table, metadata, pack};
-use crate::writer::Site;
+use crate::writer::DirectoryContext;
 
 /// The file with the indexes that were not written: a [`Definition`] for each collection. Servers ignore it. It also has those
 /// that the members build, since a server forgets all indexes of a build that fails.
@@ -22,14 +22,22 @@ pub const PENDING_INDEXES: &str = "headwater-indexes.bson";
 /// The file with the search and vector indexes, in JSON.
 pub const SEARCH_INDEXES: &str = "headwater-search-indexes.json";
 
+/// An index as the catalog entry of its collection lists it.
+struct ListedIndex<'a> {
+    name: &'a [u8],
+    /// The name of its table.
+    ident: String,
+    entry: RawDocumentBuf,
+}
+
 /// The catalog of a directory that is being written.
 pub(crate) struct Catalog<'a> {
-    site: &'a Site<'a>,
+    context: &'a DirectoryContext<'a>,
     entries: Table,
     entry_bytes: u64,
     metadata: BufWriter<File>,
     tables: u64,
-    /// Documents and bytes by ident. Without them, `count` answers 0.
+    /// Documents and bytes by ident, which is the name of a table. Without them, `count` answers 0.
     sizes: BTreeMap<String, (u64, u64)>,
     pending: Option<File>,
     pub builds: Builds,
@@ -37,12 +45,12 @@ pub(crate) struct Catalog<'a> {
 }
 
 impl<'a> Catalog<'a> {
-    pub fn begin(site: &'a Site<'a>) -> Result<Self> {
+    pub fn begin(context: &'a DirectoryContext<'a>) -> Result<Self> {
         Ok(Catalog {
-            site,
-            entries: Table::create(site.claim, "_mdb_catalog", Layout::Records(Compressor::Snappy))?,
+            context,
+            entries: Table::create(context.claim, "_mdb_catalog", Layout::Records(Compressor::Snappy))?,
             entry_bytes: 0,
-            metadata: BufWriter::new(site.claim.create("WiredTiger.backup")?),
+            metadata: BufWriter::new(context.claim.create("WiredTiger.backup")?),
             tables: 0,
             sizes: BTreeMap::new(),
             pending: None,
@@ -51,20 +59,21 @@ impl<'a> Catalog<'a> {
         })
     }
 
+    /// Adds a table to the metadata. `is_logged` says whether WiredTiger journals its writes.
     fn register(&mut self, table: &Finished, is_logged: bool) -> Result<()> {
         self.tables += 1;
         self.written.file_bytes += table.file_bytes;
-        let text = metadata(table, self.tables, is_logged, self.site.directory.ts().seconds());
+        let text = metadata(table, self.tables, is_logged, self.context.directory.ts().seconds());
         Ok(self.metadata.write_all(text.as_bytes())?)
     }
 
     /// Registers a collection with its indexes.
     pub fn add(&mut self, stored: Stored) -> Result<()> {
         let definition = &stored.definition;
-        let is_seeded = self.site.directory.seed.is_some();
+        let is_seeded = self.context.directory.seed.is_some();
         // A member of a replica set recovers the other tables from its oplog.
         let is_logged = !is_seeded || definition.namespace.db == "local";
-        let members_can_build = is_seeded && !self.site.options.builds_indexes && self.builds.has_room(stored.bytes);
+        let members_can_build = is_seeded && !self.context.options.builds_indexes && self.builds.has_room(stored.bytes);
 
         let mut listed = Vec::new();
         let mut building = Vec::new();
@@ -82,15 +91,22 @@ impl<'a> Catalog<'a> {
                         building.push(spec);
                         let mut entry = index_entry(spec, &spec.without_arrays(), false)?;
                         entry.append(cstr!("buildUUID"), build_id(definition));
-                        let mut empty =
-                            Table::create(self.site.claim, &self.site.ident("index", definition), spec.layout())?;
+                        let mut empty = Table::create(
+                            self.context.claim,
+                            &self.context.ident("index", definition),
+                            spec.layout(),
+                        )?;
                         (empty.finish()?, entry)
                     }
                     Builder::Command | Builder::Start | Builder::Nobody => continue,
                 },
             };
             self.register(&table, is_logged)?;
-            listed.push((spec.name(), table.ident, entry));
+            listed.push(ListedIndex {
+                name: spec.name(),
+                ident: table.ident,
+                entry,
+            });
         }
 
         self.builds.add(definition, &building, stored.bytes);
@@ -146,20 +162,17 @@ impl<'a> Catalog<'a> {
         }
         let file = match &mut self.pending {
             Some(file) => file,
-            none => none.insert(self.site.claim.create(PENDING_INDEXES)?),
+            none => none.insert(self.context.claim.create(PENDING_INDEXES)?),
         };
-        Ok(file.write_all(
-            Definition {
-                indexes,
-                ..definition.clone()
-            }
-            .encode()
-            .as_bytes(),
-        )?)
+        let pending = Definition {
+            indexes,
+            ..definition.clone()
+        };
+        Ok(file.write_all(pending.encode().as_bytes())?)
     }
 
     pub fn finish(mut self) -> Result<Written> {
-        let claim = self.site.claim;
+        let claim = self.context.claim;
         // Without this empty table, a server makes no checkpoint at its first start, and a crash then loses everything.
         let history = Table::create(claim, "WiredTigerHS", Layout::History)?.finish()?;
         let entries = self.entries.finish()?;
@@ -173,11 +186,11 @@ impl<'a> Catalog<'a> {
         }
 
         self.register(&history, false)?;
-        self.register(&entries, self.site.directory.seed.is_none())?;
+        self.register(&entries, self.context.directory.seed.is_none())?;
         self.register(&sizes.finish()?, true)?;
         self.metadata.flush()?;
 
-        if let Some(text) = &self.site.directory.search_indexes {
+        if let Some(text) = &self.context.directory.search_indexes {
             claim.create(SEARCH_INDEXES)?.write_all(text.as_bytes())?;
         }
         claim
@@ -188,7 +201,7 @@ impl<'a> Catalog<'a> {
 }
 
 /// A document with names that need not be UTF-8. Each field is its type, its name and its value.
-fn document<'a>(fields: impl IntoIterator<Item = (u8, &'a [u8], Vec<u8>)>) -> Result<RawDocumentBuf> {
+fn build_document<'a>(fields: impl IntoIterator<Item = (u8, &'a [u8], Vec<u8>)>) -> Result<RawDocumentBuf> {
     let mut bytes = Vec::new();
     let writer = Writer::begin(&mut bytes);
     for (kind, name, value) in fields {
@@ -203,12 +216,12 @@ fn index_entry(spec: Spec<'_>, multikey: &Multikey, is_ready: bool) -> Result<Ra
     let is_multikey = multikey.iter().flatten().any(|mark| *mark != 0);
     let mut entry = rawdoc! { "spec": spec.0.to_owned(), "ready": is_ready, "multikey": is_multikey };
     if spec.tracks_arrays() {
-        let marks = |marks: &[u8]| [&(marks.len() as u32).to_le_bytes()[..], &[0], marks].concat();
+        let bson_binary = |marks: &[u8]| [&(marks.len() as u32).to_le_bytes()[..], &[0], marks].concat();
         let paths = spec
             .fields()
             .zip(multikey)
-            .map(|(field, of_path)| (kind::BINARY, field.name, marks(of_path)));
-        entry.append(cstr!("multikeyPaths"), document(paths)?);
+            .map(|(field, of_path)| (kind::BINARY, field.name, bson_binary(of_path)));
+        entry.append(cstr!("multikeyPaths"), build_document(paths)?);
     }
     entry.append(cstr!("head"), 0_i64);
     entry.append(cstr!("backgroundSecondary"), false);
@@ -228,26 +241,22 @@ fn options(definition: &Definition) -> Result<RawDocumentBuf> {
             .take_while(|name| name.as_bytes() != option.name)
             .count()
     });
-    document(
+    build_document(
         all.iter()
             .map(|option| (option.kind, option.name, option.value.to_vec())),
     )
 }
 
-/// Each of the `indexes` is its name, its ident and its entry.
-fn collection_entry(
-    definition: &Definition,
-    ident: &str,
-    indexes: Vec<(&[u8], String, RawDocumentBuf)>,
-) -> Result<RawDocumentBuf> {
-    let text = |text: &str| [&(text.len() as u32 + 1).to_le_bytes(), text.as_bytes(), &[0]].concat();
-    let idents = document(
+/// The document that describes a collection in `_mdb_catalog`.
+fn collection_entry(definition: &Definition, ident: &str, indexes: Vec<ListedIndex<'_>>) -> Result<RawDocumentBuf> {
+    let bson_string = |text: &str| [&(text.len() as u32 + 1).to_le_bytes(), text.as_bytes(), &[0]].concat();
+    let idents = build_document(
         indexes
             .iter()
-            .map(|(name, ident, _)| (kind::STRING, *name, text(ident))),
+            .map(|index| (kind::STRING, index.name, bson_string(&index.ident))),
     )?;
 
-    let indexes: RawArrayBuf = indexes.into_iter().map(|(.., entry)| entry).collect();
+    let indexes: RawArrayBuf = indexes.into_iter().map(|index| index.entry).collect();
     let name = definition.namespace.to_string();
     let options = options(definition)?;
     let mut description = rawdoc! { "ns": name.as_str(), "options": options, "indexes": indexes };

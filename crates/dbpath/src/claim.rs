@@ -38,12 +38,12 @@ fn is_marked(directory: &Path) -> bool {
     let Ok(mut entries) = fs::read_dir(directory) else {
         return false;
     };
-    entries.all(|entry| entry.is_ok_and(|entry| is_bystander(&entry)))
+    entries.all(|entry| entry.is_ok_and(|entry| is_ignorable(&entry)))
 }
 
 /// Whether an entry is no data of a restore: the marker, the `lost+found` of a file system's root, or the lock file that a server
 /// leaves when it rejects the marker.
-fn is_bystander(entry: &DirEntry) -> bool {
+fn is_ignorable(entry: &DirEntry) -> bool {
     matches!(entry.file_name().to_str(), Some("lost+found" | STORAGE | "mongod.lock"))
 }
 
@@ -60,15 +60,16 @@ fn leftovers(directory: &Path, is_root: bool) -> io::Result<Option<Vec<PathBuf>>
             &*name,
             "WiredTiger" | "WiredTiger.backup" | NEXT_STORAGE | STAMP | PENDING_INDEXES | SEARCH_INDEXES
         );
+        let is_from_restore = kind.is_file() && (is_table || is_own || name.starts_with(".tmp"));
 
-        if is_root && is_bystander(&entry) {
+        if is_root && is_ignorable(&entry) {
             continue;
         } else if kind.is_dir() {
             let Some(inner) = leftovers(&entry.path(), false)? else {
                 return Ok(None);
             };
             found.extend(inner);
-        } else if !(kind.is_file() && (is_table || is_own || name.starts_with(".tmp"))) {
+        } else if !is_from_restore {
             return Ok(None);
         }
         found.push(entry.path());
@@ -79,7 +80,7 @@ fn leftovers(directory: &Path, is_root: bool) -> io::Result<Option<Vec<PathBuf>>
 /// What becomes of the files of an unfinished restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unfinished {
-    /// They reject the new restore.
+    /// The new restore is rejected.
     Reject,
     /// They are erased, unless that restore still runs.
     Erase,
@@ -125,7 +126,7 @@ impl Claim {
         let entries = match fs::read_dir(path) {
             Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => return Ok(Vec::new()),
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return Err(occupied(path, "is not a directory; choose another path"));
+                return Err(occupied_error(path, "is not a directory; choose another path"));
             }
             entries => entries?,
         };
@@ -133,7 +134,7 @@ impl Claim {
         if !is_marked(path) {
             for entry in entries {
                 if entry?.file_name() != "lost+found" {
-                    return Err(occupied(path, "is not empty; choose a new or empty directory"));
+                    return Err(occupied_error(path, "is not empty; choose a new or empty directory"));
                 }
             }
             return Ok(Vec::new());
@@ -146,7 +147,7 @@ impl Claim {
             }
             None => "contains an unfinished restore, and files that no restore has written; move those away",
         };
-        Err(occupied(path, reason))
+        Err(occupied_error(path, reason))
     }
 
     /// Creates the directory if it is missing, and marks it as unfinished.
@@ -175,7 +176,7 @@ impl Claim {
         let marker = OpenOptions::new().write(true).open(path.join(STORAGE))?;
         // A file system without locks is no obstacle: no file is created twice.
         if let Err(TryLockError::WouldBlock) = marker.try_lock() {
-            return Err(occupied(
+            return Err(occupied_error(
                 &path,
                 "is being written by another restore; wait for that one",
             ));
@@ -252,7 +253,7 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         for name in self.files.get_mut() {
-            // The marker protects what cannot be removed.
+            // If a file cannot be removed, the marker still keeps servers from starting on it.
             _ = fs::remove_file(self.path.join(name));
         }
         for path in self.subdirectories.get_mut().iter().rev() {
@@ -261,7 +262,7 @@ impl Drop for Claim {
     }
 }
 
-fn occupied(path: &Path, why: &'static str) -> Error {
+fn occupied_error(path: &Path, why: &'static str) -> Error {
     let path = path.to_owned();
     Error::Occupied { path, why }
 }

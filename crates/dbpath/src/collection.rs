@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::index::{Generator, IndexKeyError, KeyString, Keys, Multikey, Pattern, Sorter, Spec, record_id};
 use crate::stream::Batch;
 use crate::table::{Blocks, Compressor, Finished, Layout, Table, pack};
-use crate::writer::Site;
+use crate::writer::DirectoryContext;
 
 /// A complete collection.
 pub struct Stored {
@@ -41,10 +41,11 @@ struct Encoded {
 
 /// A collection that is being written.
 pub struct Collection<'a> {
-    site: &'a Site<'a>,
+    context: &'a DirectoryContext<'a>,
     definition: Definition,
     layout: Layout,
     table: Table,
+    /// In the order of the definition. An index turns into an error at the first key that cannot be computed.
     indexes: Vec<Result<Index, IndexKeyError>>,
     /// The batches of the next round, each with the record id of its first document.
     waiting: Vec<(u64, Batch)>,
@@ -81,8 +82,8 @@ fn layout(definition: &Definition, default: Compressor) -> Layout {
 }
 
 impl<'a> Collection<'a> {
-    pub fn begin(site: &'a Site<'a>, definition: Definition) -> Result<Self> {
-        let layout = layout(&definition, site.options.compressor);
+    pub fn begin(context: &'a DirectoryContext<'a>, definition: Definition) -> Result<Self> {
+        let layout = layout(&definition, context.options.compressor);
         let index = |spec: Spec<'_>| {
             Ok(Index {
                 pattern: spec.pattern()?,
@@ -91,9 +92,9 @@ impl<'a> Collection<'a> {
             })
         };
         Ok(Collection {
-            site,
+            context,
             layout,
-            table: Table::create(site.claim, &site.ident("collection", &definition), layout)?,
+            table: Table::create(context.claim, &context.ident("collection", &definition), layout)?,
             indexes: definition.indexes.iter().map(|spec| index(Spec(spec))).collect(),
             definition,
             waiting: Vec::new(),
@@ -112,13 +113,13 @@ impl<'a> Collection<'a> {
         // The number of threads must not decide where a round ends, and so which indexes are written.
         let bytes: usize = self.waiting.iter().map(|(_, batch)| batch.bytes.len()).sum();
         if self.waiting.len() >= limits::DBPATH_BATCHES_AT_ONCE || bytes >= 2 * limits::DOCUMENT_MAX_BYTES {
-            self.round()?;
+            self.write_round()?;
         }
         Ok(())
     }
 
-    fn round(&mut self) -> Result<()> {
-        self.site.watch.check()?;
+    fn write_round(&mut self) -> Result<()> {
+        self.context.watch.check()?;
         let waiting = std::mem::take(&mut self.waiting).into_par_iter();
         let round: Result<Vec<Encoded>> = waiting.map(|(first, batch)| self.encode(first, &batch)).collect();
 
@@ -137,10 +138,10 @@ impl<'a> Collection<'a> {
                 }
             }
 
-            let held: usize = self.indexes.iter().flatten().map(|index| index.sorter.memory()).sum();
-            if held > limits::DBPATH_SORT_BYTES {
+            let sort_memory: usize = self.indexes.iter().flatten().map(|index| index.sorter.memory()).sum();
+            if sort_memory > limits::DBPATH_SORT_BYTES {
                 let indexes = self.indexes.par_iter_mut().filter_map(|index| index.as_mut().ok());
-                indexes.try_for_each(|index| index.sorter.spill(self.site.claim.path()))?;
+                indexes.try_for_each(|index| index.sorter.spill(self.context.claim.path()))?;
             }
         }
         Ok(())
@@ -153,6 +154,7 @@ impl<'a> Collection<'a> {
         leaves.done.bytes.reserve(rest.len());
         let mut key = KeyString::new(is_collated(&self.definition.options));
         let mut last_key = Vec::new();
+        // Each document, with the range of `record_ids` by which its index entries refer to it.
         let mut rows = Vec::<(&[u8], Range<usize>)>::new();
         let mut record_ids = Vec::new();
 
@@ -165,7 +167,7 @@ impl<'a> Collection<'a> {
                 Layout::Clustered(_) => {
                     let id = raw::id_of(document)?;
                     let pushed = key.push(id.kind, id.value);
-                    pushed.map_err(|error| self.unwritable(format!("it is clustered by _id, and {error}")))?;
+                    pushed.map_err(|error| self.collection_error(format!("it is clustered by _id, and {error}")))?;
                     self.require_ascending(&last_key, &key.bytes)?;
                     last_key.clone_from(&key.bytes);
                     record_id::of_key(&mut record_ids, &key.bytes);
@@ -198,7 +200,7 @@ impl<'a> Collection<'a> {
             Ok(generator.keys)
         });
 
-        self.site.watch.advance(batch.bytes.len() as u64);
+        self.context.watch.advance(batch.bytes.len() as u64);
         Ok(Encoded {
             leaves: leaves.done,
             last_key: key.bytes,
@@ -210,22 +212,22 @@ impl<'a> Collection<'a> {
         if before < key {
             Ok(())
         } else {
-            Err(self.unwritable("it is clustered, and its documents are not in the order of _id".to_owned()))
+            Err(self.collection_error("it is clustered, and its documents are not in the order of _id".to_owned()))
         }
     }
 
-    fn unwritable(&self, why: String) -> Error {
+    fn collection_error(&self, why: String) -> Error {
         let namespace = self.definition.namespace.to_string();
         Error::Collection { namespace, why }
     }
 
     pub fn finish(mut self) -> Result<Stored> {
-        self.round()?;
+        self.write_round()?;
 
         let idents: Vec<String> = self
             .indexes
             .iter()
-            .map(|_| self.site.ident("index", &self.definition))
+            .map(|_| self.context.ident("index", &self.definition))
             .collect();
         let indexes = (std::mem::take(&mut self.indexes), &self.definition.indexes, idents).into_par_iter();
         // Each merge has its buffers, so not all 64 indexes run at once.
@@ -252,7 +254,7 @@ impl<'a> Collection<'a> {
         spec: Spec<'_>,
         ident: &str,
     ) -> Result<Result<(Finished, Multikey), IndexKeyError>> {
-        let Site { claim, watch, .. } = self.site;
+        let DirectoryContext { claim, watch, .. } = self.context;
         let mut table = Table::create(claim, ident, spec.layout())?;
         let is_clustered = matches!(self.layout, Layout::Clustered(_));
         let is_on_id = spec.is_on_id();
@@ -277,7 +279,7 @@ impl<'a> Collection<'a> {
             return Ok(Ok((table.finish()?, index.multikey)));
         }
         if is_on_id {
-            return Err(self.unwritable("two documents have the same _id".to_owned()));
+            return Err(self.collection_error("two documents have the same _id".to_owned()));
         }
         claim.remove(&format!("{ident}.wt"))?;
         Ok(Err(IndexKeyError::Duplicate))

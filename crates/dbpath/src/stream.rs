@@ -75,7 +75,7 @@ pub enum Frame {
 }
 
 /// Fills in the header, for which `frame` has room at its start.
-fn sealed(kind: u8, documents: u32, mut frame: Vec<u8>) -> Bytes {
+fn seal_frame(kind: u8, documents: u32, mut frame: Vec<u8>) -> Bytes {
     let length = (frame.len() - HEADER_BYTES) as u32;
     let mut header = &mut frame[4..];
     header.put_u8(kind);
@@ -88,7 +88,7 @@ fn sealed(kind: u8, documents: u32, mut frame: Vec<u8>) -> Bytes {
 }
 
 fn frame(kind: u8, payload: &[u8]) -> Bytes {
-    sealed(kind, 0, [&[0; HEADER_BYTES], payload].concat())
+    seal_frame(kind, 0, [&[0; HEADER_BYTES], payload].concat())
 }
 
 /// The frame that begins a directory.
@@ -137,7 +137,7 @@ impl Batcher {
     /// The frame of the remaining documents, if there are any.
     pub fn take(&mut self) -> Option<Bytes> {
         let Batcher { frame, documents } = std::mem::take(self);
-        (documents > 0).then(|| sealed(DOCUMENTS, documents, frame))
+        (documents > 0).then(|| seal_frame(DOCUMENTS, documents, frame))
     }
 }
 
@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
     fn decode_next(&mut self) -> Result<Frame> {
         const DAMAGED: Error = Error::Stream("was damaged in transit");
         loop {
-            let header = self.bytes(HEADER_BYTES)?;
+            let header = self.read_bytes(HEADER_BYTES)?;
             let mut fields = &header[..];
             let sum = fields.get_u32_le();
             let kind = fields.get_u8();
@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
                 return Err(DAMAGED);
             }
 
-            let bytes = self.bytes(length)?;
+            let bytes = self.read_bytes(length)?;
             if checksum(&[&header[4..], &bytes]) != sum {
                 return Err(DAMAGED);
             }
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
         std::mem::take(&mut self.headers).finalize().into()
     }
 
-    fn bytes(&mut self, length: usize) -> Result<Vec<u8>> {
+    fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length {
             if self.piece.is_empty() {

@@ -72,12 +72,12 @@ impl Table {
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.leaves.push(key, value)?;
         if self.leaves.done.bytes.len() >= WRITE_BYTES {
-            self.append_own()?;
+            self.flush_leaves()?;
         }
         Ok(())
     }
 
-    fn append_own(&mut self) -> io::Result<()> {
+    fn flush_leaves(&mut self) -> io::Result<()> {
         let done = std::mem::take(&mut self.leaves.done);
         self.append(done)
     }
@@ -113,8 +113,8 @@ impl Table {
         let added = child.first_key.len() + address.len() + FRAMING;
         match self.levels.get(level) {
             None => self.levels.push(Page::new()),
-            // A page has at least eight children, so that long keys do not make the tree deep.
-            Some(page) if page.cells >= 16 && page.bytes.len() + added > UNIT => self.close(level)?,
+            // A page has at least eight children, of two cells each, so that long keys do not make the tree deep.
+            Some(page) if page.cells >= 16 && page.bytes.len() + added > UNIT => self.close_page(level)?,
             Some(_) => {}
         }
 
@@ -136,14 +136,15 @@ impl Table {
         Ok((self.write(&bytes)?, block))
     }
 
-    fn close(&mut self, level: usize) -> io::Result<()> {
+    /// Writes the open page of a level, and makes it a child of the level above.
+    fn close_page(&mut self, level: usize) -> io::Result<()> {
         let (offset, block) = self.write_level(level)?;
         self.add_child(level + 1, offset, block)
     }
 
     pub fn finish(&mut self) -> io::Result<Finished> {
         self.leaves.seal()?;
-        self.append_own()?;
+        self.flush_leaves()?;
         let checkpoint = if self.levels.is_empty() {
             None
         } else {
@@ -158,10 +159,11 @@ impl Table {
         })
     }
 
+    /// Writes the open internal pages up to the root, and then the list of extents: a single one, which covers all pages.
     fn checkpoint(&mut self) -> io::Result<Checkpoint> {
         let mut top = 0;
         while top + 1 < self.levels.len() {
-            self.close(top)?;
+            self.close_page(top)?;
             top += 1;
         }
         let (root_at, root) = self.write_level(top)?;

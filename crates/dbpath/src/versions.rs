@@ -2,7 +2,8 @@
 
 use crate::error::{Error, Result};
 
-/// Each with the servers that start on it. A row is added only when the tests in `tests/tests/end_to_end/dbpath/` pass for it.
+/// Each supported feature compatibility version, with the releases of MongoDB that start on such a directory. A row is added only
+/// when the tests in `tests/tests/end_to_end/dbpath/` pass for it.
 const TESTED: [(&str, &[&str]); 3] = [("7.0", &["7.0", "8.0"]), ("8.0", &["8.0", "8.3"]), ("8.3", &["8.3"])];
 
 /// The releases of MongoDB that start on a directory with this feature compatibility version.

@@ -30,7 +30,7 @@ pub struct Options {
 }
 
 /// What all tables of a directory share.
-pub(crate) struct Site<'a> {
+pub(crate) struct DirectoryContext<'a> {
     pub directory: Directory,
     pub claim: &'a Claim,
     pub options: Options,
@@ -38,7 +38,7 @@ pub(crate) struct Site<'a> {
     idents: AtomicU64,
 }
 
-impl Site<'_> {
+impl DirectoryContext<'_> {
     /// A new name for a table. A server ends its own names with another number than those that it finds.
     pub fn ident(&self, kind: &str, definition: &Definition) -> String {
         let number = self.idents.fetch_add(1, Ordering::Relaxed);
@@ -60,14 +60,14 @@ pub fn write(
 
     let mut frame = reader.frame()?;
     while let Frame::Directory(directory) = frame {
-        let site = Site {
+        let context = DirectoryContext {
             claim: unused.remove(directory.name()).ok_or(UNEXPECTED)?,
             directory,
             options,
             watch,
             idents: AtomicU64::new(0),
         };
-        let (report, next) = write_directory(&site, &mut reader)?;
+        let (report, next) = write_directory(&context, &mut reader)?;
         written.push(report);
         frame = next;
     }
@@ -80,13 +80,13 @@ pub fn write(
 }
 
 /// Writes the collections of one directory. Returns its report, and the first frame that does not belong to it.
-fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written, Frame)> {
-    let servers = servers_for(&site.directory.compatibility)?;
-    let mut catalog = Catalog::begin(site)?;
+fn write_directory(context: &DirectoryContext<'_>, reader: &mut Reader<'_>) -> Result<(Written, Frame)> {
+    let servers = servers_for(&context.directory.compatibility)?;
+    let mut catalog = Catalog::begin(context)?;
 
     let mut frame = reader.frame()?;
     while let Frame::Collection(definition) = frame {
-        let mut collection = Collection::begin(site, definition)?;
+        let mut collection = Collection::begin(context, definition)?;
         frame = loop {
             match reader.frame()? {
                 Frame::Documents(batch) => collection.add(batch)?,
@@ -96,18 +96,18 @@ fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written,
         catalog.add(collection.finish()?)?;
     }
 
-    if let Some(seed) = &site.directory.seed {
+    if let Some(seed) = &context.directory.seed {
         let content = reader.take_digest();
         let builds = std::mem::take(&mut catalog.builds);
         let collections = seed.collections(
-            site.directory.ts(),
-            site.directory.term,
+            context.directory.ts(),
+            context.directory.term,
             &content,
             builds,
-            site.options.oplog_bytes,
+            context.options.oplog_bytes,
         );
         for (definition, rows) in collections {
-            let mut collection = Collection::begin(site, definition)?;
+            let mut collection = Collection::begin(context, definition)?;
             collection.add(Batch {
                 documents: rows.len() as u32,
                 bytes: rows.into_iter().flat_map(RawDocumentBuf::into_bytes).collect(),
@@ -117,8 +117,8 @@ fn write_directory(site: &Site<'_>, reader: &mut Reader<'_>) -> Result<(Written,
     }
 
     let written = Written {
-        path: site.claim.path().to_owned(),
-        replica_set: site.directory.seed.clone(),
+        path: context.claim.path().to_owned(),
+        replica_set: context.directory.seed.clone(),
         servers,
         ..catalog.finish()?
     };

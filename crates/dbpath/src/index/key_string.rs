@@ -19,7 +19,7 @@ pub struct KeyString {
     is_collated: bool,
 }
 
-pub(super) fn fixed<const N: usize>(value: &[u8]) -> Result<[u8; N], IndexKeyError> {
+pub(super) fn first_bytes<const N: usize>(value: &[u8]) -> Result<[u8; N], IndexKeyError> {
     value.first_chunk().copied().ok_or(IndexKeyError::Malformed)
 }
 
@@ -39,7 +39,7 @@ impl KeyString {
 
     /// Appends a value of a BSON element.
     pub fn push(&mut self, kind: u8, value: &[u8]) -> Result<(), IndexKeyError> {
-        self.value(kind, value, 0)
+        self.push_value(kind, value, 0)
     }
 
     /// Reverses the order of what was appended from this byte on.
@@ -48,7 +48,7 @@ impl KeyString {
     }
 
     /// Appends the lowest bits of a number to the type bits, the highest of them first.
-    pub(super) fn bits(&mut self, number: u32, count: u32) {
+    pub(super) fn push_type_bits(&mut self, number: u32, count: u32) {
         for bit in (0..count).rev() {
             if self.bit_count.is_multiple_of(8) {
                 self.type_bits.push(0);
@@ -60,6 +60,8 @@ impl KeyString {
 
     /// Appends the type bits as an index stores them.
     pub fn write_type_bits(&self, out: &mut Vec<u8>) {
+        // Nothing is stored if all bits are zero. A single byte below 0x80 stands for itself, and anything else follows its
+        // length.
         match self.type_bits[..] {
             ref bits if bits.iter().all(|byte| *byte == 0) => return,
             [..0x80] => {}
@@ -72,9 +74,9 @@ impl KeyString {
         out.extend_from_slice(&self.type_bits);
     }
 
-    fn value(&mut self, kind: u8, value: &[u8], depth: usize) -> Result<(), IndexKeyError> {
+    fn push_value(&mut self, kind: u8, value: &[u8], depth: usize) -> Result<(), IndexKeyError> {
         if matches!(kind, kind::INT32 | kind::INT64 | kind::DOUBLE | kind::DECIMAL128) {
-            return self.number(kind, value);
+            return self.push_number(kind, value);
         }
 
         // A boolean has no payload: the type byte of `true` follows that of `false`.
@@ -83,27 +85,27 @@ impl KeyString {
         match kind {
             kind::STRING | kind::SYMBOL if self.is_collated => return Err(IndexKeyError::Collation),
             kind::STRING | kind::SYMBOL => {
-                self.bits((kind == kind::SYMBOL).into(), 1);
-                self.text(value)?;
+                self.push_type_bits((kind == kind::SYMBOL).into(), 1);
+                self.push_text(value)?;
             }
-            kind::CODE => _ = self.text(value)?,
+            kind::CODE => _ = self.push_text(value)?,
             kind::CODE_WITH_SCOPE => {
-                let scope = self.text(&value[4..])?;
-                self.members(scope, true, depth)?;
+                let scope = self.push_text(&value[4..])?;
+                self.push_members(scope, true, depth)?;
             }
-            kind::DOCUMENT | kind::ARRAY => self.members(value, kind == kind::DOCUMENT, depth)?,
+            kind::DOCUMENT | kind::ARRAY => self.push_members(value, kind == kind::DOCUMENT, depth)?,
             kind::BINARY => {
-                let length = u32::from_le_bytes(fixed(value)?);
+                let length = u32::from_le_bytes(first_bytes(value)?);
                 self.bytes.push(length.min(0xff) as u8);
                 if length >= 0xff {
                     self.bytes.put_u32(length);
                 }
                 self.bytes.extend_from_slice(&value[4..]);
             }
-            kind::DATE => self.bytes.put_u64(u64::from_le_bytes(fixed(value)?) ^ (1 << 63)),
-            kind::TIMESTAMP => self.bytes.put_u64(u64::from_le_bytes(fixed(value)?)),
+            kind::DATE => self.bytes.put_u64(u64::from_le_bytes(first_bytes(value)?) ^ (1 << 63)),
+            kind::TIMESTAMP => self.bytes.put_u64(u64::from_le_bytes(first_bytes(value)?)),
             kind::DB_POINTER => {
-                let (name, id) = string(value)?;
+                let (name, id) = split_string(value)?;
                 self.bytes.put_u32(name.len() as u32);
                 self.bytes.extend(name.iter().chain(id));
             }
@@ -114,8 +116,8 @@ impl KeyString {
     }
 
     /// Appends the string at the start of a value, and returns what follows it.
-    fn text<'a>(&mut self, value: &'a [u8]) -> Result<&'a [u8], IndexKeyError> {
-        let (text, rest) = string(value)?;
+    fn push_text<'a>(&mut self, value: &'a [u8]) -> Result<&'a [u8], IndexKeyError> {
+        let (text, rest) = split_string(value)?;
         for part in text.split_inclusive(|byte| *byte == 0) {
             self.bytes.extend_from_slice(part);
             if part.ends_with(&[0]) {
@@ -126,7 +128,7 @@ impl KeyString {
         Ok(rest)
     }
 
-    fn members(&mut self, document: &[u8], are_named: bool, depth: usize) -> Result<(), IndexKeyError> {
+    fn push_members(&mut self, document: &[u8], are_named: bool, depth: usize) -> Result<(), IndexKeyError> {
         if depth >= limits::BSON_MAX_DEPTH {
             return Err(IndexKeyError::Malformed);
         }
@@ -135,7 +137,7 @@ impl KeyString {
             if are_named {
                 raw::name(&mut self.bytes, class(member.kind), member.name);
             }
-            self.value(member.kind, member.value, depth + 1)?;
+            self.push_value(member.kind, member.value, depth + 1)?;
         }
         self.bytes.push(0);
         Ok(())
@@ -143,8 +145,8 @@ impl KeyString {
 }
 
 /// Splits a value into the text of its leading string and the rest.
-fn string(value: &[u8]) -> Result<(&[u8], &[u8]), IndexKeyError> {
-    let length = u32::from_le_bytes(fixed(value)?) as usize;
+fn split_string(value: &[u8]) -> Result<(&[u8], &[u8]), IndexKeyError> {
+    let length = u32::from_le_bytes(first_bytes(value)?) as usize;
     match value[4..].split_at_checked(length) {
         Some(([text @ .., 0], rest)) => Ok((text, rest)),
         _ => Err(IndexKeyError::Malformed),

@@ -4,6 +4,10 @@
 //! |---|---|---|
 //! | on `_id` | KeyString, `04` | record id, type bits |
 //! | any other | KeyString of each field, `04`, record id | type bits |
+//!
+//! A *row* has, for each field of the index, what its path has reached. A row without an array gives one entry, and a row with
+//! one gives a new row for each element. With the index `{"a.x": 1, b: 1}`, the document `{a: [{x: 1}, {x: 2}], b: 3}` has
+//! the row (array `a`, 3), which expands to (1, 3) and (2, 3).
 
 use headwater_oplog::key::hash;
 use headwater_oplog::raw::{self, kind};
@@ -133,16 +137,17 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
+    /// Fails unless the document certainly has no key in an index whose keys only a server can compute.
     /// A server may mark an index as multikey for a document without a key, so no field may meet an array either.
     fn require_no_key(&self, opaque: &Opaque, document: &[u8]) -> Result<(), IndexKeyError> {
         let reached = |path: &[String]| follow(path, 0, kind::DOCUMENT, document);
         let is_missing = |path: &Vec<String>| matches!(reached(path), Ok(Reached::Missing));
         let is_flat = |field: &Field| matches!(reached(&field.path), Ok(Reached::Missing | Reached::Value(..)));
-        let has_none = opaque
+        let has_no_key = opaque
             .sources
             .as_ref()
             .is_some_and(|sources| sources.iter().all(is_missing));
-        if has_none && self.pattern.fields.iter().all(is_flat) {
+        if has_no_key && self.pattern.fields.iter().all(is_flat) {
             Ok(())
         } else {
             Err(opaque.error.clone())
@@ -168,8 +173,8 @@ impl<'a> Generator<'a> {
 
         let members = raw::elements(array).map(|member| member.map(|member| (member.kind, member.value)));
         // An empty array has one key, `undefined`.
-        let of_empty = (array == raw::EMPTY_DOCUMENT).then_some(Ok((kind::UNDEFINED, &[][..])));
-        for member in members.chain(of_empty) {
+        let placeholder = (array == raw::EMPTY_DOCUMENT).then_some(Ok((kind::UNDEFINED, &[][..])));
+        for member in members.chain(placeholder) {
             let (kind, value) = member?;
             for (number, field) in fields.iter().enumerate() {
                 let next = match self.reached[row + number] {

@@ -20,7 +20,7 @@ use crate::report::Watch;
 
 /// The bytes of the two lengths at the start of an entry.
 const LENGTHS: usize = 4;
-/// Sorted entries are scattered in memory. So many are touched first, so that their misses of the cache overlap.
+/// Sorted entries are scattered in memory. This many are touched before they are used, so that their cache misses overlap.
 const FETCHED_AT_ONCE: usize = 64;
 /// The bytes that are read or written at once.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -58,6 +58,7 @@ fn prefix(key: &[u8]) -> Prefix {
     ((first >> 64) as u64, first as u64)
 }
 
+/// What is sorted in place of an entry: the prefix of its key, and its offset in `Entries::bytes`.
 #[derive(Clone, Copy)]
 struct Item {
     prefix: Prefix,

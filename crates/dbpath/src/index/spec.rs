@@ -5,7 +5,7 @@ use headwater_oplog::raw::{self, Element, kind};
 use headwater_query::{Collation, Filter};
 
 use super::IndexKeyError;
-use super::key_string::fixed;
+use super::key_string::first_bytes;
 use crate::definition::{field, is_collated};
 use crate::table::Layout;
 
@@ -78,6 +78,7 @@ impl<'a> Spec<'a> {
         self.fields().all(|field| tracks(field) && !is_wildcard(field))
     }
 
+    /// A [`Multikey`] in which no path is marked as an array.
     pub fn without_arrays(self) -> Multikey {
         let components = |field: Element<'_>| field.name.split(|byte| *byte == b'.').count();
         self.fields().map(|field| vec![0; components(field)]).collect()
@@ -99,9 +100,9 @@ impl<'a> Spec<'a> {
         // This rejects a flag of an unusual type.
         self.flag("unique")?;
 
-        let written = field(self.0, "partialFilterExpression");
-        let filter = written.and_then(|filter| self.filter(filter));
-        let unknown_filter = if written.is_some() && filter.is_none() {
+        let filter_expression = field(self.0, "partialFilterExpression");
+        let filter = filter_expression.and_then(|filter| self.parse_filter(filter));
+        let unknown_filter = if filter_expression.is_some() && filter.is_none() {
             Some(Opaque {
                 error: UNKNOWN_FILTER,
                 sources: None,
@@ -115,7 +116,7 @@ impl<'a> Spec<'a> {
             is_on_id: self.is_on_id(),
             is_sparse: self.flag("sparse")?,
             is_collated: is_collated(self.0),
-            null_paths: written.map(null_paths).unwrap_or_default(),
+            null_paths: filter_expression.map(null_paths).unwrap_or_default(),
             opaque: self.opaque()?.or(unknown_filter),
             filter,
         })
@@ -153,7 +154,8 @@ impl<'a> Spec<'a> {
         Ok(Some(Opaque { error, sources }))
     }
 
-    fn filter(self, filter: Element<'_>) -> Option<Filter> {
+    /// The filter of a partial index; `None` if only a server can evaluate it.
+    fn parse_filter(self, filter: Element<'_>) -> Option<Filter> {
         let filter = RawDocument::from_bytes(filter.document()?).ok()?;
         let filter = Filter::parse(filter, &Collation::simple()).ok()?;
         if is_collated(self.0) { None } else { Some(filter) }
@@ -193,7 +195,7 @@ fn is_wildcard(field: Element<'_>) -> bool {
 
 fn number(value: Element<'_>) -> Result<f64, IndexKeyError> {
     match (value.kind, value.number()) {
-        (kind::DOUBLE, _) => Ok(f64::from_le_bytes(fixed(value.value)?)),
+        (kind::DOUBLE, _) => Ok(f64::from_le_bytes(first_bytes(value.value)?)),
         (_, Some(whole)) => Ok(whole as f64),
         _ => Err(IndexKeyError::Definition("a direction or an option of an unusual type")),
     }
